@@ -7,7 +7,7 @@ use mews_admin_api::{
 use mews_base::{id::NodeId, level::Level};
 use mews_cluster::{
     node::{control, status::Status},
-    placement::history::{Fork, Resolution},
+    placement::lineage::{Fork, Resolution},
     problem::format_ids,
     task::Cx,
 };

@@ -12,7 +12,7 @@ use mews_cluster::{
         },
         status::Status,
     },
-    placement::{explain::RoundSize, history::ApplyError, layout::Role},
+    placement::{explain::RoundSize, layout::Role, lineage::ApplyError},
     task::Cx,
     trust::Predecessor,
 };

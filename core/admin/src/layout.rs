@@ -15,8 +15,8 @@ use mews_cluster::{
     node::{control, status::Status},
     placement::{
         explain::{BinarySize, LayoutPlan, NodePlan, RoundSize, ToleratedFailures},
-        history::{ApplyError, Draft, History, PendingStep},
         layout::{self, Layout, Parameters, Redundancy, Role},
+        lineage::{ApplyError, Draft, Lineage, PendingStep},
         solve,
         trackers::Step,
     },
@@ -71,7 +71,7 @@ pub(super) fn get(status: &Status) -> api::GetClusterLayoutResponse {
 }
 
 fn describe_layout(
-    history: &History,
+    history: &Lineage,
     parameters: &Parameters,
     layout: Option<&Layout>,
 ) -> api::GetClusterLayoutResponse {
@@ -173,7 +173,7 @@ pub(super) async fn preview(
             );
             Ok(api::PreviewClusterLayoutChangesResponse::Planned {
                 message,
-                new_layout: describe_layout(&History::default(), &layout.parameters, Some(&layout))
+                new_layout: describe_layout(&Lineage::default(), &layout.parameters, Some(&layout))
                     .into(),
                 plan: summarize_plan(&plan).into(),
             })

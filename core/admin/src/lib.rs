@@ -43,7 +43,7 @@ mod layout;
 mod lifecycle;
 mod lost;
 mod metrics;
-mod metrics_history;
+mod metrics_series;
 mod objects;
 mod per_node;
 mod permission;

@@ -9,7 +9,7 @@ use mews_base::metrics::{
 };
 use mews_cluster::{
     node::status::{NodeStatus, Status},
-    placement::history::History,
+    placement::lineage::Lineage,
     problem::code,
     quorum,
     task::Cx,
@@ -166,7 +166,7 @@ fn write_pressing_problems(page: &mut MetricsPage, status: &Status) {
 }
 
 /// The labels of a node with a role: id, zone, capacity, and whether it is a gateway.
-fn node_labels(history: &History, node: &NodeStatus) -> [String; 4] {
+fn node_labels(history: &Lineage, node: &NodeStatus) -> [String; 4] {
     let role = history.role(node.id);
     let capacity = role.and_then(|role| role.capacity);
     [

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::{
     block, cluster, disk, encryption,
     error::AdminError,
-    history, invitation, join, kept, metrics_history,
+    history, invitation, join, kept, metrics_series,
     typed_call::{NodeAnswer, ServedCall},
     usage, warning, worker,
 };
@@ -130,7 +130,7 @@ pub(super) async fn run_locally(
     Ok(match call {
         NodeCall::GetNodeInfo(call) => call.encode_own(get_node_info(cx.view())),
         NodeCall::GetNodeHistory(call) => {
-            call.encode_own(metrics_history::get_node_history(cx).await?)
+            call.encode_own(metrics_series::get_node_history(cx).await?)
         }
         NodeCall::ListNodeHistory(call) => {
             call.encode_own(history::list_own_entries(cx, call.parse(body)?).await?)

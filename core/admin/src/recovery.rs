@@ -4,7 +4,7 @@ use mews_admin_api::api::{self, RecoverRequest};
 use mews_base::id::NodeId;
 use mews_cluster::{
     node::status::{NodeStatus, Status},
-    placement::{history::Draft, survivors::Survivors},
+    placement::{lineage::Draft, survivors::Survivors},
     task::Cx,
     view::Consistency,
 };

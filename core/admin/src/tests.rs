@@ -47,8 +47,8 @@ use mews_cluster::{
     },
     placement::{
         explain::compare_layouts,
-        history::History,
         layout::{Parameters, Role},
+        lineage::Lineage,
         solve::compute_layout,
     },
     view::{Config, Consistency},
@@ -224,7 +224,7 @@ fn single_node_health_and_history_have_the_expected_json() {
 #[test]
 fn health_depends_on_the_consistency_mode() {
     let (_, mut status) = single_node();
-    let mut history = History::clone(&status.history);
+    let mut history = Lineage::clone(&status.history);
     let now = Timestamp(1_700_000_000_000);
     for node in [NodeId([8; 32]), NodeId([9; 32])] {
         history.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
@@ -356,7 +356,7 @@ fn stored_bytes_are_extrapolated_from_responding_nodes() {
 #[test]
 fn layout_plan_lists_down_and_never_connected_nodes() {
     let (_, mut status) = single_node();
-    let mut history = History::clone(&status.history);
+    let mut history = Lineage::clone(&status.history);
     let now = Timestamp(1_700_000_000_000);
     let down = NodeId([8; 32]);
     let unknown = NodeId([9; 32]);

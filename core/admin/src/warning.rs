@@ -2,7 +2,7 @@
 
 use mews_admin_api::api::{self, Confirmation, HeldListRequest, Warning};
 use mews_cluster::task::Cx;
-use mews_job::{rebalance::offload, sync::held_rows, watch};
+use mews_job::{rebalance::offload, sync::doubtful_rows, watch};
 
 use crate::{error::AdminError, row};
 
@@ -28,7 +28,7 @@ pub(super) async fn confirm_warning(
         }
         Warning::Deletion => format!(
             "Rows that were held back and are deleted now: {}.",
-            held_rows::discard_rows(cx).await?
+            doubtful_rows::discard_rows(cx).await?
         ),
     };
     // The next status must not show it any more.
@@ -41,14 +41,14 @@ pub(super) async fn list_held(
     request: Option<HeldListRequest>,
 ) -> Result<api::LocalListHeldObjectsResponse, AdminError> {
     let from = row::parse_after(request.unwrap_or_default().after)?;
-    let (names, next) = held_rows::list_names(cx, &from).await?;
+    let (names, next) = doubtful_rows::list_names(cx, &from).await?;
     let objects = names.into_iter().map(|name| api::HeldObject {
         bucket: name.bucket,
         key: name.key,
         version_id: name.version.map(|version| version.to_string()),
         upload_id: name.upload.map(|upload| upload.to_string()),
     });
-    let rows = held_rows::count_rows(cx).await?;
+    let rows = doubtful_rows::count_rows(cx).await?;
     let next = next.map(hex::encode);
     Ok(api::LocalListHeldObjectsResponse { rows, objects: objects.collect(), next })
 }

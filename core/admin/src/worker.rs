@@ -27,7 +27,7 @@ use mews_job::{
     events,
     repair::{self, Repair, Unrepaired},
     snapshot,
-    sync::held_rows,
+    sync::doubtful_rows,
     variables::{self, SetError, Variable},
 };
 
@@ -80,7 +80,7 @@ async fn hand_over_rows(cx: &Cx, request: &RepairRequest) -> Result<api::Nothing
             "this node is still fetching rows; retry when `mews status` shows it as up",
         ));
     }
-    if !held_rows::request_publication(cx).await? {
+    if !doubtful_rows::request_publication(cx).await? {
         return Err(
             AdminError::invalid(refusal::NOTHING_HELD).with_refusal(api::Refusal::NothingHeld)
         );

@@ -98,8 +98,8 @@ mod tests {
             status::NodeStatus,
         },
         placement::{
-            history::History,
             layout::{Parameters, Role},
+            lineage::Lineage,
         },
         view::Config,
     };
@@ -127,7 +127,7 @@ mod tests {
             Node::new(setup, Arc::new(mews_core::service::Service::default()), Now::default())
                 .unwrap();
         let mut status = node.status(Now::default());
-        let mut history = History::default();
+        let mut history = Lineage::default();
         status.nodes.clear();
         for (number, zone) in (0..).zip(zones.chars()) {
             let id = NodeId([number; 32]);

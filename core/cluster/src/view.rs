@@ -242,7 +242,7 @@ pub struct Ring {
     mode: Consistency,
     /// See [`Ring::forced_version`].
     forced_version: u64,
-    /// See [`History::stale_holders`](crate::placement::history::History::stale_holders).
+    /// See [`Lineage::stale_holders`](crate::placement::lineage::Lineage::stale_holders).
     stale_holders: BTreeSet<NodeId>,
     /// The zone of each node in the newest version in force that gives it a role.
     zones: Arc<BTreeMap<NodeId, String>>,
@@ -449,7 +449,7 @@ impl Ring {
     }
 
     /// The newest version that went ahead without a write quorum: see
-    /// [`History::forced_version`](crate::placement::history::History::forced_version).
+    /// [`Lineage::forced_version`](crate::placement::lineage::Lineage::forced_version).
     pub fn forced_version(&self) -> u64 {
         self.forced_version
     }

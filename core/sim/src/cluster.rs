@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_core::{
     id::NodeId,
     node::control::{Command, CommandError},
-    placement::history::History,
+    placement::lineage::Lineage,
     task::Task,
     time::Instant,
 };
@@ -124,7 +124,7 @@ impl Cluster {
     pub fn change_layout<T>(
         &mut self,
         host: usize,
-        change: impl FnOnce(&mut History) -> Result<T, String>,
+        change: impl FnOnce(&mut Lineage) -> Result<T, String>,
     ) -> Result<T, String> {
         let changed = self.hosts[host].change_layout(&mut self.world, change);
         self.flush();

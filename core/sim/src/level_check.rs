@@ -10,7 +10,7 @@ use mews_core::{
         Level,
         items::{self, ItemLevels},
     },
-    placement::history::History,
+    placement::lineage::Lineage,
     rpc,
     store::{Batch, Op, Table},
     table::{
@@ -65,7 +65,7 @@ fn check_history(message: &Message, level: Level) -> CheckResult {
     if !rpc::is_for_node(message) || message.payload.is_empty() {
         return Ok(());
     }
-    History::serialize_encoded(&message.payload, LevelChecker::new(level))
+    Lineage::serialize_encoded(&message.payload, LevelChecker::new(level))
 }
 
 /// Checks a batch, and the rows in it that other nodes may have written or may read.

@@ -96,7 +96,7 @@ pub const WITHHELD_KEY: &[u8] = MetaKey::Withheld.bytes();
 pub const TABLE_REPAIR_KEY: &[u8] = b"repair/tables";
 
 /// Key in [`Table::Meta`] of the number of [held rows](table::key::held_row). Missing if there are none.
-pub const HELD_COUNT_KEY: &[u8] = MetaKey::HeldCount.bytes();
+pub const HELD_COUNT_KEY: &[u8] = MetaKey::DoubtfulCount.bytes();
 
 /// Key in [`Table::Meta`] of the last [`journal`] record that the database contains: a big-endian `u64`, and the ID of
 /// the run that has written it. Zeros instead of the ID mean that the database is complete without a journal. Missing if

@@ -8,8 +8,8 @@ use std::{
 use mews_admin_api::api::{self, GetClusterStatusResponse, ZoneRedundancy};
 use mews_base::{id::NodeId, level::Feature};
 use mews_cluster::placement::{
-    history::{ACTIVE_MAX, ApplyError},
     layout::{Parameters, Redundancy, Role},
+    lineage::{ACTIVE_MAX, ApplyError},
     solve,
 };
 use mews_domain::{

@@ -11,7 +11,7 @@ use mews_base::{id::NodeId, level::Feature};
 use mews_cluster::{
     node::{control, layouts::spare, status::Status},
     options::{Differences, describe_differences},
-    placement::history::{Change, Draft},
+    placement::lineage::{Change, Draft},
     problem::format_ids,
     task::Cx,
     trust::Predecessor,

@@ -12,8 +12,8 @@ use mews_cluster::{
     },
     placement::{
         explain::{BinarySize, LayoutPlan, NodePlan, RoundSize},
-        history::{ApplyError, Draft},
         layout::REPLICATION_MAX,
+        lineage::{ApplyError, Draft},
     },
     problem::{format_id, format_ids},
     task::{Cx, Reason},

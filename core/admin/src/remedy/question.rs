@@ -6,7 +6,7 @@ use mews_admin_api::api::{ChoiceKind, RemedyKind};
 use mews_base::id::NodeId;
 use mews_cluster::{
     node::status::Status,
-    placement::history::{Change, Fork},
+    placement::lineage::{Change, Fork},
     problem::{Problem, Question, format_id, format_ids},
 };
 

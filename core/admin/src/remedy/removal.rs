@@ -12,7 +12,7 @@ use mews_cluster::{
         layouts::spare,
         status::{NodeStatus, Status},
     },
-    placement::history::Change,
+    placement::lineage::Change,
     problem::{format_id, format_ids},
     task::Cx,
     trust::Predecessor,
@@ -202,7 +202,7 @@ fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(),
 pub(crate) struct Loss {
     /// Empty if the other nodes have everything.
     pub lines: Vec<String>,
-    /// See [`Draft::is_forced`](mews_cluster::placement::history::Draft::is_forced).
+    /// See [`Draft::is_forced`](mews_cluster::placement::lineage::Draft::is_forced).
     pub is_forced: bool,
     /// The record of lost writes, if there may be any.
     record: Option<Operation>,

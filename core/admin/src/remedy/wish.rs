@@ -7,7 +7,7 @@ use mews_cluster::{
         layouts::{growth, spare},
         status::Status,
     },
-    placement::history::Change,
+    placement::lineage::Change,
     problem::{Problem, Question, format_ids},
 };
 

@@ -15,7 +15,7 @@ fn keep_nodes(count: u16) -> Status {
     status.parameters.replication = count;
     let roles = status.nodes.iter().map(|node| (node.id, default_role(1 << 30))).collect();
     let layout = compute_layout(None, 1, roles, status.parameters.clone()).expect("a layout");
-    status.history = History::new(ClusterId([1; 16]), layout).into();
+    status.history = Lineage::new(ClusterId([1; 16]), layout).into();
     status
 }
 
@@ -93,7 +93,7 @@ fn copies_are_counted_against_the_wanted_ones() {
     let roles = [(ME, default_role(1 << 30))].into();
     let parameters = status.parameters.clone().with_wish(Parameters::default());
     let layout = compute_layout(None, 1, roles, parameters).expect("a layout");
-    status.history = History::new(ClusterId([1; 16]), layout).into();
+    status.history = Lineage::new(ClusterId([1; 16]), layout).into();
     assert_eq!(get_health(&status).message, "Everything works, with 1 of 3 copies.");
 }
 

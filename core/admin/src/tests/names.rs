@@ -2,7 +2,7 @@
 
 use mews_admin_api::node_names::NodeNames;
 use mews_base::level::Level;
-use mews_cluster::{placement::history::Change, problem::format_id};
+use mews_cluster::{placement::lineage::Change, problem::format_id};
 
 use super::{
     problems::three_nodes,

@@ -19,7 +19,7 @@ pub(super) fn three_nodes() -> Status {
     let role = |zone: &str| Role { zone: zone.to_owned(), ..default_role(1 << 30) };
     let roles = IDS.into_iter().zip(names.map(role)).collect();
     let layout = compute_layout(None, 1, roles, Parameters::default()).expect("a layout");
-    let mut history = History::new(ClusterId([1; 16]), layout);
+    let mut history = Lineage::new(ClusterId([1; 16]), layout);
     for step in [Step::Ack, Step::Sync, Step::Read] {
         for id in IDS {
             history.record_step(step, id, 1);

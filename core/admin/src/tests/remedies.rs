@@ -5,7 +5,7 @@ use mews_base::level::Level;
 use mews_cluster::{
     node::layouts::growth::{Growth, Newcomer, plan_join},
     placement::{
-        history::{Change, Fork, Side},
+        lineage::{Change, Fork, Side},
         trackers::Step,
     },
     problem::{Problem, Subject, code},
@@ -18,11 +18,11 @@ const CELLAR: NodeId = NodeId([8; 32]);
 const SHED: NodeId = NodeId([9; 32]);
 const NEW: [NodeId; 2] = [NodeId([20; 32]), NodeId([21; 32])];
 
-pub(super) fn change_history(status: &mut Status, change: impl FnOnce(&mut History)) {
+pub(super) fn change_history(status: &mut Status, change: impl FnOnce(&mut Lineage)) {
     change(Arc::make_mut(&mut status.history));
 }
 
-pub(super) fn finish_change(history: &mut History) {
+pub(super) fn finish_change(history: &mut Lineage) {
     for node in history.members() {
         for step in [Step::Ack, Step::Sync, Step::Read] {
             history.record_step(step, node, history.version());

@@ -7,7 +7,7 @@ use mews_cluster::{
         gossip::Line,
         layouts::growth::{Growth, Newcomer, plan_join},
     },
-    placement::{history::Change, layout::Redundancy},
+    placement::{layout::Redundancy, lineage::Change},
 };
 
 use super::{
@@ -46,7 +46,7 @@ fn build_cluster(zones: &str, parameters: Parameters) -> Status {
     };
     let roles = zones.chars().enumerate().map(|(number, zone)| (id(number), build_role(zone)));
     let layout = compute_layout(None, 1, roles.collect(), parameters.clone()).expect("a layout");
-    let mut history = History::new(ClusterId([1; 16]), layout);
+    let mut history = Lineage::new(ClusterId([1; 16]), layout);
     history.raise_level(Level::CURRENT);
     finish_change(&mut history);
     let nodes = (0..zones.len()).map(build_node).collect();

@@ -35,7 +35,7 @@ use crate::{
     effect::{EffectId, PeerError},
     job::Job,
     options::{Differences, StoreOptions},
-    placement::history::History,
+    placement::lineage::Lineage,
     problem::code,
     rpc::{self, Origin, Reply, Request},
     task::{Reason, Task},
@@ -49,7 +49,7 @@ use health::Health;
 use jobs::Jobs;
 use layouts::{Layouts, upgrade::Upgrade};
 use membership::{
-    HeldGossip, Membership, ReceivedGossip, links, peers, revocations::watch_access_rows,
+    DeferredGossip, Membership, ReceivedGossip, links, peers, revocations::watch_access_rows,
 };
 use state::ClusterState;
 use status::{NodeStatus, Status};
@@ -59,7 +59,7 @@ pub use effects::{NodeEffect, NodeEvent};
 pub use flow::{
     PEER_REQUESTS_MAX, REQUESTS_MAX, deliveries, loads, lookups, pace, turnover, uplink,
 };
-pub use health::{WatchReport, metrics_history, quota_watch, salvage};
+pub use health::{WatchReport, metrics_series, quota_watch, salvage};
 pub use layouts::upgrade::UpgradeObstacle;
 pub use links::LinkId;
 pub use membership::{Meeting, RelayLeg, SMALL_SEGMENT, Ticket, gossip};
@@ -283,7 +283,7 @@ impl Node {
             Ok(_) => return rpc::encode_error(PeerError::Malformed),
             Err(error) => return rpc::encode_error(error),
         };
-        self.handle_gossip(now, HeldGossip { link, gossip, history: message.payload.clone() });
+        self.handle_gossip(now, DeferredGossip { link, gossip, history: message.payload.clone() });
         self.end_hearing_if_due(now);
         self.jobs.report_lag(&mut self.cluster);
         let reply = match self.cluster.membership.peer_of(link) {
@@ -299,7 +299,11 @@ impl Node {
         reply
     }
 
-    fn handle_gossip(&mut self, now: Now, HeldGossip { link, gossip, history }: HeldGossip) {
+    fn handle_gossip(
+        &mut self,
+        now: Now,
+        DeferredGossip { link, gossip, history }: DeferredGossip,
+    ) {
         let summary = self.cluster.layouts.summary();
         let effects = &mut self.cluster.effects;
         let received =
@@ -342,7 +346,7 @@ impl Node {
     }
 
     /// The layouts, as known to this node.
-    pub fn history(&self) -> &History {
+    pub fn history(&self) -> &Lineage {
         self.cluster.history()
     }
 
@@ -359,7 +363,7 @@ impl Node {
     pub fn change_layout<T, E>(
         &mut self,
         now: Now,
-        change: impl FnOnce(&mut History) -> Result<T, E>,
+        change: impl FnOnce(&mut Lineage) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut changed = self.history().clone();
         let result = change(&mut changed);
@@ -444,7 +448,7 @@ impl Node {
             self.cluster.layouts.summary(),
             &mut self.cluster.effects,
         );
-        self.health.metrics_history.handle_timeout(now, &self.cluster.view.metrics);
+        self.health.metrics_series.handle_timeout(now, &self.cluster.view.metrics);
         self.reconcile(now);
         self.trust.close_old_guests(now, &mut self.cluster);
         self.health.report_slowness_if_due(now, &mut self.cluster);
@@ -565,7 +569,7 @@ impl Node {
             }
         };
         sooner(self.cluster.layouts.next_timeout(), "saving the layout");
-        sooner(Some(self.health.metrics_history.next_timeout()), "history of metrics");
+        sooner(Some(self.health.metrics_series.next_timeout()), "history of metrics");
         sooner(self.jobs.find_stale_deadline(&self.cluster), "jobs of an older layout");
         if let Some((at, job)) = self.jobs.schedule.find_next_job() {
             sooner(Some(at), job.name());

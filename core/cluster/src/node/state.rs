@@ -15,7 +15,7 @@ use super::{
     peers::PeerState,
 };
 use crate::{
-    placement::{history::History, layout::Parameters},
+    placement::{layout::Parameters, lineage::Lineage},
     task::Task,
     trust::{Keyring, KeyringFile},
     view::{Peer, Replicas, SlowRates, View},
@@ -70,7 +70,7 @@ impl ClusterState {
         Arc::make_mut(&mut self.view)
     }
 
-    pub(super) fn history(&self) -> &History {
+    pub(super) fn history(&self) -> &Lineage {
         self.layouts.working()
     }
 

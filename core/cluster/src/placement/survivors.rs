@@ -2,7 +2,7 @@
 
 use mews_base::id::NodeId;
 
-use super::history::History;
+use super::lineage::Lineage;
 
 /// Partitions by the number of their copies on the remaining nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct Survivors {
 
 impl Survivors {
     /// Counts the copies that reads use. Copies on a node that is not `complete` do not count.
-    pub fn count(history: &History, lost: &[NodeId], complete: impl Fn(NodeId) -> bool) -> Self {
+    pub fn count(history: &Lineage, lost: &[NodeId], complete: impl Fn(NodeId) -> bool) -> Self {
         let Some(layout) = history.layout(history.read_version()) else { return Self::default() };
         let replication = usize::from(layout.parameters.replication);
         let mut copies = vec![0; replication + 1];

@@ -3,7 +3,7 @@
 use super::{Problem, Subject, code, format_id};
 use crate::{
     node::status::{Machine, NodeStatus, Status},
-    placement::history::Side,
+    placement::lineage::Side,
 };
 
 pub(super) fn find_problems(status: &Status) -> impl Iterator<Item = Problem> {

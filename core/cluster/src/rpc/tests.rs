@@ -12,7 +12,7 @@ use mews_store::{
 use proptest::prelude::*;
 
 use super::*;
-use crate::node::gossip::{Condition, HistoryDigest, Known, NodeInfo, Space};
+use crate::node::gossip::{Condition, Known, LineageDigest, NodeInfo, Space};
 
 const NODE: NodeId = NodeId([1; 32]);
 const HASH: Hash = Hash([2; 32]);
@@ -67,7 +67,7 @@ fn sample_gossip() -> Gossip {
             ..Known::default()
         }],
         missed_write: true,
-        history_digest: Some(HistoryDigest([9; 16])),
+        history_digest: Some(LineageDigest([9; 16])),
         layouts_hash: None,
         receiver_progress: 0,
         process: None,

@@ -8,7 +8,7 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{
-    placement::{history::History, layout::Layout},
+    placement::{layout::Layout, lineage::Lineage},
     view::Consistency,
 };
 use mews_store::{
@@ -28,7 +28,7 @@ pub struct SourceFacts {
     pub path: String,
     /// `None` for a snapshot outside of its node's directories.
     pub node: Option<NodeId>,
-    pub history: Option<History>,
+    pub history: Option<Lineage>,
     /// The cluster that the database itself records. Those of earlier releases record none.
     pub origin: Option<ClusterId>,
     /// Set if the operator has named a snapshot: its time.
@@ -82,7 +82,7 @@ impl SourceFacts {
     }
 
     fn cluster(&self) -> Option<ClusterId> {
-        self.history.as_ref().and_then(History::cluster).or(self.origin)
+        self.history.as_ref().and_then(Lineage::cluster).or(self.origin)
     }
 
     /// Everything that the operator should know about this source.
@@ -121,7 +121,7 @@ pub fn prove_complete(sources: &[SourceFacts], consistency: Consistency) -> Resu
     if sources.iter().any(|source| source.has_all_partitions && source.defects.is_empty()) {
         return Ok(());
     }
-    let mut history = History::default();
+    let mut history = Lineage::default();
     for other in sources.iter().filter_map(|source| source.history.as_ref()) {
         history.merge(other).map_err(|error| format!("a layout {error}"))?;
     }
@@ -158,7 +158,7 @@ struct Gap {
     helpful_nodes: Vec<String>,
 }
 
-fn find_gap(sources: &[SourceFacts], history: &History, layout: &Layout, mode: Consistency) -> Gap {
+fn find_gap(sources: &[SourceFacts], history: &Lineage, layout: &Layout, mode: Consistency) -> Gap {
     // The only node of a new cluster has all rows even before its first sync.
     let synced_min = u64::from(layout.roles.len() == 1);
     let vouches = |source: &&SourceFacts| {

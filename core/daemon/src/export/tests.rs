@@ -8,8 +8,8 @@ use mews_base::{
 use mews_cluster::{
     node::layouts::default_role,
     placement::{
-        history::History,
         layout::{Layout, Parameters},
+        lineage::Lineage,
     },
     view::{Consistency, EncryptionKey},
 };
@@ -260,7 +260,7 @@ fn make_cluster(count: u8) -> Vec<SourceFacts> {
         wanted_zones: None,
         is_one_copy_unchosen: false,
     };
-    let history = Some(History::new(ClusterId([1; 16]), layout));
+    let history = Some(Lineage::new(ClusterId([1; 16]), layout));
     let facts = SourceFacts { history, synced_version: 1, ..SourceFacts::default() };
     storage.into_iter().map(|node| SourceFacts { node: Some(node), ..facts.clone() }).collect()
 }

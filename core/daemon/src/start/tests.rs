@@ -1,7 +1,7 @@
 //! A table of starts: the facts, the steps in their order, and the refusal.
 
 use mews_base::id::{ClusterId, NodeId};
-use mews_cluster::placement::{history::History, layout::Parameters};
+use mews_cluster::placement::{layout::Parameters, lineage::Lineage};
 use mews_store::redb::salvage::SalvageLoss;
 
 use super::*;
@@ -130,7 +130,7 @@ const ADOPT: Change = |disks| disks.facts.adopt_data = true;
 const SERVE: Change = |disks| disks.facts.purpose = Purpose::Serve;
 const RESTORE: Change = |disks| disks.facts.purpose = Purpose::Restore;
 const IN_CLUSTER: Change = |disks| {
-    let mut history = History::decode(disks.facts.layout.as_ref().unwrap()).unwrap();
+    let mut history = Lineage::decode(disks.facts.layout.as_ref().unwrap()).unwrap();
     let now = disks.facts.now;
     history.stage_role(OTHER_NODE, Some(layouts::default_role(1)), now).unwrap();
     history.stage_parameters(Parameters { replication: 2, ..Parameters::default() }, now).unwrap();
@@ -400,6 +400,6 @@ fn a_start_that_meets_damage_salvages_once_if_other_nodes_have_copies() {
     };
     assert_eq!(count_salvages(&disks.facts), 0);
     let layout = mews_cluster::testing::build_layout(1, 3, |_| vec![0, 1, 2]);
-    disks.facts.layout = Some(History::new(CLUSTER, layout).encode());
+    disks.facts.layout = Some(Lineage::new(CLUSTER, layout).encode());
     assert_eq!(count_salvages(&disks.facts), 1);
 }

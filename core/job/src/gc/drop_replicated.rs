@@ -32,7 +32,7 @@ use mews_store::{
 
 use crate::{
     commit_local, commit_quorum, get_row, malformed_key, remove_op, rest_after_page,
-    sync::held_rows,
+    sync::doubtful_rows,
 };
 
 /// Data or an upload: both have rows under an id at a position, and an intent there.
@@ -252,10 +252,10 @@ impl DataRef<'_> {
             self.complete_proposals(&holders, kind).await?;
             // An old snapshot may have the open intent of data whose object is held back.
             let hidden = match kind {
-                DataKind::Data(_) => held_rows::find_hidden_rows(cx, position).await?,
+                DataKind::Data(_) => doubtful_rows::find_hidden_rows(cx, position).await?,
                 DataKind::Upload(_) => None,
             };
-            in_use = hidden == Some(held_rows::HiddenRows::Held)
+            in_use = hidden == Some(doubtful_rows::HiddenRows::Held)
                 || self.is_used_by_any(&cx.view().ring.possible_holders(position), kind).await?;
             if !in_use && hidden.is_some() {
                 // The doubt ends with the salvage, but either verdict is final.

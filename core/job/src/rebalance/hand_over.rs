@@ -8,7 +8,7 @@
 //! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all of them lack either
 //! never reached them, or was deleted. A young one never reached them, and is sent to them. An older one is not sent,
 //! because that might revive a deleted object. The [judge] decides whether it goes, or is
-//! [held back](held_rows).
+//! [held back](doubtful_rows).
 //!
 //! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and even an old row is
 //! sent. But then its data must be there. If no holder's row names old data, the write was not acknowledged by a write
@@ -49,7 +49,7 @@ use crate::{
     repair::{self, refs, withheld},
     rest_after_page,
     sync::{
-        held_rows,
+        doubtful_rows,
         judge::{self, Judge, Testimony, Verdict},
     },
 };
@@ -289,7 +289,7 @@ impl HandOver<'_> {
             let ops = deleted.iter().map(|row| Op::Forget { table, key: row.key.clone() });
             commit_local(self.cx, ops.collect()).await?;
         }
-        held_rows::hold_back(self.cx, table, &doubtful).await?;
+        doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
         Ok(())
     }

@@ -37,7 +37,7 @@ use crate::{
     JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
     repair::withheld,
     rest_after_page,
-    sync::{held_rows, judge::Judge},
+    sync::{doubtful_rows, judge::Judge},
 };
 
 /// Tables whose rows are removed once they are handed over. Inline payloads go with their objects.
@@ -124,7 +124,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if view.keeps_copies && !clean && row.ended.is_some() {
         return Ok(JobOutcome::Done);
     }
-    let held = held_rows::count_rows(cx).await?;
+    let held = doubtful_rows::count_rows(cx).await?;
     let is_withholding = withheld::is_withholding(cx).await?;
     if (held == 0 && row.hand_over.held > 0) || (!is_withholding && row.hand_over.damaged > 0) {
         row.hand_over = HandOverProgress::default();
@@ -164,7 +164,7 @@ async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, Peer
     let oldest = cx.view().ring.oldest();
     let clean_version = read_clean_version(cx).await?;
     let row = OffloadRow { version, oldest, restore: true, clean_version, ..OffloadRow::default() };
-    while held_rows::publish_page(cx, PROGRESS_ROW.set_op(&row)).await? {
+    while doubtful_rows::publish_page(cx, PROGRESS_ROW.set_op(&row)).await? {
         if slice.is_over(cx) {
             return Ok(JobOutcome::Paused);
         }

@@ -27,7 +27,7 @@ use mews_store::{
 use super::{RepairRun, is_first_holder, read_damage_count};
 use crate::{
     PAGE_ROWS, commit_if, commit_local, parse_position, repair::encryption_keys, scan_from,
-    scan_meta, sync::held_rows,
+    scan_meta, sync::doubtful_rows,
 };
 
 impl RepairRun<'_> {
@@ -108,7 +108,7 @@ impl RepairRun<'_> {
 /// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
 async fn forget_unused_keys(cx: &Cx) -> Result<(), PeerError> {
     // These rows may need any key.
-    if read_damage_count(cx).await?.is_some() || held_rows::count_rows(cx).await? > 0 {
+    if read_damage_count(cx).await?.is_some() || doubtful_rows::count_rows(cx).await? > 0 {
         return Ok(());
     }
     for (key, _) in scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {

@@ -23,7 +23,7 @@ use crate::{
         reference_check::{self, IdKind},
     },
     malformed_key, parse_position,
-    sync::held_rows,
+    sync::doubtful_rows,
 };
 
 /// Ids gathered at a time, of 16 bytes each. For each such group, all rows of the position are read once.
@@ -122,7 +122,8 @@ async fn remove_referenced(
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
     // First, because a row that is published meanwhile is then found in its table.
-    if table == Table::Object && !ids.is_empty() && held_rows::has_rows_at(cx, position).await? {
+    if table == Table::Object && !ids.is_empty() && doubtful_rows::has_rows_at(cx, position).await?
+    {
         ids.clear();
     }
     for holder in cx.view().ring.possible_holders(position) {

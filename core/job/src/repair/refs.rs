@@ -29,7 +29,7 @@ use crate::{
         intents,
     },
     malformed_key, parse_block_ref, parse_position, run_concurrently, scan_from,
-    sync::held_rows,
+    sync::doubtful_rows,
 };
 
 const CONCURRENT_READS: usize = 16;
@@ -117,7 +117,7 @@ async fn is_dropped(listed: DataRef<'_>) -> Result<bool, PeerError> {
     let DataRef { cx, position, id } = listed;
     match read_remains(listed, &cx.view().ring.possible_holders(position)).await? {
         // A node that is no holder may have the list of a held row.
-        DataRemains::Nothing => Ok(!held_rows::has_rows_at(cx, position).await?),
+        DataRemains::Nothing => Ok(!doubtful_rows::has_rows_at(cx, position).await?),
         DataRemains::Unfinished(intent) => {
             let referrer = intents::find_stale_referrer(cx.view(), cx.now(), id, intent);
             let Some(referrer) = referrer else { return Ok(false) };

@@ -15,7 +15,7 @@
 //! References to blocks are removed only if no holder lists their data either, so that no remaining object loses its
 //! blocks.
 //!
-//! An object or upload that is in doubt is [held back](super::held_rows) for the operator.
+//! An object or upload that is in doubt is [held back](super::doubtful_rows) for the operator.
 //!
 //! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
 //! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
@@ -50,7 +50,7 @@ use mews_store::{
 use super::{
     SyncError, SyncRun,
     compare::{PositionRange, key_range, split_positions},
-    held_rows,
+    doubtful_rows,
     judge::{self, Judge, Testimony, Verdict},
 };
 use crate::{
@@ -248,7 +248,7 @@ impl SyncRun<'_> {
             self.remove_rows(&deleted).await?;
             let doubtful: Vec<_> =
                 doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
-            held_rows::hold_back(self.cx, table, &doubtful).await?;
+            doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
             held += doubtful.len();
             for (node, keys) in earlier {
                 self.fetch_rows(node, table, keys, 1).await?;

@@ -15,7 +15,7 @@
 mod changes;
 mod compare;
 mod deleted;
-pub mod held_rows;
+pub mod doubtful_rows;
 pub(super) mod judge;
 mod objects;
 mod origin;

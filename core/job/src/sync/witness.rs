@@ -8,7 +8,7 @@ use mews_domain::{
 };
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
-use super::{Coverage, SyncRun, held_rows, origin};
+use super::{Coverage, SyncRun, doubtful_rows, origin};
 use crate::{commit_local, merge_op, rebalance::offload, watch};
 
 /// See [`Witness::compared`].
@@ -95,7 +95,7 @@ impl SyncRun<'_> {
         Ok(self.is_complete()
             && self.has_pulled_from_all()
             && offload::read_clean_version(self.cx).await? >= self.cx.view().ring.version()
-            && held_rows::count_rows(self.cx).await? == 0)
+            && doubtful_rows::count_rows(self.cx).await? == 0)
     }
 
     /// The records of the other members. A time in the future is from a wrong clock, and would cover future losses.

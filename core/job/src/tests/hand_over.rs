@@ -268,7 +268,7 @@ fn publishing_held_rows_hands_them_over_with_their_blocks() {
 #[test]
 fn discarding_held_rows_lets_a_removed_node_drain() {
     let (mut cluster, block) = return_with_an_object_in_doubt();
-    let discarded = cluster.run_flow(0, |cx| async move { held_rows::discard_rows(&cx).await });
+    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
     assert_eq!(discarded, Ok(2));
     cluster.run_jobs_for_hours(3);
     let progress = cluster.run_to_end(0, Job::Offload).offloaded;

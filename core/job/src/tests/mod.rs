@@ -75,7 +75,7 @@ use mews_store::{
 };
 
 use super::*;
-use crate::sync::held_rows;
+use crate::sync::doubtful_rows;
 
 const DELAYS: DeletionDelays =
     DeletionDelays { block: Duration::from_secs(600), tombstone: Duration::from_secs(24 * 3600) };
@@ -185,12 +185,12 @@ impl ClusterJobs for Cluster {
     }
 
     fn count_held(&mut self, at: usize) -> u64 {
-        self.run_flow(at, |cx| async move { held_rows::count_rows(&cx).await }).unwrap()
+        self.run_flow(at, |cx| async move { doubtful_rows::count_rows(&cx).await }).unwrap()
     }
 
     fn publish_held(&mut self, at: usize) {
         let requested =
-            self.run_flow(at, |cx| async move { held_rows::request_publication(&cx).await });
+            self.run_flow(at, |cx| async move { doubtful_rows::request_publication(&cx).await });
         assert_eq!(requested, Ok(true));
         assert_ne!(self.run(at, Job::Offload), JobOutcome::Paused);
         assert_eq!(self.count_held(at), 0);

@@ -128,7 +128,7 @@ fn a_bucket_with_held_objects_is_not_empty() {
 #[test]
 fn held_objects_are_listed_by_bucket_and_key() {
     let mut cluster = restore_into_new_cluster(true);
-    let listed = cluster.run_flow(2, |cx| async move { held_rows::list_names(&cx, &[]).await });
+    let listed = cluster.run_flow(2, |cx| async move { doubtful_rows::list_names(&cx, &[]).await });
     let (names, next) = listed.unwrap();
     let keys: Vec<&str> = names.iter().map(|name| name.key.as_str()).collect();
     assert_eq!((keys, next), (vec!["key", "new"], None));

@@ -2,7 +2,7 @@
 
 use mews_base::id::{BucketId, ClusterId};
 use mews_cluster::placement::{
-    history::History, layout::Layout, survivors::Survivors, trackers::Step as Tracker,
+    layout::Layout, lineage::Lineage, survivors::Survivors, trackers::Step as Tracker,
 };
 use mews_store::table::{
     self,
@@ -17,15 +17,15 @@ fn paired_layout() -> Layout {
     build_layout(1, 4, |partition| if partition < 128 { vec![0, 1] } else { vec![2, 3] })
 }
 
-fn synced_history(layout: &Layout) -> History {
-    let mut history = History::new(ClusterId([1; 16]), layout.clone());
+fn synced_history(layout: &Layout) -> Lineage {
+    let mut history = Lineage::new(ClusterId([1; 16]), layout.clone());
     for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
         (0..4).for_each(|index| assert!(history.record_step(step, node_id(index), 1)));
     }
     history
 }
 
-fn adopt_history(host: &mut Host, history: &History) {
+fn adopt_history(host: &mut Host, history: &Lineage) {
     let view = host.view_mut();
     let me = view.node;
     let active: Vec<&Layout> = history.active().map(AsRef::as_ref).collect();
@@ -39,9 +39,9 @@ fn adopt_history(host: &mut Host, history: &History) {
 }
 
 /// Three nodes with a copy of everything, which go on without those that are lost.
-fn cluster_without(lost: &[usize]) -> (Cluster, History) {
+fn cluster_without(lost: &[usize]) -> (Cluster, Lineage) {
     let mut cluster = fully_replicated(3);
-    let mut history = History::new(ClusterId([1; 16]), build_layout(1, 3, |_| vec![0, 1, 2]));
+    let mut history = Lineage::new(ClusterId([1; 16]), build_layout(1, 3, |_| vec![0, 1, 2]));
     for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
         (0..3).for_each(|index| assert!(history.record_step(step, node_id(index), 1)));
     }

@@ -25,8 +25,8 @@ use mews_domain::{
 use mews_store::{Op, Table, claim, key_use, table::names::MetaKey};
 
 use crate::{
-    JobOutcome, PAGE_ROWS, commit_local, keep, repair, scan_meta, snapshot::daily, sync::held_rows,
-    variables,
+    JobOutcome, PAGE_ROWS, commit_local, keep, repair, scan_meta, snapshot::daily,
+    sync::doubtful_rows, variables,
 };
 
 /// When this node gave up nodes that may have had the only copies of recent writes. It stays until the operator
@@ -104,7 +104,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
     let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx).await?).collect();
     notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
-    let held_rows = held_rows::count_rows(cx).await?;
+    let held_rows = doubtful_rows::count_rows(cx).await?;
     // A failure must not hide the other findings.
     let holds = daily::review_holds(cx).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();

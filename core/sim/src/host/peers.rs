@@ -6,7 +6,7 @@ use mews_core::{
     effect::{Completion, EffectId, PeerEffect, PeerError},
     id::NodeId,
     node::{LinkId, NodeEvent, PeerResponse, StateFile, Ticket, control::Command},
-    placement::{history::History, trackers::Step},
+    placement::{lineage::Lineage, trackers::Step},
     rpc::{self, ExpectedReply, Origin},
     wire::{Message, Rates},
 };
@@ -27,7 +27,7 @@ impl Host {
     pub fn change_layout<T>(
         &mut self,
         world: &mut World,
-        change: impl FnOnce(&mut History) -> Result<T, String>,
+        change: impl FnOnce(&mut Lineage) -> Result<T, String>,
     ) -> Result<T, String> {
         let now = self.now(world);
         let process = self.process.as_mut().ok_or("the host is down")?;
@@ -150,7 +150,7 @@ impl Host {
     /// With [`PlantedFault::AdoptedRecovery`], each recovery that calls this node lost looks like the operator's choice.
     fn forge_gossip(&self, mut message: Message) -> Message {
         if self.options.fault == Some(PlantedFault::AdoptedRecovery)
-            && let Ok(mut history) = History::decode(&message.payload)
+            && let Ok(mut history) = Lineage::decode(&message.payload)
             && let Some(since) = history.lost_since(self.node)
         {
             history.record_step(Step::Ack, self.node, since);

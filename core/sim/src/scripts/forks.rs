@@ -6,7 +6,7 @@ use mews_core::{
     admin_api::call::Call,
     effect::{Effect, PeerEffect},
     id::NodeId,
-    job::sync::held_rows,
+    job::sync::doubtful_rows,
     node::{control, status::Status},
     placement::layout::ParametersChange,
     store::{HELD_COUNT_KEY, Op, Read, Table, digest::FullRow},
@@ -217,7 +217,7 @@ impl Stress {
             return;
         };
         let publish = |cx| async move {
-            held_rows::request_publication(&cx).await.expect("its database works");
+            doubtful_rows::request_publication(&cx).await.expect("its database works");
         };
         self.cluster.start_task(host, Task::new("publish", self.rng.seed(), view, publish));
     }

@@ -62,7 +62,7 @@ key_table! {
         /// Exists if a layout change has continued without a damaged row that no other node has.
         Withheld = "withheld",
         /// The number of held rows.
-        HeldCount = "held",
+        DoubtfulCount = "held",
         /// Exists while the held rows return to their tables.
         Publish = "publish",
         /// The cluster from which the rows are.

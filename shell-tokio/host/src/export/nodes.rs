@@ -25,7 +25,7 @@ use mews_core::{
         start::replay_journal,
     },
     id::Hash,
-    placement::history::History,
+    placement::lineage::Lineage,
     store::{
         apply::DeletionDelays,
         redb::{Db, OpenError},
@@ -261,7 +261,7 @@ impl StoppedNodes {
         });
         let node = key.map(|key| key.id()).or(owner.map(|owner| owner.node));
         let history =
-            self.read_optional(&home.join(plan::LAYOUT_FILE), |it| History::decode(it).ok());
+            self.read_optional(&home.join(plan::LAYOUT_FILE), |it| Lineage::decode(it).ok());
         // A database far from any node is a snapshot that was copied there.
         let snapshot_time = snapshot_time.or(node.is_none().then_some(modified));
         let path = given.to_owned();

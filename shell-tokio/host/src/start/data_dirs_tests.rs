@@ -8,7 +8,7 @@ use mews_core::{
     effect::{SnapshotCommand, SnapshotId},
     id::{ClusterId, NodeId},
     node::layouts,
-    placement::{history::History, layout::Parameters},
+    placement::{layout::Parameters, lineage::Lineage},
     time::Timestamp,
 };
 
@@ -23,7 +23,7 @@ use super::{
 use crate::disk::monitor::stat_file_system;
 
 fn keep_two_copies(home: &TestHome) {
-    let mut history = History::default();
+    let mut history = Lineage::default();
     let now = Timestamp(1000);
     for node in [read_owner(&home.setup().metadata_dir).unwrap().node, NodeId([9; 32])] {
         history.stage_role(node, Some(layouts::default_role(1 << 30)), now).unwrap();

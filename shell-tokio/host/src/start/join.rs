@@ -19,7 +19,7 @@ use mews_core::{
     },
     effect::PeerError,
     node::{Contact, SMALL_SEGMENT, StateFile},
-    placement::history::History,
+    placement::lineage::Lineage,
     rpc::{self, Reply, Request},
     seed::Seed,
     trust::{JoinRequest, Welcome},
@@ -153,11 +153,11 @@ async fn fetch_secrets<R: Runtime>(
     let path = meta.join(plan::NODE_KEY);
     let key = NodeKey::from_text(&read_or_create_random(&path)?);
     let key = key.ok_or_else(|| StartupError::NodeKey { path: path.display().to_string() })?;
-    let history = files.load()?.layout.map(|bytes| History::decode(&bytes)).transpose();
+    let history = files.load()?.layout.map(|bytes| Lineage::decode(&bytes)).transpose();
     let path = files.path(StateFile::Layout).display().to_string();
     let history = history.map_err(|reason| StartupError::InvalidLayout { path, reason })?;
     let has_role = history.as_ref().is_some_and(|history| history.role(key.id()).is_some());
-    let cluster = match history.as_ref().and_then(History::cluster) {
+    let cluster = match history.as_ref().and_then(Lineage::cluster) {
         Some(cluster) => Some(cluster),
         None => read_origin(meta)?,
     };

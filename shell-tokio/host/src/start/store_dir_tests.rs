@@ -14,7 +14,7 @@ use mews_core::{
     effect::{SnapshotCommand, SnapshotId},
     id::{ClusterId, Hash, NodeId},
     node::{Api, StateFile, layouts},
-    placement::{history::History, layout::Parameters, trackers::Step},
+    placement::{layout::Parameters, lineage::Lineage, trackers::Step},
     store::{Batch, Op, SYNCED_LAYOUT_KEY, Table, key_use},
     table,
     time::Timestamp,
@@ -104,7 +104,7 @@ fn two_node_layout(me: NodeId) -> Vec<u8> {
     let other = NodeId([9; 32]);
     let alone =
         layouts::encode_first_layout(me, layouts::default_role(1 << 30), ClusterId([3; 16]));
-    let mut history = History::decode(&alone).expect("it is one");
+    let mut history = Lineage::decode(&alone).expect("it is one");
     let now = Timestamp(1000);
     history.stage_role(other, Some(layouts::default_role(1 << 30)), now).expect("staged");
     let two = Parameters { replication: 2, ..Parameters::default() };

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use mews_core::{daemon::plan, level::Level, placement::history::History, release::VERSION};
+use mews_core::{daemon::plan, level::Level, placement::lineage::Lineage, release::VERSION};
 use serde_json::Value;
 
 use super::{ADMIN_TOKEN, Cluster, ExtraConfig, restarts::keep_clients_busy};
@@ -173,7 +173,7 @@ fn a_rolling_upgrade_fails_no_request() {
 /// Sets the level in the saved layout of a stopped node, as if its cluster had never had a higher one.
 fn lower_level(node: &Daemon, level: Level) {
     let file = node.dir().join(plan::META_DIR).join(plan::LAYOUT_FILE);
-    let mut history = History::decode(&fs::read(&file).expect("a file")).expect("a layout");
+    let mut history = Lineage::decode(&fs::read(&file).expect("a file")).expect("a layout");
     history.cap_levels(level);
     fs::write(file, history.encode()).expect("a writable file");
 }

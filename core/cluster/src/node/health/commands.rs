@@ -7,7 +7,7 @@ use mews_store::block::status::ErrorRecord;
 
 use super::{
     WatchReport,
-    metrics_history::MetricsSample,
+    metrics_series::MetricsSample,
     quota_watch::{ActiveQuotas, QuotaSample},
 };
 use crate::{
@@ -33,13 +33,13 @@ impl Command for ReadStatus {
 
 /// Asks for the metrics of the last day.
 #[derive(Debug)]
-pub struct ReadMetricsHistory;
+pub struct ReadMetricsSeries;
 
-impl Command for ReadMetricsHistory {
+impl Command for ReadMetricsSeries {
     type Answer = Vec<MetricsSample>;
 
     fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
-        node.health.metrics_history.samples()
+        node.health.metrics_series.samples()
     }
 }
 

@@ -6,7 +6,7 @@ mod disk_report;
 pub(super) mod disks;
 mod filling;
 mod line_watch;
-pub mod metrics_history;
+pub mod metrics_series;
 mod problems;
 pub mod quota_watch;
 pub mod salvage;
@@ -34,7 +34,7 @@ use certificates::Certificates;
 use disks::Disks;
 use filling::FillingDisks;
 use line_watch::LineWatch;
-use metrics_history::MetricsHistory;
+use metrics_series::MetricsSeries;
 pub(super) use problems::Problems;
 use quota_watch::QuotaWatch;
 use slowness::Slowness;
@@ -59,7 +59,7 @@ pub(super) struct Health {
     pub(super) problems: Problems,
     pub(super) disks: Disks,
     pub(super) certificates: Certificates,
-    pub(super) metrics_history: MetricsHistory,
+    pub(super) metrics_series: MetricsSeries,
     filling: FillingDisks,
     quotas: QuotaWatch,
     slowness: Slowness,
@@ -76,7 +76,7 @@ impl Health {
             problems: Problems::default(),
             disks: Disks::default(),
             certificates: Certificates::default(),
-            metrics_history: MetricsHistory::new(now),
+            metrics_series: MetricsSeries::new(now),
             filling: FillingDisks::default(),
             quotas: QuotaWatch::default(),
             slowness: Slowness::default(),

@@ -192,7 +192,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        placement::history::{Change, History},
+        placement::lineage::{Change, Lineage},
         testing::{build_layout, create_single_node, node_id},
     };
 
@@ -206,7 +206,7 @@ mod tests {
         Status {
             node: node_id(1),
             nodes: (0..3).map(node).collect(),
-            history: History::new(ClusterId([7; 16]), build_layout(1, 3, |_| vec![0, 1, 2])).into(),
+            history: Lineage::new(ClusterId([7; 16]), build_layout(1, 3, |_| vec![0, 1, 2])).into(),
             ..create_single_node(Now::default()).status(Now::default())
         }
     }

@@ -12,8 +12,8 @@ use crate::{
     node::{Node, control::Command, peers::PeerState, state::ClusterState},
     placement::{
         explain::LayoutPlan,
-        history::{ApplyError, Draft, Resolution, StageError},
         layout::{Parameters, ParametersChange, Role},
+        lineage::{ApplyError, Draft, Resolution, StageError},
     },
 };
 
@@ -192,7 +192,7 @@ impl Command for Apply {
     }
 }
 
-/// Ends a fork. The caller has [computed](crate::placement::history::Fork::resolve) this from the status.
+/// Ends a fork. The caller has [computed](crate::placement::lineage::Fork::resolve) this from the status.
 #[derive(Debug)]
 pub struct EndFork(pub Resolution);
 

@@ -9,8 +9,8 @@ use super::{
     commands::{CommandError, DEAD_AFTER},
 };
 use crate::node::membership::{Membership, PeerSide};
-use crate::placement::history::{
-    ApplyError, ClusterMismatch, Fork, History, Relation, Resolution, Side,
+use crate::placement::lineage::{
+    ApplyError, ClusterMismatch, Fork, Lineage, Relation, Resolution, Side,
 };
 
 impl Layouts {
@@ -59,7 +59,7 @@ impl Layouts {
         &self,
         now: Now,
         peer: NodeId,
-        theirs: &History,
+        theirs: &Lineage,
         membership: &mut Membership,
     ) -> bool {
         let history = self.working();
@@ -82,13 +82,13 @@ impl Layouts {
     }
 
     /// Whether a peer that lacks a recovery has no reason to refuse it.
-    fn is_expected_to_follow(&self, peer: NodeId, theirs: &History) -> bool {
+    fn is_expected_to_follow(&self, peer: NodeId, theirs: &Lineage) -> bool {
         let mut losses = self.working().list_losses_unknown_to(theirs);
         losses.all(|(node, _)| node != peer) && !theirs.has_diverged_from(self.working())
     }
 
     /// Adopts the history that the operator has chosen. A merge would mix the layouts of both sides.
-    fn adopt_chosen(&mut self, chosen: &History, from: NodeId) -> Result<(), ClusterMismatch> {
+    fn adopt_chosen(&mut self, chosen: &Lineage, from: NodeId) -> Result<(), ClusterMismatch> {
         if chosen.is_left_out(self.me) {
             log::warn!(
                 "the other side of the fork continues, with layout version {}. This node has no \
@@ -125,7 +125,7 @@ impl Layouts {
         let nodes = membership.up_peers().map(|(id, _)| id).chain([self.me]).collect();
         let mut fork = Fork { sides: vec![Side { history, nodes }] };
         // A side that has the decision has ended the fork, and only waits for the others to learn it.
-        let is_decided = |id: NodeId, theirs: &History| {
+        let is_decided = |id: NodeId, theirs: &Lineage| {
             matches!(theirs.compare(self.working(), id), Relation::Chosen | Relation::Same)
         };
         for (id, theirs) in others.filter(|(id, theirs)| !is_decided(*id, theirs)) {

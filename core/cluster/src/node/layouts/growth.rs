@@ -8,8 +8,8 @@ use super::spare::list_staged_newcomers;
 use crate::node::status::Status;
 use crate::placement::{
     explain::LayoutPlan,
-    history::{ApplyError, Change, Draft, History},
     layout::{DEFAULT_ZONE, Layout, Role},
+    lineage::{ApplyError, Change, Draft, Lineage},
 };
 
 /// The copies that a store of one node gets, unless the operator has chosen a number.
@@ -40,23 +40,23 @@ pub enum Growth {
 }
 
 /// The only storage node of a store whose one copy nobody has chosen.
-fn find_founder(history: &History) -> Option<(NodeId, &Role)> {
+fn find_founder(history: &Lineage) -> Option<(NodeId, &Role)> {
     history.current()?.find_unchosen_holder()
 }
 
 /// The copies towards which joins work: the wanted ones, or three if nobody has chosen any.
-pub fn find_goal(history: &History) -> u16 {
+pub fn find_goal(history: &Lineage) -> u16 {
     if find_founder(history).is_some() { DEFAULT_COPIES } else { history.wanted_copies() }
 }
 
 /// Whether nothing is staged but the roles of new storage nodes.
-pub fn has_only_newcomers_staged(history: &History) -> bool {
+pub fn has_only_newcomers_staged(history: &Lineage) -> bool {
     let staged = history.staged();
     staged.parameters().is_none() && staged.roles().count() == list_staged_newcomers(history).len()
 }
 
 /// Whether the staged changes would spread the only copy of each object over more nodes.
-pub fn spreads_only_copy(history: &History) -> bool {
+pub fn spreads_only_copy(history: &Lineage) -> bool {
     let (roles, proposed) = history.proposed();
     let stores = roles.values().filter(|role| role.capacity.is_some()).count();
     is_spreading(history.current().map(AsRef::as_ref), proposed.replication, stores)
@@ -88,7 +88,7 @@ pub fn choose_copies(status: &Status, wanted: u16, new: BTreeMap<NodeId, Option<
 }
 
 /// Whether a change makes more copies than the newest layout has.
-pub fn adds_copies(history: &History, change: &Change) -> bool {
+pub fn adds_copies(history: &Lineage, change: &Change) -> bool {
     change.copies > Some(history.copies())
 }
 

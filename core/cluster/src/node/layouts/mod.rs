@@ -28,14 +28,14 @@ use mews_base::{
 };
 
 use super::{
-    NodeEffect, SavedState, StateFile, effects::Effects, gossip::HistoryDigest,
-    membership::HistorySummary,
+    NodeEffect, SavedState, StateFile, effects::Effects, gossip::LineageDigest,
+    membership::LineageSummary,
 };
 use crate::{
     effect::EffectId,
     placement::{
-        history::{ClusterMismatch, History},
         layout::{CAPACITY_MIN, DEFAULT_ZONE, Layout, Role},
+        lineage::{ClusterMismatch, Lineage},
         trackers::Step,
     },
     rpc::Origin,
@@ -53,7 +53,7 @@ pub fn default_role(capacity: u64) -> Role {
 
 /// The saved layout of a new cluster with `node` as its only member.
 pub fn encode_first_layout(node: NodeId, role: Role, cluster: ClusterId) -> Vec<u8> {
-    let mut history = History::new(cluster, Layout::single(node, role));
+    let mut history = Lineage::new(cluster, Layout::single(node, role));
     history.raise_level(Level::CURRENT);
     // No other node has any data, so there is nothing to wait for.
     for step in [Step::Ack, Step::Sync, Step::Read, Step::Offload] {
@@ -71,24 +71,24 @@ pub fn may_create_cluster(saved: &SavedState) -> bool {
 
 /// Whether `node` is the only member in this saved layout. Then no peer can replace its lost data.
 pub fn is_only_member(node: NodeId, saved: Option<&[u8]>) -> bool {
-    let history = saved.and_then(|saved| History::decode(saved).ok());
+    let history = saved.and_then(|saved| Lineage::decode(saved).ok());
     history.is_some_and(|history| history.members() == BTreeSet::from([node]))
 }
 
 /// Whether a saved layout keeps only one copy of each object.
 pub fn has_one_copy(saved: Option<&[u8]>) -> bool {
-    let history = saved.and_then(|saved| History::decode(saved).ok());
+    let history = saved.and_then(|saved| Lineage::decode(saved).ok());
     history.is_some_and(|history| history.active().any(|layout| layout.parameters.replication == 1))
 }
 
 /// Whether each saved layout in force keeps several copies of each object.
 pub fn has_other_copies(saved: Option<&[u8]>) -> bool {
-    saved.is_some_and(|saved| History::decode(saved).is_ok()) && !has_one_copy(saved)
+    saved.is_some_and(|saved| Lineage::decode(saved).is_ok()) && !has_one_copy(saved)
 }
 
 /// The fewest copies that a saved layout in force keeps; 0 if `node` stores data in none.
 pub fn count_copies_of(node: NodeId, saved: Option<&[u8]>) -> u16 {
-    let history = saved.and_then(|saved| History::decode(saved).ok());
+    let history = saved.and_then(|saved| Lineage::decode(saved).ok());
     let history = history.filter(|it| it.active().any(|layout| layout.storage.contains(&node)));
     history
         .and_then(|it| it.active().map(|layout| layout.parameters.replication).min())
@@ -115,17 +115,17 @@ struct CachedRing {
 #[derive(Default)]
 pub(super) struct Layouts {
     me: NodeId,
-    saved: Arc<History>,
-    /// [`History::vouched_version`] of the saved history.
+    saved: Arc<Lineage>,
+    /// [`Lineage::vouched_version`] of the saved history.
     vouched_version: u64,
-    summary: HistorySummary,
+    summary: LineageSummary,
     /// The saved history with all later changes.
-    working: History,
+    working: Lineage,
     dirty: bool,
     /// The number of saves begun, and the number of the last successful one.
     save_counts: (u64, u64),
     /// The save in progress: its effect, the history and its encoded bytes.
-    saving: Option<(EffectId, Arc<History>, Bytes)>,
+    saving: Option<(EffectId, Arc<Lineage>, Bytes)>,
     save_at: Instant,
     /// The newest version that this node may claim as synced.
     synced_version: u64,
@@ -149,7 +149,7 @@ impl Layouts {
         complete_version: u64,
         lost: bool,
     ) -> Result<Self, String> {
-        let mut history = saved.map_or(Ok(History::default()), History::decode)?;
+        let mut history = saved.map_or(Ok(Lineage::default()), Lineage::decode)?;
         history.cap_levels(level);
         if lost && history.members().contains(&me) {
             // As in `handle_forgotten_claim`. Repeated at each start until the rows have been fetched.
@@ -164,12 +164,12 @@ impl Layouts {
     }
 
     /// The saved history, which this node uses.
-    pub(super) fn saved(&self) -> &Arc<History> {
+    pub(super) fn saved(&self) -> &Arc<Lineage> {
         &self.saved
     }
 
     /// The working history, saved or not. Changes apply to this one.
-    pub(super) fn working(&self) -> &History {
+    pub(super) fn working(&self) -> &Lineage {
         &self.working
     }
 
@@ -181,15 +181,15 @@ impl Layouts {
     }
 
     /// The summary of the saved history, for gossip.
-    pub(super) fn summary(&self) -> &HistorySummary {
+    pub(super) fn summary(&self) -> &LineageSummary {
         &self.summary
     }
 
-    fn activate_history(&mut self, history: Arc<History>, bytes: Bytes) {
-        let digest = (*history != History::default()).then(|| {
+    fn activate_history(&mut self, history: Arc<Lineage>, bytes: Bytes) {
+        let digest = (*history != Lineage::default()).then(|| {
             let mut digest = [0; 16];
             digest.copy_from_slice(&blake3::hash(&bytes).as_bytes()[..16]);
-            HistoryDigest(digest)
+            LineageDigest(digest)
         });
         let cluster = history.cluster();
         let members = history.members();
@@ -201,7 +201,7 @@ impl Layouts {
             |id: &NodeId| history.role(*id).is_some_and(|role| role.capacity.is_none());
         let gateways = members.iter().copied().filter(is_gateway).collect();
         self.summary =
-            HistorySummary { cluster, digest, bytes, layouts_hash, delta, members, gateways };
+            LineageSummary { cluster, digest, bytes, layouts_hash, delta, members, gateways };
         self.vouched_version = history.vouched_version().unwrap_or(0);
         self.saved = history;
         self.begin_epoch();
@@ -280,7 +280,7 @@ impl Layouts {
     }
 
     /// A history with the layouts of this hash.
-    fn find_history(&self, hash: Hash) -> Option<&History> {
+    fn find_history(&self, hash: Hash) -> Option<&Lineage> {
         if self.summary.layouts_hash == Some(hash) {
             return Some(&self.saved);
         }
@@ -290,20 +290,20 @@ impl Layouts {
     }
 
     /// The history in a peer's gossip, if there is a valid one.
-    pub(super) fn decode_history(&self, bytes: &[u8], from: NodeId) -> Option<History> {
+    pub(super) fn decode_history(&self, bytes: &[u8], from: NodeId) -> Option<Lineage> {
         if bytes.is_empty() {
             return None;
         }
         // `None` if the layouts here have changed since the peer learned of them. It will get the new ones, and send
         // its own.
-        History::decode_delta(bytes, |hash| self.find_history(hash)).unwrap_or_else(|reason| {
+        Lineage::decode_delta(bytes, |hash| self.find_history(hash)).unwrap_or_else(|reason| {
             log::warn!("ignoring an invalid layout history of node {from}: {reason}");
             None
         })
     }
 
     /// Merges a peer's history.
-    pub(super) fn merge(&mut self, theirs: &History, from: NodeId) -> Result<(), ClusterMismatch> {
+    pub(super) fn merge(&mut self, theirs: &Lineage, from: NodeId) -> Result<(), ClusterMismatch> {
         let mut both = self.working.clone();
         let merged = both.merge(theirs)?;
         if let Err(reason) = both.check() {
@@ -333,7 +333,7 @@ impl Layouts {
     }
 
     /// Gives up the own history for that of the other side of a fork. Only the claims that this has are still true.
-    pub(super) fn switch_to(&mut self, mut chosen: History) {
+    pub(super) fn switch_to(&mut self, mut chosen: Lineage) {
         chosen.raise_required_level(self.working.required_level());
         chosen.raise_level(self.working.level());
         self.handle_conflict(chosen.trackers().get(Step::Sync, self.me) + 1);
@@ -434,7 +434,7 @@ impl Layouts {
     }
 
     /// Replaces the working history by a changed copy of it.
-    pub(super) fn replace(&mut self, changed: History) {
+    pub(super) fn replace(&mut self, changed: Lineage) {
         if changed != self.working {
             self.working = changed;
             self.dirty = true;

@@ -10,16 +10,16 @@ use mews_base::id::NodeId;
 use crate::{
     node::status::{NodeStatus, Status},
     placement::{
-        history::History,
         layout::{CAPACITY_MIN, Role},
+        lineage::Lineage,
     },
 };
 
-/// Roles for a [`Change`](crate::placement::history::Change).
+/// Roles for a [`Change`](crate::placement::lineage::Change).
 pub type NewRoles = BTreeMap<NodeId, Option<Role>>;
 
 /// The staged roles of new storage nodes.
-pub(super) fn list_staged_newcomers(history: &History) -> NewRoles {
+pub(super) fn list_staged_newcomers(history: &Lineage) -> NewRoles {
     let is_new = |(node, role): &(NodeId, Option<&Role>)| {
         history.role(*node).is_none() && role.is_some_and(|role| role.capacity.is_some())
     };

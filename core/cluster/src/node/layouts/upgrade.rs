@@ -19,7 +19,7 @@ use crate::{
         state::ClusterState,
         status::{NodeStatus, Status},
     },
-    placement::history::History,
+    placement::lineage::Lineage,
 };
 
 /// A node that keeps the level of the cluster from rising.
@@ -82,7 +82,7 @@ impl Upgrade {
     }
 
     /// Whether the cluster has a layout, and a lower level than this node.
-    pub(in crate::node) fn is_pending(&self, history: &History) -> bool {
+    pub(in crate::node) fn is_pending(&self, history: &Lineage) -> bool {
         history.level() < self.own_level && history.version() > 0
     }
 
@@ -128,7 +128,7 @@ impl Upgrade {
     /// Gives the first layout of a cluster the lowest level of its nodes at once: nothing is stored yet.
     pub(in crate::node) fn set_first_level(
         &self,
-        history: &mut History,
+        history: &mut Lineage,
         me: NodeId,
         membership: &Membership,
     ) {

@@ -5,7 +5,7 @@
 
 use mews_base::{id::NodeId, time::Now};
 
-use super::{HistorySummary, Membership};
+use super::{LineageSummary, Membership};
 use crate::node::{
     effects::Effects,
     gossip::Gossip,
@@ -29,7 +29,7 @@ impl Membership {
     pub(super) fn probe_processes(
         &mut self,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) {
         for link in self.links.list_contested() {

@@ -11,7 +11,7 @@ use mews_base::{
 use mews_wire::Message;
 
 use super::{
-    GOSSIP_ADDRESSES_MAX, GossipExchange, HeldGossip, HistorySummary, Membership,
+    DeferredGossip, GOSSIP_ADDRESSES_MAX, GossipExchange, LineageSummary, Membership,
     TRACKER_GOSSIP_DELAY, URGENT_FANOUT, URGENT_INTERVAL, duplicates::MACHINES_MAX,
     news::CLOCK_JUMP_MIN,
 };
@@ -62,7 +62,7 @@ impl Membership {
     }
 
     /// Sends a new history to all peers that do not have it: at once if some lack a layout, otherwise soon.
-    pub(in crate::node) fn broadcast_history(&mut self, now: Now, summary: &HistorySummary) {
+    pub(in crate::node) fn broadcast_history(&mut self, now: Now, summary: &LineageSummary) {
         let behind = self.gossip_peers().filter(|(_, peer)| peer.digest != Some(summary.digest));
         let (behind, lacks): (BTreeSet<NodeId>, Vec<bool>) =
             behind.map(|(id, peer)| (id, peer.layouts_hash != summary.layouts_hash)).unzip();
@@ -80,7 +80,7 @@ impl Membership {
     pub(super) fn send_urgent_gossip(
         &mut self,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) {
         let lacks = |peer: &PeerState| {
@@ -108,7 +108,7 @@ impl Membership {
     pub(in crate::node) fn push_history_if_behind(
         &mut self,
         peer: NodeId,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
     ) {
         let Some(entry) = self.peers.get(&peer) else { return };
         let behind = entry.digest != Some(summary.digest) && entry.sent_digest != summary.digest;
@@ -128,7 +128,7 @@ impl Membership {
         &mut self,
         id: NodeId,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) {
         let Some(link) = self.link_to(id) else { return };
@@ -143,7 +143,7 @@ impl Membership {
         &mut self,
         link: LinkId,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) {
         let Some(id) = self.peer_of(link) else { return };
@@ -163,7 +163,7 @@ impl Membership {
         &mut self,
         to: NodeId,
         is_introduced: bool,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
     ) -> Vec<NodeId> {
         let candidates = self.peers.iter().filter(|(id, peer)| {
             **id != to
@@ -176,7 +176,7 @@ impl Membership {
     }
 
     /// Composes a message to a peer.
-    fn build_gossip(&mut self, to: NodeId, now: Now, summary: &HistorySummary) -> (Gossip, Bytes) {
+    fn build_gossip(&mut self, to: NodeId, now: Now, summary: &LineageSummary) -> (Gossip, Bytes) {
         let mut info = self.describe_self(now);
         if !self.links.is_direct(to) {
             info.network.local_addresses.clone_from(&self.local_addresses);
@@ -270,7 +270,7 @@ impl Membership {
         link: LinkId,
         gossip: Gossip,
         history: Bytes,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) -> Option<ReceivedGossip> {
         let Link { peer, protocol, outbound, address: from, relay, .. } =
@@ -282,7 +282,7 @@ impl Membership {
             return None;
         }
         if self.obeys_nobody() {
-            self.hold_gossip(peer, HeldGossip { link, gossip, history });
+            self.defer_gossip(peer, DeferredGossip { link, gossip, history });
             return None;
         }
         if !self.receive_keyring(now, peer, &gossip, effects) {
@@ -389,7 +389,7 @@ impl Membership {
         now: Now,
         effect: EffectId,
         answer: Result<Message, PeerError>,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) -> Option<ReceivedGossip> {
         let GossipExchange { peer, link, sent_at, reported_missed, progress } =
@@ -457,7 +457,7 @@ impl Membership {
         &mut self,
         to: NodeId,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
     ) -> Message {
         let (gossip, payload) = self.build_gossip(to, now, summary);
         rpc::encode_reply(&Reply::Gossip(Box::new(gossip)), payload)

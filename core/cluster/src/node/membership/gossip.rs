@@ -41,7 +41,7 @@ pub struct Gossip {
     pub missed_write: bool,
     /// The hash of the sender's layout history; `None` if that is empty.
     #[serde(rename = "l")]
-    pub history_digest: Option<HistoryDigest>,
+    pub history_digest: Option<LineageDigest>,
     /// The hash of the layouts in that history. A receiver with the same layouts sends its history without them.
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
     pub layouts_hash: Option<Hash>,
@@ -71,7 +71,7 @@ pub struct Gossip {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct HistoryDigest(#[serde(with = "serde_bytes")] pub [u8; 16]);
+pub struct LineageDigest(#[serde(with = "serde_bytes")] pub [u8; 16]);
 
 /// A node's description of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,11 +33,11 @@ pub(super) struct Hearing {
     expected: BTreeSet<NodeId>,
     /// The addresses of these at which no process listens.
     refusals: BTreeSet<(NodeId, String)>,
-    heard: BTreeMap<NodeId, HeldGossip>,
+    heard: BTreeMap<NodeId, DeferredGossip>,
 }
 
 /// The latest gossip of a peer, which waits for the end of the hearing.
-pub(in crate::node) struct HeldGossip {
+pub(in crate::node) struct DeferredGossip {
     pub(in crate::node) link: LinkId,
     pub(in crate::node) gossip: Gossip,
     pub(in crate::node) history: Bytes,
@@ -65,7 +65,7 @@ impl Membership {
     }
 
     /// Takes gossip while this node [obeys nobody](Self::obeys_nobody).
-    pub(super) fn hold_gossip(&mut self, peer: NodeId, held: HeldGossip) {
+    pub(super) fn defer_gossip(&mut self, peer: NodeId, held: DeferredGossip) {
         // The peer says that only once.
         if held.gossip.missed_write {
             self.needs_sync = true;
@@ -107,7 +107,7 @@ impl Membership {
         &mut self,
         now: Now,
         effects: &mut Effects,
-    ) -> Option<Vec<HeldGossip>> {
+    ) -> Option<Vec<DeferredGossip>> {
         let hearing = self.hearing.as_ref()?;
         let is_complete = hearing.expected.iter().all(|id| self.is_heard_or_off(hearing, *id));
         if !is_complete && now.mono < hearing.deadline {

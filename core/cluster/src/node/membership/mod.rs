@@ -37,8 +37,8 @@ pub(super) use ban_mark::MarkState;
 use bootstrap::Bootstrap;
 use dial::{DIAL_TIMEOUT, DialAttempt, DialTarget};
 pub(super) use exchange::ReceivedGossip;
+pub(super) use hearing::DeferredGossip;
 use hearing::Hearing;
-pub(super) use hearing::HeldGossip;
 pub(super) use keyring::KeyringState;
 use news::Announcement;
 pub use probe::SMALL_SEGMENT;
@@ -53,7 +53,7 @@ pub(super) use sides::{PeerSide, Separation};
 use super::{
     Contact, NodeEffect,
     effects::Effects,
-    gossip::{HistoryDigest, Known, NodeInfo},
+    gossip::{Known, LineageDigest, NodeInfo},
     links::{Link, LinkId, Links},
     peers::{DialBackoff, PeerState, canonicalize_address},
 };
@@ -110,9 +110,9 @@ const OWN_ADDRESS_ERROR: &str = "this is the address of this node itself";
 
 /// The layout history, prepared for gossip.
 #[derive(Clone, Debug, Default)]
-pub(super) struct HistorySummary {
+pub(super) struct LineageSummary {
     pub(super) cluster: Option<ClusterId>,
-    pub(super) digest: Option<HistoryDigest>,
+    pub(super) digest: Option<LineageDigest>,
     /// The encoded history.
     pub(super) bytes: Bytes,
     /// The hash of the layouts in it, and the encoded history without them.
@@ -474,7 +474,7 @@ impl Membership {
     pub(super) fn handle_timeout(
         &mut self,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) {
         let late = |(link, attempt): (&LinkId, &DialAttempt)| {
@@ -523,7 +523,7 @@ impl Membership {
     }
 
     /// Closes unused connections, and forgets nodes that have long been gone.
-    fn prune_links_and_peers(&mut self, now: Now, summary: &HistorySummary, effects: &mut Effects) {
+    fn prune_links_and_peers(&mut self, now: Now, summary: &LineageSummary, effects: &mut Effects) {
         let before = |age| Instant(now.mono.0.saturating_sub(to_nanos(age)));
         let mut close =
             self.links.list_redundant(self.me, before(REDUNDANT_LINK_AGE), DIAL_TIMEOUT);

@@ -7,7 +7,7 @@ use mews_base::{
     time::{Instant, Now},
 };
 
-use super::{HistorySummary, Membership, exchange::GOSSIP_TIMEOUT};
+use super::{LineageSummary, Membership, exchange::GOSSIP_TIMEOUT};
 use crate::{
     node::{
         gossip::{NodeInfo, Space},
@@ -79,7 +79,7 @@ impl Membership {
     pub(super) fn list_outdated_peers(
         &mut self,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
     ) -> Vec<NodeId> {
         self.describe_self(now);
         // An older reply of this node may arrive after the update. So repeat the update once all replies have timed

@@ -13,7 +13,7 @@ use mews_wire::Rates;
 
 use super::{
     PathMtu, PeerSide, Separation,
-    gossip::{HistoryDigest, NodeInfo},
+    gossip::{LineageDigest, NodeInfo},
 };
 use crate::node::status::Machine;
 use crate::{
@@ -164,11 +164,11 @@ pub(in crate::node) struct PeerState {
     /// It has asked for this node's options of the store.
     pub(in crate::node) lacks_options: bool,
     /// The hash of its layout history, as last received; `None` before it has sent any.
-    pub(in crate::node) digest: Option<Option<HistoryDigest>>,
+    pub(in crate::node) digest: Option<Option<LineageDigest>>,
     /// The hash of the layouts in its history.
     pub(in crate::node) layouts_hash: Option<Hash>,
     /// The hash of this node's history as last sent to it.
-    pub(in crate::node) sent_digest: Option<HistoryDigest>,
+    pub(in crate::node) sent_digest: Option<LineageDigest>,
     /// The hash of its keyring, as last received through a present connection.
     pub(in crate::node) keyring_digest: Option<Hash>,
     pub(in crate::node) has_rival_ban: bool,

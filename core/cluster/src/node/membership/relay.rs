@@ -19,7 +19,7 @@ use mews_base::{
 use mews_wire::{Message, limits::HANDSHAKE_TIMEOUT};
 use serde::{Deserialize, Serialize};
 
-use super::{DialTarget, HistorySummary, Membership, dial::DIALS_MAX, exchange::GOSSIP_TIMEOUT};
+use super::{DialTarget, LineageSummary, Membership, dial::DIALS_MAX, exchange::GOSSIP_TIMEOUT};
 use crate::{
     effect::{EffectId, PeerError},
     node::{
@@ -80,7 +80,7 @@ impl Membership {
     pub(super) fn search_relays(
         &mut self,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) {
         self.relays.tickets.retain(|_, (until, _)| now.mono < *until);
@@ -116,7 +116,7 @@ impl Membership {
     /// The best relays first. Without a measurement, a gateway usually has the best line.
     pub(super) fn rank_relays(
         &self,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         is_wanted: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, LinkId)> {
         let mut peers: Vec<_> = self.up_peers().filter(|(id, _)| is_wanted(*id)).collect();

@@ -14,7 +14,7 @@ use mews_base::{
 use mews_wire::{Message, Rates};
 
 use super::{
-    HistorySummary, Membership,
+    LineageSummary, Membership,
     probe::{PROBE_BYTES_MAX, send_probe},
 };
 use crate::{
@@ -64,7 +64,7 @@ impl Membership {
     pub(super) fn improve_relays(
         &mut self,
         now: Now,
-        summary: &HistorySummary,
+        summary: &LineageSummary,
         effects: &mut Effects,
     ) {
         if self.survey.running.is_some() {

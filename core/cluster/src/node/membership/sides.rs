@@ -1,4 +1,4 @@
-//! Records the side of each peer in a [fork](crate::placement::history::Fork). Only gossip passes between the sides.
+//! Records the side of each peer in a [fork](crate::placement::lineage::Fork). Only gossip passes between the sides.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use mews_base::{
 };
 
 use super::{Membership, exchange::GOSSIP_TIMEOUT};
-use crate::placement::history::History;
+use crate::placement::lineage::Lineage;
 
 /// A peer that is down for this long has not just lost its connection a moment before the others.
 const OUTLASTED_AFTER: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ pub(in crate::node) enum PeerSide {
     },
     Other {
         since: Instant,
-        history: Arc<History>,
+        history: Arc<Lineage>,
     },
 }
 
@@ -66,7 +66,7 @@ impl Membership {
     }
 
     /// Records a peer that has not adopted a recovery yet. If that takes too long, it has refused it.
-    pub(in crate::node) fn record_lagging(&mut self, id: NodeId, history: History, now: Now) {
+    pub(in crate::node) fn record_lagging(&mut self, id: NodeId, history: Lineage, now: Now) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         match peer.side {
             PeerSide::Unknown | PeerSide::Same => peer.side = PeerSide::Lagging { since: now.mono },
@@ -77,7 +77,7 @@ impl Membership {
         }
     }
 
-    pub(in crate::node) fn record_other_side(&mut self, id: NodeId, history: History, now: Now) {
+    pub(in crate::node) fn record_other_side(&mut self, id: NodeId, history: Lineage, now: Now) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let since = if let PeerSide::Other { since, .. } = peer.side {
             since
@@ -120,7 +120,7 @@ impl Membership {
     }
 
     /// Records the members that this node does without, if it has a quorum.
-    pub(in crate::node) fn record_outlasted(&mut self, history: &History, now: Now) {
+    pub(in crate::node) fn record_outlasted(&mut self, history: &Lineage, now: Now) {
         let is_gone = |id: &NodeId| {
             self.peers.get(id).is_some_and(|peer| peer.separation == Separation::None)
                 && self.downtime(*id, now) >= OUTLASTED_AFTER

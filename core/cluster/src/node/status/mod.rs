@@ -29,8 +29,8 @@ use crate::{
     job::Job,
     options::{Differences, StoreOptions},
     placement::{
-        history::{Fork, History},
         layout::Parameters,
+        lineage::{Fork, Lineage},
     },
     problem::{Problem, ProblemKey, Severity},
     trust::Ban,
@@ -44,7 +44,7 @@ pub struct Status {
     /// The queried node.
     pub node: NodeId,
     /// The layouts, the staged changes, and each node's progress.
-    pub history: Arc<History>,
+    pub history: Arc<Lineage>,
     /// The parameters in force. Before the first layout, those that it gets unless others are staged.
     pub parameters: Parameters,
     /// The number of the save that brings this state to this node's disk, after which others get it.

@@ -21,8 +21,8 @@ use mews_base::id::{ClusterId, NodeId};
 use super::{NodeStatus, Status, copies::Availability, paths::are_connected};
 use crate::{
     placement::{
-        history::{Draft, History},
         layout::Layout,
+        lineage::{Draft, Lineage},
     },
     problem::{format_id, format_ids, join_some},
     view::Consistency,
@@ -314,7 +314,7 @@ impl Status {
     /// The state once only `layout` is in force, and all its nodes are up and sound. The other nodes are off, unless they
     /// are needed as relays.
     fn assume_finished(&self, layout: &Layout) -> Status {
-        let history = Arc::new(History::new(ClusterId::default(), layout.clone()));
+        let history = Arc::new(Lineage::new(ClusterId::default(), layout.clone()));
         let mut after = Status { history, nodes: Vec::new(), ..self.clone() };
         let running = self.nodes.iter().filter(|node| node.up).map(|node| node.id);
         for id in layout.roles.keys().copied().chain(running).collect::<BTreeSet<_>>() {

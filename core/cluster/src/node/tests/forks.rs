@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     node::control::{self, CommandError, DEAD_AFTER},
-    placement::history::{ForkError, Resolution},
+    placement::lineage::{ForkError, Resolution},
     problem::code,
 };
 
@@ -103,7 +103,7 @@ fn assert_continued(net: &mut Net, members: &[usize], version: u64) {
     }
 }
 
-fn find_fork(node: &crate::node::Node) -> Option<crate::placement::history::Fork> {
+fn find_fork(node: &crate::node::Node) -> Option<crate::placement::lineage::Fork> {
     node.cluster.layouts.find_fork(&node.cluster.membership)
 }
 

@@ -18,8 +18,8 @@ use crate::{
         layouts::{self},
     },
     placement::{
-        history::History,
         layout::{Parameters, ParametersChange, Redundancy, Role},
+        lineage::Lineage,
         trackers::Step,
     },
     view::{Consistency, Ring},
@@ -138,10 +138,10 @@ pub(super) fn use_only_version(net: &Net, hosts: &[usize], version: u64) -> bool
 }
 
 fn assert_invariants(net: &Net) {
-    let decode = |bytes: &Vec<u8>| History::decode(bytes).unwrap();
+    let decode = |bytes: &Vec<u8>| Lineage::decode(bytes).unwrap();
     let machines = net.machines.iter();
-    let saved: Vec<History> = machines
-        .map(|machine| machine.saved.layout.as_ref().map_or(History::default(), decode))
+    let saved: Vec<Lineage> = machines
+        .map(|machine| machine.saved.layout.as_ref().map_or(Lineage::default(), decode))
         .collect();
     let running = || (0..net.machines.len()).filter(|host| net.machines[*host].node.is_some());
     for host in running() {

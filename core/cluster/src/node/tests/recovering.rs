@@ -15,7 +15,7 @@ use super::{
 use crate::{
     job::Job,
     node::{SavedState, layouts::Layouts},
-    placement::{history::History, layout::Layout, trackers::Step},
+    placement::{layout::Layout, lineage::Lineage, trackers::Step},
     rpc::ACK_LIFETIME,
 };
 
@@ -24,7 +24,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[test]
 fn member_with_lost_rows_recovers_even_before_its_first_sync() {
     let first =
-        History::new(ClusterId([7; 16]), Layout::single(host_id(1), role_in_zone(1))).encode();
+        Lineage::new(ClusterId([7; 16]), Layout::single(host_id(1), role_in_zone(1))).encode();
     let recovers = |node, lost| {
         let loaded = Layouts::load(node, Level::CURRENT, Some(&first), 0, lost);
         loaded.map(|layouts| layouts.is_recovering())
@@ -37,8 +37,8 @@ fn member_with_lost_rows_recovers_even_before_its_first_sync() {
 /// Node 1 has a role by versions 2 and 4, and none by version 3.
 #[test]
 fn member_that_regains_a_role_recovers_before_it_serves_reads() {
-    let mut history = History::new(ClusterId([7; 16]), Layout::single(host_id(0), role_in_zone(0)));
-    let recovers = |history: &History, node, complete| {
+    let mut history = Lineage::new(ClusterId([7; 16]), Layout::single(host_id(0), role_in_zone(0)));
+    let recovers = |history: &Lineage, node, complete| {
         let loaded = Layouts::load(node, Level::CURRENT, Some(&history.encode()), complete, false);
         loaded.map(|layouts| layouts.is_recovering())
     };

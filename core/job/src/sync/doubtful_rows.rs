@@ -34,9 +34,9 @@ const PUBLISH_ROW: MetaRow<()> = MetaRow::new(MetaKey::Publish);
 const ROWS_PER_BATCH: usize = 64;
 
 /// The stored number of held rows. Each change of these rows checks that no other one has come between.
-struct HeldCount(Option<Vec<u8>>);
+struct DoubtfulCount(Option<Vec<u8>>);
 
-impl HeldCount {
+impl DoubtfulCount {
     async fn read(cx: &Cx) -> Result<Self, PeerError> {
         meta::HELD_COUNT.read_encoded(cx).await.map(Self)
     }
@@ -68,7 +68,7 @@ pub(crate) async fn hold_back(
     rows: &[(&[u8], &[u8])],
 ) -> Result<(), PeerError> {
     for rows in rows.chunks(ROWS_PER_BATCH) {
-        let count = HeldCount::read(cx).await?;
+        let count = DoubtfulCount::read(cx).await?;
         let keys = rows.iter().map(|(row_key, _)| RowKey::from(row_key.to_vec())).collect();
         let question = CompareQuery::Rows { table, keys, bytes: usize::MAX };
         let found = quorum::read_local(cx, Read::Compare(question)).await?;
@@ -98,7 +98,7 @@ pub(crate) async fn hold_back(
 }
 
 pub async fn count_rows(cx: &Cx) -> Result<u64, PeerError> {
-    Ok(HeldCount::read(cx).await?.rows())
+    Ok(DoubtfulCount::read(cx).await?.rows())
 }
 
 /// Rows that no read finds. They may name any data at their position.
@@ -230,7 +230,7 @@ async fn release_page(
     mut ops: Vec<Op>,
     decision: Decision,
 ) -> Result<(u64, bool), PeerError> {
-    let count = HeldCount::read(cx).await?;
+    let count = DoubtfulCount::read(cx).await?;
     let pager = Pager::local(cx, Table::Meta, key::held_range(&[]));
     let page = pager.limit(ROWS_PER_BATCH).first_page().await?;
     let released = page.rows.len() as u64;

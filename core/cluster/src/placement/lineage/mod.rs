@@ -1,7 +1,7 @@
 //! The layouts that still matter, the staged changes, and each node's progress: the state that nodes gossip.
 //!
-//! It is a CRDT: [`History::merge`] is commutative, associative and idempotent. Local consequences, such as retiring a
-//! version, are a separate step, [`History::retire_versions`], so that merging stays a pure merge.
+//! It is a CRDT: [`Lineage::merge`] is commutative, associative and idempotent. Local consequences, such as retiring a
+//! version, are a separate step, [`Lineage::retire_versions`], so that merging stays a pure merge.
 //!
 //! A new version passes through three [steps](Step). Once every node has *acknowledged* it, all writes reach its
 //! replica sets. Then its storage nodes *sync*. Once all of them have, reads use it, and when every node *reads* by it,
@@ -34,7 +34,7 @@ use mews_base::{
     level::Level,
 };
 
-/// The number of retired layouts to keep. Blocks may still be on their nodes. For rows, see [`History::stale_holders`].
+/// The number of retired layouts to keep. Blocks may still be on their nodes. For rows, see [`Lineage::stale_holders`].
 pub const RETIRED_MAX: usize = 5;
 
 /// The maximum number of layouts in force. Each one adds a replica set to every write, so a stuck transition must be
@@ -43,7 +43,7 @@ pub const ACTIVE_MAX: usize = 5;
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct Lineage {
     /// `None` before the cluster's first layout.
     cluster: Option<ClusterId>,
     /// The layouts in force and the retired ones.
@@ -56,17 +56,17 @@ pub struct History {
     conflicts: BTreeSet<u64>,
     staged: Staged,
     trackers: Trackers,
-    /// See [`History::forced_version`].
+    /// See [`Lineage::forced_version`].
     forced_version: u64,
-    /// Permanently lost nodes, each with the first version that does not need it; see [`History::is_lost`].
+    /// Permanently lost nodes, each with the first version that does not need it; see [`Lineage::is_lost`].
     lost_nodes: BTreeMap<NodeId, u64>,
     /// The newest version that has lost nodes without being forced. It outlasts their entries.
     loss_version: u64,
     /// Removed nodes that have handed over everything, each with its first version without a role.
     drained_nodes: BTreeMap<NodeId, u64>,
-    /// See [`History::required_level`].
+    /// See [`Lineage::required_level`].
     required_level: Level,
-    /// See [`History::level`].
+    /// See [`Lineage::level`].
     level: Level,
 }
 
@@ -110,7 +110,7 @@ pub struct PendingStep {
     pub nodes: Vec<NodeId>,
 }
 
-impl History {
+impl Lineage {
     /// The history of a new cluster with this first layout.
     pub fn new(cluster: ClusterId, layout: Layout) -> Self {
         let version = layout.version;

@@ -4,7 +4,7 @@ use mews_admin_api::api;
 use mews_cluster::{
     node::{
         control,
-        metrics_history::{INTERVAL, MetricsSample},
+        metrics_series::{INTERVAL, MetricsSample},
     },
     task::Cx,
 };
@@ -14,7 +14,7 @@ use crate::error::AdminError;
 pub(super) async fn get_node_history(
     cx: &Cx,
 ) -> Result<api::LocalGetNodeHistoryResponse, AdminError> {
-    let samples = cx.ask(control::ReadMetricsHistory).await;
+    let samples = cx.ask(control::ReadMetricsSeries).await;
     let round = |seconds: f64| (seconds * 10_000.0).round() / 10.0;
     let column = |of: fn(&MetricsSample) -> u64| samples.iter().map(of).collect();
     let millis = |of: fn(&MetricsSample) -> Option<f64>| {

@@ -12,7 +12,7 @@ use mews_base::{
 };
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::History;
+use super::Lineage;
 use crate::{
     cbor::{append_encoded, is_default},
     placement::{
@@ -36,7 +36,7 @@ pub(super) const LAYOUTS_MAX: usize = 32;
 /// The maximum number of nodes with trackers to accept. Trackers of removed nodes stay until their versions are
 /// forgotten.
 const TRACKERS_MAX: usize = 4 * NODES_MAX;
-impl History {
+impl Lineage {
     /// A format byte, then CBOR.
     pub fn encode(&self) -> Vec<u8> {
         let layouts = self.layouts.values().map(|layout| Cow::Borrowed(layout.as_ref()));
@@ -205,7 +205,7 @@ impl StoredHistory<'_> {
     }
 
     /// The history, checked. `known` are its layouts, if they were omitted.
-    fn into_history(self, known: Option<BTreeMap<u64, Arc<Layout>>>) -> Result<History, String> {
+    fn into_history(self, known: Option<BTreeMap<u64, Arc<Layout>>>) -> Result<Lineage, String> {
         let mut layouts = known.unwrap_or_default();
         for layout in self.layouts {
             let version = layout.version;
@@ -215,7 +215,7 @@ impl StoredHistory<'_> {
             }
         }
         self.staged.check()?;
-        let history = History {
+        let history = Lineage {
             cluster: self.cluster,
             layouts,
             oldest_active: self.floor,
@@ -255,23 +255,23 @@ mod tests {
     }
 
     /// A history with these versions, all in force.
-    fn build_history(versions: &[u64]) -> History {
-        let mut history = History::new(ClusterId([9; 16]), build_layout(versions[0]));
+    fn build_history(versions: &[u64]) -> Lineage {
+        let mut history = Lineage::new(ClusterId([9; 16]), build_layout(versions[0]));
         for version in versions {
             history.layouts.insert(*version, Arc::new(build_layout(*version)));
         }
         history
     }
 
-    fn decode_error(history: &History) -> String {
-        History::decode(&history.encode()).expect_err("it must not be believed")
+    fn decode_error(history: &Lineage) -> String {
+        Lineage::decode(&history.encode()).expect_err("it must not be believed")
     }
 
     #[test]
     fn decode_accepts_only_consecutive_bounded_versions() {
         let good = build_history(&[3, 4, 5]);
-        assert_eq!(History::decode(&good.encode()), Ok(good));
-        assert_eq!(History::decode(&History::default().encode()), Ok(History::default()));
+        assert_eq!(Lineage::decode(&good.encode()), Ok(good));
+        assert_eq!(Lineage::decode(&Lineage::default().encode()), Ok(Lineage::default()));
         assert!(decode_error(&build_history(&[1, 4, 6])).contains("version 2 is missing"));
         assert!(decode_error(&build_history(&[u64::MAX])).contains("no cluster gets"));
         assert!(decode_error(&build_history(&(1..40).collect::<Vec<_>>())).contains("39 versions"));
@@ -302,7 +302,7 @@ mod tests {
             level: Level::default(),
         };
         ciborium::into_writer(&stored, &mut twice).expect("it encodes");
-        assert!(History::decode(&twice).is_err_and(|error| error.contains("duplicate")));
+        assert!(Lineage::decode(&twice).is_err_and(|error| error.contains("duplicate")));
     }
 
     #[test]
@@ -314,10 +314,10 @@ mod tests {
         let claims = ours.encode_delta(ours.layouts_hash());
         assert!(bytes.len() < ours.encode().len() / 4, "{} bytes", bytes.len());
         let known = |hash| [&old, &ours].into_iter().find(|known| known.layouts_hash() == hash);
-        assert_eq!(History::decode_delta(&bytes, known), Ok(Some(build_history(&[1, 2, 3]))));
-        assert_eq!(History::decode_delta(&claims, known), Ok(Some(ours.clone())));
-        assert_eq!(History::decode_delta(&bytes, |_| None), Ok(None), "nobody has them");
-        assert!(History::decode(&bytes).is_err(), "nothing is saved so");
+        assert_eq!(Lineage::decode_delta(&bytes, known), Ok(Some(build_history(&[1, 2, 3]))));
+        assert_eq!(Lineage::decode_delta(&claims, known), Ok(Some(ours.clone())));
+        assert_eq!(Lineage::decode_delta(&bytes, |_| None), Ok(None), "nobody has them");
+        assert!(Lineage::decode(&bytes).is_err(), "nothing is saved so");
     }
 
     #[test]

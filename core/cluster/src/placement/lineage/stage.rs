@@ -7,7 +7,7 @@ use mews_base::{
     time::Timestamp,
 };
 
-use super::{ACTIVE_MAX, History, stored::LAYOUTS_MAX, wish::Occasion};
+use super::{ACTIVE_MAX, Lineage, stored::LAYOUTS_MAX, wish::Occasion};
 use crate::placement::{
     explain::{self, LayoutPlan},
     layout::{Layout, LayoutError, NODES_MAX, Parameters, Role},
@@ -26,7 +26,7 @@ pub struct Draft {
     pub(super) staged: Option<Staged>,
     /// Permanently lost nodes that the layout does without.
     pub lost: Vec<NodeId>,
-    /// They may have had the only copies of acknowledged writes; see [`History::forced_version`].
+    /// They may have had the only copies of acknowledged writes; see [`Lineage::forced_version`].
     pub is_forced: bool,
     pub layout: Layout,
     /// The consequences of the layout.
@@ -78,7 +78,7 @@ pub enum StageError {
     Invalid(#[from] LayoutError),
 }
 
-impl History {
+impl Lineage {
     /// Stages a role for `node`, or its removal.
     pub fn stage_role(
         &mut self,

@@ -33,7 +33,7 @@ pub struct MetricsSample {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::node) struct MetricsHistory {
+pub(in crate::node) struct MetricsSeries {
     next_sample_at: Instant,
     samples: VecDeque<MetricsSample>,
     last: Totals,
@@ -111,7 +111,7 @@ fn count_observations<S: mews_base::metrics::value::Scale>(histogram: &Histogram
     histogram.cumulative().last().map_or(0, |(_, all)| all)
 }
 
-impl MetricsHistory {
+impl MetricsSeries {
     pub(in crate::node) fn new(now: Instant) -> Self {
         Self { next_sample_at: now.after(INTERVAL), ..Self::default() }
     }
@@ -150,7 +150,7 @@ mod tests {
             let start = Instant::default();
             Now { mono: start.after(time), wall: Timestamp(minutes) }
         };
-        let mut history = MetricsHistory::new(at(0).mono);
+        let mut history = MetricsSeries::new(at(0).mono);
         for _ in 0..98 {
             metrics.s3.record_response("GetObject", 200, Duration::from_millis(2));
         }
@@ -174,7 +174,7 @@ mod tests {
     fn history_keeps_one_day_of_samples() {
         let metrics = Metrics::default();
         let mut now = Now::default();
-        let mut history = MetricsHistory::new(now.mono);
+        let mut history = MetricsSeries::new(now.mono);
         for _ in 0..2000 {
             now.mono = now.mono.after(INTERVAL);
             history.handle_timeout(now, &metrics);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::{id::NodeId, level::Feature};
 
-use super::History;
+use super::Lineage;
 use crate::placement::{
     layout::{DEFAULT_ZONE, Layout, Parameters, Role},
     solve::{self, SolveError, zone_redundancy},
@@ -74,7 +74,7 @@ pub(super) struct Occasion {
     pub has_chosen_copies: bool,
 }
 
-impl History {
+impl Lineage {
     /// The next layout with `replication` copies, as close to the `wanted` zones as its nodes allow.
     pub(super) fn solve_towards_wish(
         &self,

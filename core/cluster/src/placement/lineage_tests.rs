@@ -11,10 +11,10 @@ use proptest::prelude::*;
 
 use super::{
     explain::LayoutPlan,
-    history::{
-        ACTIVE_MAX, ApplyError, ClusterMismatch, History, PendingStep, RETIRED_MAX, StageError,
-    },
     layout::{Layout, Parameters, Redundancy, Role},
+    lineage::{
+        ACTIVE_MAX, ApplyError, ClusterMismatch, Lineage, PendingStep, RETIRED_MAX, StageError,
+    },
     trackers::Step,
 };
 
@@ -29,13 +29,13 @@ fn build_role(zone: &str, capacity: u64) -> Role {
     Role { zone: zone.to_owned(), capacity: Some(capacity), tags: Vec::new() }
 }
 
-fn single_node_history() -> History {
-    History::new(CLUSTER, Layout::single(node_id(1), build_role("a", 1 << 30)))
+fn single_node_history() -> Lineage {
+    Lineage::new(CLUSTER, Layout::single(node_id(1), build_role("a", 1 << 30)))
 }
 
 /// A command executed at some node.
 #[derive(Clone, Debug)]
-enum HistoryCommand {
+enum LineageCommand {
     Stage(u8, Option<u64>),
     Forget(u8),
     Parameters(u16),
@@ -45,21 +45,21 @@ enum HistoryCommand {
     Advance,
 }
 
-fn arbitrary_command() -> impl Strategy<Value = HistoryCommand> {
+fn arbitrary_command() -> impl Strategy<Value = LineageCommand> {
     prop_oneof![
-        (1_u8..5, proptest::option::of(1_u64..4)).prop_map(|(n, c)| HistoryCommand::Stage(n, c)),
-        (1_u8..5).prop_map(HistoryCommand::Forget),
-        (1_u16..3).prop_map(HistoryCommand::Parameters),
-        Just(HistoryCommand::Apply),
-        Just(HistoryCommand::Revert),
-        (0_usize..4, 1_u8..5, 1_u64..5).prop_map(|(s, n, v)| HistoryCommand::Reach(s, n, v)),
-        Just(HistoryCommand::Advance),
+        (1_u8..5, proptest::option::of(1_u64..4)).prop_map(|(n, c)| LineageCommand::Stage(n, c)),
+        (1_u8..5).prop_map(LineageCommand::Forget),
+        (1_u16..3).prop_map(LineageCommand::Parameters),
+        Just(LineageCommand::Apply),
+        Just(LineageCommand::Revert),
+        (0_usize..4, 1_u8..5, 1_u64..5).prop_map(|(s, n, v)| LineageCommand::Reach(s, n, v)),
+        Just(LineageCommand::Advance),
     ]
 }
 
 /// Computes the next version and applies it.
 fn apply_staged(
-    history: &mut History,
+    history: &mut Lineage,
     version: u64,
     now: Timestamp,
 ) -> Result<LayoutPlan, ApplyError> {
@@ -68,43 +68,43 @@ fn apply_staged(
     history.apply(draft, CLUSTER, now)
 }
 
-fn run_commands(history: &mut History, commands: &[HistoryCommand], at: u64) {
+fn run_commands(history: &mut Lineage, commands: &[LineageCommand], at: u64) {
     for (n, command) in commands.iter().enumerate() {
         let now = Timestamp(at + n as u64);
         // A refused command changes nothing, which is a valid history too.
         let _refused = match command {
-            HistoryCommand::Stage(n, c) => {
+            LineageCommand::Stage(n, c) => {
                 let role = c.map(|c| build_role(if *n < 3 { "a" } else { "b" }, c << 20));
                 history.stage_role(node_id(*n), role, now).is_ok()
             }
-            HistoryCommand::Forget(n) => history.forget_node(node_id(*n), now).is_ok(),
-            HistoryCommand::Parameters(replication) => {
+            LineageCommand::Forget(n) => history.forget_node(node_id(*n), now).is_ok(),
+            LineageCommand::Parameters(replication) => {
                 let new = Parameters { replication: *replication, ..Parameters::default() };
                 history.stage_parameters(new, now).is_ok()
             }
-            HistoryCommand::Apply => {
+            LineageCommand::Apply => {
                 let next = history.version() + 1;
                 apply_staged(history, next, now).is_ok()
             }
-            HistoryCommand::Revert => {
+            LineageCommand::Revert => {
                 history.revert(now);
                 true
             }
-            HistoryCommand::Reach(step, n, version) => {
+            LineageCommand::Reach(step, n, version) => {
                 history.record_step(STEPS[*step], node_id(*n), *version)
             }
-            HistoryCommand::Advance => history.retire_versions(),
+            LineageCommand::Advance => history.retire_versions(),
         };
     }
 }
 
-fn merge_histories(a: &History, b: &History) -> History {
+fn merge_histories(a: &Lineage, b: &Lineage) -> Lineage {
     let mut a = a.clone();
     a.merge(b).expect("the same cluster");
     a
 }
 
-fn fork_three_histories(commands: &[Vec<HistoryCommand>; 4]) -> [History; 3] {
+fn fork_three_histories(commands: &[Vec<LineageCommand>; 4]) -> [Lineage; 3] {
     let mut common = single_node_history();
     run_commands(&mut common, &commands[0], 1);
     [1, 2, 3].map(|n| {
@@ -126,12 +126,12 @@ proptest! {
         prop_assert_eq!(merge_histories(&a, &a), a.clone());
         prop_assert_eq!(merge_histories(&a, &b), merge_histories(&b, &a));
         prop_assert_eq!(merge_histories(&merge_histories(&a, &b), &c), merge_histories(&a, &merge_histories(&b, &c)));
-        prop_assert_eq!(History::decode(&a.encode()), Ok(a));
+        prop_assert_eq!(Lineage::decode(&a.encode()), Ok(a));
     }
 }
 
 /// Three nodes in three zones. Version 2 is applied to a cluster of one.
-fn grow_to_three_nodes() -> History {
+fn grow_to_three_nodes() -> Lineage {
     let mut history = single_node_history();
     let now = Timestamp(1000);
     history.stage_role(node_id(2), Some(build_role("b", 1 << 30)), now).expect("staged");
@@ -176,7 +176,7 @@ fn forgetting_a_node_unstages_its_role() {
     assert_eq!(apply_staged(&mut history, 2, now), Err(ApplyError::NothingStaged));
     assert_eq!(merge_histories(&history, &before), history, "others learn of it");
     assert_eq!(merge_histories(&before, &history), history);
-    assert_eq!(History::decode(&history.encode()), Ok(history.clone()));
+    assert_eq!(Lineage::decode(&history.encode()), Ok(history.clone()));
     history.stage_role(node_id(2), Some(build_role("b", 1 << 30)), now).expect("staged");
     assert_eq!(history.staged().roles().count(), 1, "it may be given one all the same");
     let mut reverted = history.clone();
@@ -184,7 +184,7 @@ fn forgetting_a_node_unstages_its_role() {
     assert!(merge_histories(&history, &reverted).staged().is_empty());
 }
 
-fn record_step_for_all(history: &mut History, step: Step, version: u64) {
+fn record_step_for_all(history: &mut Lineage, step: Step, version: u64) {
     for node in history.members() {
         history.record_step(step, node, version);
     }
@@ -194,7 +194,7 @@ fn record_step_for_all(history: &mut History, step: Step, version: u64) {
 fn old_version_retires_after_ack_sync_and_read_steps() {
     let mut history = grow_to_three_nodes();
     assert_eq!(history.cluster(), Some(CLUSTER), "the cluster stays the same");
-    let waits = |history: &History, step| {
+    let waits = |history: &Lineage, step| {
         history.waiting_for().contains(&PendingStep { version: 2, step, nodes: vec![node_id(2)] })
     };
     assert_eq!((history.read_version(), history.sync_version()), (1, 1));
@@ -292,7 +292,7 @@ fn later_staging_and_revert_win_despite_clock_skew() {
         .stage_role(node_id(2), Some(build_role("b", 1 << 30)), Timestamp(9000))
         .expect("staged");
     history.stage_role(node_id(2), Some(build_role("c", 1 << 30)), Timestamp(1)).expect("staged");
-    let staged = |history: &History| {
+    let staged = |history: &Lineage| {
         let roles = history.staged().roles();
         roles.map(|(_, role)| role.map(|role| role.zone.clone())).collect::<Vec<_>>()
     };
@@ -406,10 +406,10 @@ fn merge_discards_trackers_of_the_losing_layout() {
 fn histories_of_different_clusters_do_not_merge() {
     let mut ours = single_node_history();
     let theirs = ClusterId([3; 16]);
-    let other = History::new(theirs, Layout::single(node_id(2), build_role("a", 1 << 30)));
+    let other = Lineage::new(theirs, Layout::single(node_id(2), build_role("a", 1 << 30)));
     assert_eq!(ours.merge(&other), Err(ClusterMismatch { ours: CLUSTER, theirs }));
     assert_eq!(ours, single_node_history());
-    let mut empty = History::default();
+    let mut empty = Lineage::default();
     assert!(empty.merge(&ours).is_ok_and(|merged| merged.layouts));
     assert_eq!(empty, ours);
 }
@@ -489,7 +489,7 @@ fn history_lists_nodes_that_have_not_offloaded_pruned_layouts() {
     }
     assert_eq!(history.stale_holders(), BTreeSet::from([node_id(3)]));
     assert_eq!(
-        History::decode(&history.encode()).map(|same| same.stale_holders()),
+        Lineage::decode(&history.encode()).map(|same| same.stale_holders()),
         Ok(history.stale_holders())
     );
     history.record_step(Step::Offload, node_id(3), last);
@@ -507,21 +507,21 @@ fn partition_count_cannot_change_after_the_first_layout() {
         wanted: None,
     };
     assert_eq!(history.stage_parameters(more.clone(), Timestamp(1)), Err(StageError::BitsAreFixed));
-    assert_eq!(History::default().stage_parameters(more, Timestamp(1)), Ok(()));
+    assert_eq!(Lineage::default().stage_parameters(more, Timestamp(1)), Ok(()));
 }
 
 #[test]
 fn decode_rejects_truncated_padded_and_unknown_formats() {
     let good = grow_to_three_nodes().encode();
     for at in 0..good.len() {
-        assert!(History::decode(&good[..at]).is_err(), "cut at {at}");
+        assert!(Lineage::decode(&good[..at]).is_err(), "cut at {at}");
     }
     let mut other = good.clone();
     other[0] = 9;
-    assert!(History::decode(&other).is_err_and(|error| error.contains("format 9")));
+    assert!(Lineage::decode(&other).is_err_and(|error| error.contains("format 9")));
     let mut longer = good;
     longer.push(0);
-    assert!(History::decode(&longer).is_err());
+    assert!(Lineage::decode(&longer).is_err());
 }
 
 /// A new encoding needs a new sample. This one must decode for ever.
@@ -534,7 +534,7 @@ fn history_encoding_matches_the_golden_file() {
     history.stage_role(node_id(3), None, Timestamp(5000)).expect("staged");
     let ours = hex::encode(history.encode());
     assert_eq!(ours, sample, "it is written in another way now: that is a new format");
-    let decoded = History::decode(&hex::decode(sample).expect("hexadecimal"));
+    let decoded = Lineage::decode(&hex::decode(sample).expect("hexadecimal"));
     assert_eq!(decoded, Ok(history), "it has changed its meaning");
 }
 

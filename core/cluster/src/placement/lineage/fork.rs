@@ -1,6 +1,6 @@
 //! Forks: histories that must not be merged, because one has a recovery that the other lacks.
 //!
-//! A recovery calls nodes lost. If they were only cut off, there are two clusters now. [`History::compare`] detects that
+//! A recovery calls nodes lost. If they were only cut off, there are two clusters now. [`Lineage::compare`] detects that
 //! before a merge. [`Fork::resolve`] makes the history that ends it: that of one side, with a further recovery that calls
 //! the other side lost. This recovery is *confirmed*: the operator acknowledges it for the lost nodes, as for skipped
 //! ones. So a decision needs no field of its own, and a cluster of any level can store it.
@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use mews_base::id::NodeId;
 
-use super::{ApplyError, History};
+use super::{ApplyError, Lineage};
 use crate::placement::{layout::Layout, trackers::Step};
 
 /// How another history stands to this one, by their recoveries.
@@ -31,7 +31,7 @@ pub enum Relation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Side {
     /// The newest of their histories.
-    pub history: Arc<History>,
+    pub history: Arc<Lineage>,
     pub nodes: BTreeSet<NodeId>,
 }
 
@@ -45,7 +45,7 @@ pub struct Fork {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolution {
     /// The history of the side that continues, with a new version.
-    pub history: History,
+    pub history: Lineage,
     /// The nodes that lose their roles, and hand over their rows.
     pub yielding: BTreeSet<NodeId>,
 }
@@ -67,7 +67,7 @@ pub enum ForkError {
     FarAhead(u64),
 }
 
-impl History {
+impl Lineage {
     /// Whether nodes are lost in a version that is still kept.
     pub fn has_recovery(&self) -> bool {
         !self.lost_nodes.is_empty()
@@ -182,7 +182,7 @@ impl History {
 
 impl Fork {
     /// Adds a connected node with this history to its side. The first side is complete already.
-    pub fn add_node(&mut self, node: NodeId, history: &Arc<History>) {
+    pub fn add_node(&mut self, node: NodeId, history: &Arc<Lineage>) {
         let mut others = self.sides.iter_mut().skip(1);
         match others.find(|side| side.history.compare(history, node) == Relation::Same) {
             Some(side) => {
@@ -215,7 +215,7 @@ impl Fork {
         let with_role = self.sides.iter().filter(|side| side.history.role(node).is_some());
         let chosen = with_role.min_by_key(|side| !side.nodes.contains(&node));
         let chosen = chosen.filter(|_| is_connected(&node)).ok_or(ForkError::NoSide(node))?;
-        let mut history = History::clone(&chosen.history);
+        let mut history = Lineage::clone(&chosen.history);
         let staying = history.members();
         let mut yielding = BTreeSet::new();
         for side in self.sides.iter().filter(|side| *side != chosen) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mews_base::{id::NodeId, level::Feature};
 
-use super::{ApplyError, Draft, History, wish::Occasion};
+use super::{ApplyError, Draft, Lineage, wish::Occasion};
 use crate::placement::{
     explain,
     layout::{Layout, Role},
@@ -22,7 +22,7 @@ pub struct Change {
     pub wanted_copies: Option<u16>,
 }
 
-impl History {
+impl Lineage {
     /// The copies that the operator has chosen; 0 before the first layout. A loss lowers only those of the layout.
     pub fn wanted_copies(&self) -> u16 {
         self.current().map_or(0, |layout| layout.parameters.to_wanted().replication)
@@ -133,8 +133,8 @@ mod tests {
     use super::*;
     use crate::{
         placement::{
-            history::{RETIRED_MAX, Relation, ZoneGap},
             layout::{DEFAULT_ZONE, Parameters, ParametersChange, Redundancy},
+            lineage::{RETIRED_MAX, Relation, ZoneGap},
             solve,
             trackers::Step,
         },
@@ -148,16 +148,16 @@ mod tests {
     }
 
     /// One node for each letter, in that zone.
-    fn build_history(zones: &str, parameters: Parameters) -> History {
+    fn build_history(zones: &str, parameters: Parameters) -> Lineage {
         let roles = zones.chars().enumerate().map(|(at, zone)| (node_id(at), build_role(zone)));
         let layout = solve::compute_layout(None, 1, roles.collect(), parameters).expect("a layout");
-        let mut history = History::new(ClusterId([1; 16]), layout);
+        let mut history = Lineage::new(ClusterId([1; 16]), layout);
         history.raise_level(Level::CURRENT);
         finish_change(&mut history);
         history
     }
 
-    fn finish_change(history: &mut History) {
+    fn finish_change(history: &mut Lineage) {
         for node in history.members() {
             for step in [Step::Ack, Step::Sync, Step::Read] {
                 history.record_step(step, node, history.version());
@@ -166,10 +166,10 @@ mod tests {
         history.retire_versions();
     }
 
-    fn apply_change(history: &mut History, change: &Change) {
+    fn apply_change(history: &mut Lineage, change: &Change) {
         let draft = history.draft_change(change).expect("a layout");
         history.apply(draft, ClusterId::default(), NOW).expect("it is the next version");
-        assert_eq!(History::decode(&history.encode()).as_ref(), Ok(&*history));
+        assert_eq!(Lineage::decode(&history.encode()).as_ref(), Ok(&*history));
     }
 
     fn lose_node(index: usize) -> Change {
@@ -213,7 +213,7 @@ mod tests {
         Change { roles: BTreeMap::from([(node_id(index), None)]), ..Change::default() }
     }
 
-    fn find_gap(history: &History) -> Option<(usize, usize)> {
+    fn find_gap(history: &Lineage) -> Option<(usize, usize)> {
         let ZoneGap { zones, wanted_zones, .. } = history.current()?.find_zone_gap()?;
         Some((zones, wanted_zones))
     }
@@ -262,9 +262,9 @@ mod tests {
     fn one_copy_stays_unchosen_when_the_store_moves() {
         let role = Role { zone: DEFAULT_ZONE.to_owned(), ..build_role('a') };
         let mut history =
-            History::new(ClusterId([1; 16]), Layout::single(node_id(0), role.clone()));
+            Lineage::new(ClusterId([1; 16]), Layout::single(node_id(0), role.clone()));
         history.raise_level(Level::CURRENT);
-        let find_holder = |history: &History| Some(history.current()?.find_unchosen_holder()?.0);
+        let find_holder = |history: &Lineage| Some(history.current()?.find_unchosen_holder()?.0);
         let roles = BTreeMap::from([(node_id(0), None), (node_id(1), Some(role))]);
         apply_change(&mut history, &Change { roles, ..Change::default() });
         assert_eq!(find_holder(&history), Some(node_id(1)));
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn a_successor_gets_the_partitions_of_the_lost_node() {
         let mut history = build_history("abcde", Parameters::default());
-        let list_partitions = |history: &History, index| -> Vec<usize> {
+        let list_partitions = |history: &Lineage, index| -> Vec<usize> {
             let layout = history.current().expect("a layout");
             (0..256).filter(|at| layout.replicas(*at).contains(&node_id(index))).collect()
         };
