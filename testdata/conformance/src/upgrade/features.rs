@@ -25,7 +25,7 @@ pub struct Feature {
     verify: fn(&BucketClient<'_>),
 }
 
-const FEATURES: [Feature; 14] = [
+const FEATURES: [Feature; 15] = [
     Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
     Feature { name: "uploads", level: Level(1), store: store_uploads, verify: verify_uploads },
     Feature { name: "website", level: Level(1), store: store_website, verify: verify_website },
@@ -55,6 +55,7 @@ const FEATURES: [Feature; 14] = [
     Feature { name: "rotation", level: Level(4), store: store_rotation, verify: verify_rotation },
     Feature { name: "key-quota", level: Level(4), store: store_quota, verify: verify_quota },
     Feature { name: "backups", level: Level(4), store: store_report, verify: verify_report },
+    Feature { name: "absence", level: Level(6), store: store_absence, verify: verify_absence },
 ];
 
 /// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for the Admin API.
@@ -412,4 +413,27 @@ fn verify_report(bucket: &BucketClient<'_>) {
     let reports = bucket.call("GET ListBackups", None);
     let own = reports.as_array().expect("a list").iter().find(|it| it["name"] == bucket.name);
     assert_eq!(own.map(|report| &report["objects"]), Some(&json!(7)), "{reports}");
+}
+
+fn list_members(bucket: &BucketClient<'_>) -> Vec<Value> {
+    let status = bucket.call("GET GetClusterStatus", None);
+    let nodes = status["nodes"].as_array().expect("a list").iter();
+    nodes.filter(|node| !node["role"].is_null()).cloned().collect()
+}
+
+fn store_absence(bucket: &BucketClient<'_>) {
+    let request = json!({ "node": list_members(bucket)[0]["id"], "mayBeAwaySecs": 3600 });
+    bucket.call("POST SetNodeAbsence", Some(request));
+}
+
+fn verify_absence(bucket: &BucketClient<'_>) {
+    // The status shows the node's own copy of the setting, which may come a moment later.
+    let has_arrived = || list_members(bucket).iter().any(|node| node["mayBeAwaySecs"] == 3600);
+    for _ in 0..BucketClient::RETRIES {
+        if has_arrived() {
+            return;
+        }
+        thread::sleep(Duration::from_millis(500));
+    }
+    panic!("no node may be away: {:?}", list_members(bucket));
 }
