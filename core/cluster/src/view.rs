@@ -259,6 +259,8 @@ struct ReplicaSets {
     set_indices: Arc<[u16]>,
     /// All nodes that hold any partition.
     storage: ReplicaSet,
+    /// All its nodes are lost, and those of the newest layout stand in for them.
+    is_taken_over: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -295,7 +297,9 @@ impl ReplicaSets {
         let set_indices = set_indices.collect();
         let mut storage = ReplicaSet::new(layout.storage.clone());
         sort::by_key(&mut storage.nodes, |node| distance(*node));
-        Self { version: layout.version, bits: layout.parameters.bits, sets, set_indices, storage }
+        let version = layout.version;
+        let bits = layout.parameters.bits;
+        Self { version, bits, sets, set_indices, storage, is_taken_over: false }
     }
 
     /// The same sets with their members in another order. The sets of the partitions stay the same.
@@ -333,7 +337,8 @@ impl ReplicaSets {
         });
         let set_indices = set_indices.collect();
         let storage = left(&self.storage, &newest.storage);
-        Self { version: self.version, bits: self.bits, sets, set_indices, storage }
+        let is_taken_over = self.storage.nodes.iter().all(|node| is_lost(*node, self.version));
+        Self { version: self.version, bits: self.bits, sets, set_indices, storage, is_taken_over }
     }
 
     fn at(&self, position: Position) -> &ReplicaSet {
@@ -368,7 +373,14 @@ impl Ring {
         let storage = ReplicaSet::new(members.clone());
         let sets = vec![storage.clone()];
         let set_indices = Arc::new([0]);
-        let sets = Arc::new(ReplicaSets { version, bits: 0, sets, set_indices, storage });
+        let sets = Arc::new(ReplicaSets {
+            version,
+            bits: 0,
+            sets,
+            set_indices,
+            storage,
+            is_taken_over: false,
+        });
         Self {
             version,
             read: Arc::clone(&sets),
@@ -485,10 +497,11 @@ impl Ring {
         self.read.version
     }
 
-    /// Whether `node` holds anything in this version; `None` if the version is not in force.
+    /// Whether `node` holds anything in this version; `None` if the version is not in force. A node that stands in for lost
+    /// ones has never vouched for their data. If it counted, all of them would refuse each other's first sync.
     fn stores(&self, version: u64, node: NodeId) -> Option<bool> {
         let sets = self.writes.iter().find(|sets| sets.version == version)?;
-        Some(sets.storage.nodes.contains(&node))
+        Some(!sets.is_taken_over && sets.storage.nodes.contains(&node))
     }
 
     /// The oldest version in force.

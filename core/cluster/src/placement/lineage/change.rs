@@ -139,6 +139,7 @@ mod tests {
             trackers::Step,
         },
         testing::node_id,
+        view::{Config, Consistency, Ring, View},
     };
 
     const NOW: Timestamp = Timestamp(1);
@@ -315,6 +316,32 @@ mod tests {
         assert!(history.may_lose_writes_without(&[node_id(1)], &[]));
         finish_change(&mut history);
         assert!(!history.may_lose_writes_without(&[node_id(1)], &[]), "each write needs both");
+    }
+
+    #[test]
+    fn reads_stay_with_a_leaving_node_if_the_others_are_lost_before_they_sync() {
+        let mut history = build_history("abc", Parameters::default());
+        apply_change(&mut history, &remove_node(0));
+        apply_change(&mut history, &add_node(3, 'd'));
+        apply_change(&mut history, &lose_node(1));
+        apply_change(&mut history, &lose_node(2));
+        assert_eq!(history.read_version(), 1);
+        finish_change(&mut history);
+        assert_eq!(history.read_version(), history.version());
+    }
+
+    #[test]
+    fn new_nodes_answer_each_other_if_all_earlier_ones_are_lost() {
+        let mut history = build_history("a", Parameters { replication: 1, ..Default::default() });
+        apply_change(&mut history, &add_node(1, 'b'));
+        apply_change(&mut history, &add_node(2, 'c'));
+        apply_change(&mut history, &lose_node(0));
+        let active: Vec<&Layout> = history.active().map(AsRef::as_ref).collect();
+        let read = history.read_version();
+        let ring = Ring::new(&active, read, &[], Consistency::Consistent, &|node| (0, node))
+            .without_lost(&|node, version| history.is_lost(node, version), &history.members());
+        let view = View::single(node_id(1), 1, Config::default());
+        assert!(View { ring, complete_version: 0, ..view }.vouches_for(read));
     }
 
     #[test]

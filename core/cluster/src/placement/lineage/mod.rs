@@ -271,8 +271,9 @@ impl Lineage {
     /// layout is new: there is no data yet.
     pub fn vouched_version(&self) -> Option<u64> {
         let synced = |layout: &&Arc<Layout>| {
-            let mut nodes = self.storage(layout);
-            nodes.all(|node| self.trackers.get(Step::Sync, node) >= layout.version)
+            let has_synced = |node: NodeId| self.trackers.get(Step::Sync, node) >= layout.version;
+            // If all its nodes were lost before any had synced, the data is still with an earlier layout.
+            self.storage(layout).all(has_synced) && layout.storage.iter().copied().any(has_synced)
         };
         self.active().rev().find(synced).map(|layout| layout.version)
     }
