@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use super::hand_over::{HandOver, HandOverProgress};
 use crate::{
+    block::inspect,
     JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
     repair::withheld,
     rest_after_page,
@@ -332,11 +333,35 @@ async fn release_page(cx: &Cx, rows: Rows, verifies: bool) -> Result<u64, PeerEr
     if verifies {
         verify_at_holders(cx, &mut blocks).await;
     }
+    release_absent_blocks(cx, &mut blocks).await?;
     let (kept, gone): (Vec<_>, Vec<_>) = blocks.into_values().partition(|block| block.must_stay);
     let keys = gone.into_iter().flat_map(|block| block.reference_keys);
     let ops: Vec<Op> = keys.map(|key| Op::Forget { table: Table::BlockRef, key }).collect();
     commit_local(cx, ops).await?;
     Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
+}
+
+/// Lets the references go whose blocks this node lacks, too. If such a block is lost everywhere, its holders never get it.
+async fn release_absent_blocks(
+    cx: &Cx,
+    blocks: &mut BTreeMap<Hash, ReleasedBlock>,
+) -> Result<(), PeerError> {
+    let me = cx.view().node;
+    let staying: Vec<Hash> =
+        blocks.iter().filter(|(_, block)| block.must_stay).map(|(hash, _)| *hash).collect();
+    if staying.is_empty() {
+        return Ok(());
+    }
+    let has_files = inspect::ask_for_files(cx, me, &staying).await?;
+    for (hash, has_file) in staying.into_iter().zip(has_files) {
+        // The file of a queued block is reported only after its verification, so a read has the last word.
+        if has_file == Some(false)
+            && matches!(cx.load_block(me, hash).await, Err(PeerError::Missing))
+        {
+            blocks.get_mut(&hash).expect("made from the same blocks").must_stay = false;
+        }
+    }
+    Ok(())
 }
 
 /// Asks each holder once about all its blocks.

@@ -253,6 +253,14 @@ fn a_node_reports_no_hand_over_for_a_layout_in_which_it_has_stored_data() {
 }
 
 #[test]
+fn former_holder_does_not_wait_for_a_block_that_it_lacks_too() {
+    let (mut cluster, _) = with_former_holder(None);
+    cluster.hosts[0].lose_block(test_block(1).hash());
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!([0, 1].map(|index| cluster.hosts[index].count(Table::BlockRef)), [0, 1]);
+}
+
+#[test]
 fn rows_arriving_after_offload_are_offloaded_too() {
     let (mut cluster, data) = with_former_holder(Some(BlockRefRow::Dropped));
     assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
