@@ -213,8 +213,15 @@ pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
     })
 }
 
+/// Whether this node has failed to fetch a block that it still needs.
+pub(crate) async fn has_failed_blocks(cx: &Cx) -> Result<bool, PeerError> {
+    let errors = quorum::read_local(cx, Read::Count(vec![Table::BlockError])).await?;
+    let errors: u64 = errors.into_counts().into_iter().sum();
+    Ok(errors > 0 && errors > count_moved(cx).await? + count_given_up(cx).await?)
+}
+
 /// The blocks of this node that were [given up](give_up).
-pub(crate) async fn count_given_up(cx: &Cx) -> Result<u64, PeerError> {
+async fn count_given_up(cx: &Cx) -> Result<u64, PeerError> {
     let mut count = 0;
     let mut pager = Pager::local(cx, Table::BlockError, key::ALL);
     while let Some((row_key, value)) = pager.next_row().await? {

@@ -6,12 +6,12 @@
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::meta::MetaRow;
 use mews_store::{
-    Op, Read, Table,
+    Op, Table,
     table::{self, names::MetaKey},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::keep::commit_if_unchanged;
+use crate::{block::inspect, keep::commit_if_unchanged};
 
 pub(super) const CATCH_UP_ROW: MetaRow<CatchUp> = MetaRow::new(MetaKey::KeepCatchUp);
 
@@ -36,9 +36,7 @@ pub(super) async fn is_done(cx: &Cx, needs_all: bool) -> Result<bool, PeerError>
     if CATCH_UP_ROW.exists(cx).await? {
         return Ok(false);
     }
-    let failed = quorum::read_local(cx, Read::Count(vec![Table::BlockError])).await?;
-    let failed = failed.into_counts();
-    Ok(!needs_all || failed == [0] || failed == [crate::block::inspect::count_given_up(cx).await?])
+    Ok(!needs_all || !inspect::has_failed_blocks(cx).await?)
 }
 
 /// The row as a job has read it, if a round waits for that job.

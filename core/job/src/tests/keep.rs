@@ -229,6 +229,21 @@ fn a_site_that_keeps_up_frees_its_space_after_twenty_minutes() {
 }
 
 #[test]
+fn a_failed_block_that_has_moved_to_another_node_does_not_delay_the_release() {
+    let mut cluster = two_sites();
+    let is_held = |block: &Payload| {
+        crate::block::inspect::is_held(&cluster.hosts[SITE[0]].view, block.hash())
+    };
+    let moved = (0..).map(test_block).find(|block| !is_held(block)).unwrap();
+    cluster.hosts[SITE[0]].apply_ops(vec![ref_row(test_id(1), &moved)]);
+    cluster.put_at_primary("a", blocks(1));
+    cluster.delete_at_primary("a");
+    cluster.work_for(&ALL, 12);
+    assert_eq!(cluster.hosts[SITE[0]].count(Table::BlockError), 1);
+    assert_eq!(cluster.count_kept(&SITE, kept::PREFIX), 0);
+}
+
+#[test]
 fn nodes_that_cannot_lag_behind_one_zone_keep_nothing() {
     let mut three_zones = build_layout(1, 3, |_| vec![0, 1, 2]);
     let one_zone = three_zones.clone();
