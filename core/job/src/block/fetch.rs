@@ -304,6 +304,11 @@ impl FetchRun<'_> {
     ) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
         let row_key = key::block_count(block);
+        // The last reference may have gone during the fetch. Its hook removes only the errors that exist by then.
+        let count = get_value(cx, Table::BlockCount, &row_key).await?;
+        if !is_referenced(cx, block).await? {
+            return cx.commit(cx.view().node, dequeue_batch(cx, block, value)).await.map(drop);
+        }
         // A damaged row is replaced.
         let before = get_value(cx, Table::BlockError, &row_key).await?;
         let before: Option<BlockErrorRow> =
@@ -337,8 +342,12 @@ impl FetchRun<'_> {
         };
         let error = merge_op(Table::BlockError, row_key.clone(), table::encode(&row));
         let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
-        let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key, value };
-        cx.commit(cx.view().node, Batch::new(now, ops).with_guard(unchanged)).await?;
+        let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key.clone(), value };
+        let mut batch = Batch::new(now, ops).with_guard(unchanged);
+        if let Some(value) = count.filter(|value| !is_damaged(Table::BlockCount, value)) {
+            batch.guards.push(Guard::Unchanged { table: Table::BlockCount, key: row_key, value });
+        }
+        cx.commit(cx.view().node, batch).await?;
         Ok(())
     }
 }

@@ -212,6 +212,22 @@ fn offloaded_block_leaves_no_fetch_error() {
 }
 
 #[test]
+fn block_that_loses_its_last_reference_during_a_fetch_leaves_no_error() {
+    let mut cluster = lose_blocks(1);
+    let hash = test_block(0).hash();
+    cluster.hosts[1..].iter_mut().for_each(|host| host.lose_block(hash));
+    let mut fetch = cluster.begin_job(0, Job::Fetch);
+    while fetch.pending_calls().is_empty() {
+        assert!(fetch.step(&mut cluster));
+    }
+    let dropped = table::encode(&BlockRefRow::Dropped);
+    cluster.hosts[0].merge(Table::BlockRef, &key::block_ref(hash, test_id(1)), dropped);
+    fetch.run(&mut cluster);
+    let host = &cluster.hosts[0];
+    assert_eq!((host.count(Table::Fetch), host.count(Table::BlockError)), (0, 0));
+}
+
+#[test]
 fn unreferenced_block_is_not_queued_for_repair() {
     let mut cluster = cluster_with_blocks(&[]);
     let unknown = test_block(7).hash();
