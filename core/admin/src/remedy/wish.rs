@@ -195,11 +195,10 @@ pub(super) fn ask_about_staged(status: &Status, texts: Texts) -> Remedy {
 /// Applying is offered only if that can end. It never spreads a single copy while more are wanted.
 fn offer_staged(status: &Status) -> Vec<Offer> {
     let history = &status.history;
-    let (roles, parameters) = history.proposed();
-    let stores = roles.values().filter(|role| role.capacity.is_some()).count();
+    let (roles, _) = history.proposed();
     let wants_more_copies = growth::find_goal(history) > 1 && history.copies() == 1;
     let mut offers = vec![Offer::new(ChoiceKind::Revert, Some(Action::Revert))];
-    if stores >= parameters.replication.into()
+    if history.draft().is_ok()
         && roles.keys().all(|node| status.is_up(*node))
         && !(wants_more_copies && growth::spreads_only_copy(history))
     {

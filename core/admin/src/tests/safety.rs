@@ -109,6 +109,18 @@ fn list_codes(status: &Status) -> Vec<String> {
 }
 
 #[test]
+fn a_staged_change_that_has_no_layout_is_not_offered() {
+    let chosen = Parameters { primary_zone: Some("a".to_owned()), ..Parameters::default() };
+    let mut status = build_cluster("aab", chosen.clone());
+    change_history(&mut status, |history| {
+        let two_copies = Parameters { replication: 2, ..chosen };
+        history.stage_parameters(two_copies, Timestamp(1)).expect("valid parameters");
+    });
+    let remedy = cluster::get_status(&status).problems.remove(0).remedy.expect("a remedy");
+    assert_eq!(list_choices(&remedy), ["revert", "leave"]);
+}
+
+#[test]
 fn the_status_says_safe_only_if_each_node_and_each_zone_may_fail() {
     let copies = |replication| Parameters { replication, ..Parameters::default() };
     for (zones, replication, expected) in [
