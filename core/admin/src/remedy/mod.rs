@@ -102,7 +102,10 @@ fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
             Remedy::outside(summary, check_restart(status, node, step))
         }
         Way::ByFinder(_) => Remedy::outside(summary, problem.advice.clone()),
-        Way::Ask(question, _) => question::ask(question, status, problem, Texts { summary, step }),
+        Way::Ask(question, _) => {
+            let remedy = question::ask(question, status, problem, Texts { summary, step });
+            wish::withhold_harmful_choices(status, remedy)
+        }
     }
 }
 

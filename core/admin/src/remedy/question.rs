@@ -6,7 +6,10 @@ use mews_admin_api::api::{ChoiceKind, RemedyKind};
 use mews_base::id::NodeId;
 use mews_cluster::{
     node::status::Status,
-    placement::lineage::{Change, Fork},
+    placement::{
+        history::{Change, Fork},
+        trackers::Step,
+    },
     problem::{Problem, Question, format_id, format_ids},
 };
 
@@ -217,6 +220,10 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
         ],
         Question::Remains => vec![decide(ChoiceKind::Discard, Decision::DiscardKept)],
         Question::Loss => vec![decide(ChoiceKind::AcceptLoss, Decision::AcceptLoss)],
+        // Further references arrive, so the answer would leave some of the missing blocks out.
+        Question::LostObjects if is_syncing(status, node) => {
+            return Remedy::wait(texts.summary, "Keep all nodes running while it looks for more.");
+        }
         Question::LostObjects => vec![decide(ChoiceKind::DeleteObjects, Decision::DeleteLost)],
         Question::Disk => vec![decide(ChoiceKind::NewDisk, Decision::UseNewDisk(name))],
         Question::DiskErrors => vec![decide(ChoiceKind::ClearErrors, Decision::ClearErrors(name))],
@@ -237,6 +244,13 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
         }
     };
     offer_answers(question, texts, problem.node, offers)
+}
+
+/// Whether a node has yet to get the rows that the newest layout assigns to it.
+fn is_syncing(status: &Status, node: NodeId) -> bool {
+    let history = &status.history;
+    let stores = history.role(node).is_some_and(|role| role.capacity.is_some());
+    stores && history.trackers().get(Step::Sync, node) < history.version()
 }
 
 /// An answer that is possible now.

@@ -32,6 +32,41 @@ fn wait_for_changes(texts: Texts) -> Remedy {
     Remedy::wait(texts.summary, "Keep all nodes running until the earlier changes end.")
 }
 
+/// The sentence with which the plan of a voluntary change would be refused now.
+fn find_interruption(status: &Status, action: &Action) -> Option<String> {
+    let history = &status.history;
+    let draft = if let Action::SetCopies(wanted) = action {
+        history.draft_change(&growth::choose_copies(
+            status,
+            *wanted,
+            spare::list_spare_nodes(status),
+        ))
+    } else if let Action::UseNodes(change) = action {
+        history.draft_change(change)
+    } else if *action == Action::ApplyStaged {
+        history.draft()
+    } else {
+        return None;
+    };
+    status.review_draft(&mut draft.ok()?)
+}
+
+/// Removes the answers that would stop requests. Without the one that leads on, the question waits.
+pub(super) fn withhold_harmful_choices(status: &Status, mut remedy: Remedy) -> Remedy {
+    let mut obstacle = None;
+    remedy.choices.retain(|choice| {
+        let interruption = choice.action.as_ref().and_then(|it| find_interruption(status, it));
+        let is_harmless = interruption.is_none();
+        if !is_harmless && [ChoiceKind::Grow, ChoiceKind::Apply].contains(&choice.kind) {
+            obstacle = interruption;
+        }
+        is_harmless
+    });
+    let Some(obstacle) = obstacle else { return remedy };
+    let step = format!("{obstacle} Run `mews fix` again then.");
+    Remedy { kind: RemedyKind::Wait, step, question: None, ..remedy }
+}
+
 /// Until then, no node makes an invitation.
 pub(super) fn is_ban_unconfirmed(status: &Status) -> bool {
     status.ban.as_ref().is_some_and(|ban| !ban.holds(&status.history.members()))

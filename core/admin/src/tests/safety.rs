@@ -120,6 +120,39 @@ fn a_staged_change_that_has_no_layout_is_not_offered() {
     assert_eq!(list_choices(&remedy), ["revert", "leave"]);
 }
 
+fn find_remedy_of(status: &Status, code: &str) -> api::RemedyResp {
+    let problem = cluster::get_status(status).problems.into_iter().find(|it| it.code == code);
+    problem.and_then(|problem| problem.remedy).expect("the problem, with a remedy")
+}
+
+#[test]
+fn a_change_that_would_stop_writes_is_not_offered() {
+    let mut status = build_three_copies("abc");
+    change_history(&mut status, |history| {
+        let two_copies = Parameters { replication: 2, ..Parameters::default() };
+        history.stage_parameters(two_copies, Timestamp(1)).expect("valid parameters");
+    });
+    let remedy = find_remedy_of(&status, "staged-layout");
+    assert_eq!(list_choices(&remedy), ["apply", "revert", "leave"]);
+    status.nodes[2].disk = Some(Space { total: 1 << 40, available: 0 });
+    let remedy = find_remedy_of(&status, "staged-layout");
+    assert_eq!(list_choices(&remedy), ["revert", "leave"]);
+    assert!(remedy.step.contains("writes fail until the disks of n2"), "{}", remedy.step);
+}
+
+#[test]
+fn lost_objects_are_not_asked_about_while_their_node_syncs() {
+    let mut status = build_three_copies("abc");
+    change_history(&mut status, |history| {
+        let draft = history.draft_change(&Change::default()).expect("a layout");
+        history.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
+    });
+    status.nodes[1].missing = Some(MissingBlocks { version: 2, failed: 1, ..Default::default() });
+    assert_eq!(find_remedy_of(&status, "failed-blocks").kind, api::RemedyKind::Wait);
+    change_history(&mut status, finish_change);
+    assert_eq!(find_remedy_of(&status, "failed-blocks").kind, api::RemedyKind::Question);
+}
+
 #[test]
 fn the_status_says_safe_only_if_each_node_and_each_zone_may_fail() {
     let copies = |replication| Parameters { replication, ..Parameters::default() };
