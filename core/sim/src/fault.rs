@@ -135,6 +135,16 @@ pub enum PlantedFault {
     ForgottenCopies,
     /// A remedy reports success, and does nothing.
     IdleRemedy,
+    /// The status of a healthy cluster names no node and no zone that it needs.
+    AssumedSurvival,
+    /// A node does not report that its disk is full.
+    HiddenFullDisk,
+    /// A change of the copies is applied although it stops requests.
+    UncheckedChange,
+    /// A drained node may be switched off although it is the only relay.
+    ForgottenRelay,
+    /// No problem and no plan tells of a loss.
+    SilentLoss,
 }
 
 impl PlantedFault {
@@ -166,7 +176,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 46] = [
+    pub const CLUSTER: [Self; 51] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -213,6 +223,11 @@ impl PlantedFault {
         Self::RemovedRottenRow,
         Self::ForgottenCopies,
         Self::IdleRemedy,
+        Self::AssumedSurvival,
+        Self::HiddenFullDisk,
+        Self::UncheckedChange,
+        Self::ForgottenRelay,
+        Self::SilentLoss,
     ];
 
     /// The name on the command line and in scenarios.
@@ -283,6 +298,11 @@ impl PlantedFault {
             Self::RemovedRottenRow => "rotten-row",
             Self::ForgottenCopies => "forgotten-copies",
             Self::IdleRemedy => "idle-remedy",
+            Self::AssumedSurvival => "assumed-survival",
+            Self::HiddenFullDisk => "hidden-full-disk",
+            Self::UncheckedChange => "unchecked-change",
+            Self::ForgottenRelay => "forgotten-relay",
+            Self::SilentLoss => "silent-loss",
         }
     }
 

@@ -102,7 +102,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::UncheckedCopy
         | PlantedFault::RemovedRottenRow
         | PlantedFault::ForgottenCopies
-        | PlantedFault::IdleRemedy
+        | PlantedFault::IdleRemedy | PlantedFault::AssumedSurvival | PlantedFault::HiddenFullDisk | PlantedFault::UncheckedChange | PlantedFault::ForgottenRelay | PlantedFault::SilentLoss
         | PlantedFault::AlwaysHealthy => {}
     }
 }

@@ -125,8 +125,10 @@ pub struct NetConditions {
     pub uplink_rate: Option<u64>,
     /// The zones whose lines differ from that.
     pub lines: BTreeMap<usize, ZoneLine>,
-    /// Whether only the hosts of the first zone accept connections at their public addresses.
+    /// Whether only the hosts of the open zones accept connections at their public addresses.
     pub has_nat: bool,
+    /// The zones with a forwarded port. If it is empty, that is the zone of the first host.
+    pub open_zones: BTreeSet<usize>,
 }
 
 impl Default for NetConditions {
@@ -139,6 +141,7 @@ impl Default for NetConditions {
             uplink_rate: None,
             lines: BTreeMap::new(),
             has_nat: false,
+            open_zones: BTreeSet::new(),
         }
     }
 }

@@ -19,6 +19,10 @@
 //! | no command destroys the last copy | `operator` | origin |
 //! | [`REACHES_THE_GOAL`] | `operator::careful` | forgotten-copies |
 //! | [`ADVISED_AGAIN`] | `operator::careful` | idle-remedy |
+//! | [`NAMES_ITS_LOSSES`] | `operator::careful` | silent-loss |
+//! | [`KEEPS_PROMISES`] | `operator::careful::promises` | assumed-survival |
+//! | [`NAMES_FAILURES`] | `operator::careful::promises` | hidden-full-disk |
+//! | [`DOES_NO_HARM`] | `operator::careful::promises` | unchecked-change, forgotten-relay |
 //! | one bucket per name; its deletion loses no object | `bucket_history::find_order` | promises, seal |
 //! | [`KEEPS_READABLE`] | `Host::check_salvage`, `Host::check_removal` | empty-salvage, unverified-snapshot |
 //! | [`EXPORTS_WHOLE`] | `host::offers` | early-release |
@@ -85,6 +89,18 @@ pub const ADVISED_AGAIN: &str = "a step is advised again";
 /// Nothing is lost that a plan or a problem has not named.
 pub const NAMES_ITS_LOSSES: &str = "a loss was not named";
 
+/// The cluster survives each failure of which its status says so.
+pub const KEEPS_PROMISES: &str = "the status promises too much";
+
+/// Requests that fail for a minute have a problem as their cause.
+pub const NAMES_FAILURES: &str = "requests fail without a problem";
+
+/// No voluntary step stops requests that worked before.
+pub const DOES_NO_HARM: &str = "a step has made things worse";
+
+/// A cluster without a fault has no problem.
+pub const IS_SILENT: &str = "a cluster without a fault has a problem";
+
 /// While the status offers a daily snapshot, its node keeps each block that it had for it.
 pub const EXPORTS_WHOLE: &str = "a snapshot does not export whole";
 
@@ -130,8 +146,8 @@ enum FaultSetting {
     Scripted(Script),
     /// Disks fail in this way, and the check of this property must catch the fault.
     FailingDisks { by: DiskFault, property: &'static str, is_alone: bool },
-    /// The careful operator loses a quorum, and the check of this property must catch the fault.
-    BadDay { property: &'static str },
+    /// The careful operator has the day of these lines, and the check of this property must catch the fault.
+    BadDay { property: &'static str, lines: &'static [(&'static str, &'static str)] },
 }
 
 const fn on_single_node(fault: PlantedFault) -> FaultCase {
@@ -173,12 +189,16 @@ const fn with_failing_disk_alone(
     FaultCase { fault, setting: FaultSetting::FailingDisks { by, property, is_alone: true } }
 }
 
-const fn on_bad_day(fault: PlantedFault, property: &'static str) -> FaultCase {
-    FaultCase { fault, setting: FaultSetting::BadDay { property } }
+const fn on_bad_day(
+    fault: PlantedFault,
+    property: &'static str,
+    lines: &'static [(&'static str, &'static str)],
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::BadDay { property, lines } }
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 71] = [
+pub const ALL: [FaultCase; 76] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -342,8 +362,37 @@ pub const ALL: [FaultCase; 71] = [
     with_failing_disks(PlantedFault::EmptySalvage, DiskFault::PageSector, KEEPS_READABLE),
     with_failing_disks(PlantedFault::EndlessWait, DiskFault::ZeroedPage, BECOMES_WHOLE),
     with_failing_disks(PlantedFault::UncheckedCopy, DiskFault::PartialReturn, COUNTS_ON_EVIDENCE),
-    on_bad_day(PlantedFault::ForgottenCopies, REACHES_THE_GOAL),
-    on_bad_day(PlantedFault::IdleRemedy, ADVISED_AGAIN),
+    on_bad_day(
+        PlantedFault::ForgottenCopies,
+        REACHES_THE_GOAL,
+        &[("sites", "abc"), ("mishaps", "destroy")],
+    ),
+    on_bad_day(
+        PlantedFault::IdleRemedy,
+        ADVISED_AGAIN,
+        &[("sites", "abc"), ("mishaps", "destroy")],
+    ),
+    on_bad_day(
+        PlantedFault::SilentLoss,
+        NAMES_ITS_LOSSES,
+        &[("sites", "abc"), ("replication", "1"), ("mishaps", "destroy-quorum")],
+    ),
+    on_bad_day(PlantedFault::AssumedSurvival, KEEPS_PROMISES, &[("sites", "ab"), ("mishaps", "")]),
+    on_bad_day(
+        PlantedFault::HiddenFullDisk,
+        NAMES_FAILURES,
+        &[("sites", "a"), ("mishaps", "fill-disks")],
+    ),
+    on_bad_day(
+        PlantedFault::UncheckedChange,
+        DOES_NO_HARM,
+        &[("sites", "abc"), ("mishaps", "destroy, set-copies")],
+    ),
+    on_bad_day(
+        PlantedFault::ForgottenRelay,
+        DOES_NO_HARM,
+        &[("sites", "abcd"), ("open_sites", "a"), ("mishaps", "retire-relay")],
+    ),
 ];
 
 /// Clients overwrite objects while the hosts make daily snapshots.
@@ -426,8 +475,8 @@ impl FaultCase {
         let first = known.map_or(1, |(_, seed)| *seed);
         (first..=SEEDS_MAX).chain(1..first).find_map(|seed| {
             let error = self.find_first_error(seed, Some(self.fault))?;
-            if let FaultSetting::FailingDisks { property, .. } | FaultSetting::BadDay { property } =
-                self.setting
+            if let FaultSetting::FailingDisks { property, .. }
+            | FaultSetting::BadDay { property, .. } = self.setting
                 && !error.starts_with(property)
             {
                 return None;
@@ -468,9 +517,9 @@ impl FaultCase {
                 ];
                 run_cluster(&with_lines(small_cluster(), &lines), seed, fault)
             }
-            FaultSetting::BadDay { .. } => {
-                let lines = [("bad_day", "yes"), ("mishaps", "destroy-quorum")];
-                run_cluster(&with_lines(PlanOverrides::default(), &lines), seed, fault)
+            FaultSetting::BadDay { lines, .. } => {
+                let day = PlanOverrides::default().with("bad_day", "yes");
+                run_cluster(&with_lines(day, lines), seed, fault)
             }
             FaultSetting::Disaster(by, lines) => {
                 let quiet = with_lines(small_cluster(), NO_FAULTS).with("disasters", by.name());

@@ -219,9 +219,12 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "mishaps" => {
             let day = plan.bad_day.as_mut().ok_or("`mishaps` needs `bad_day = yes` before it")?;
             let find = |name| Mishap::from_name(name).ok_or_else(|| format!("no mishap `{name}`"));
-            day.mishaps = value.split(',').map(str::trim).map(find).collect::<Result<_, _>>()?;
+            let names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
+            day.mishaps = names.map(find).collect::<Result<_, _>>()?;
             day.later_mishaps.clear();
         }
+        "sites" => plan.set_sites(value)?,
+        "open_sites" => plan.open_sites(value)?,
         "events" => plan.workload.events = value == "yes",
         "all_operations" => plan.workload.all_operations = value == "yes",
         "repeat_every" => plan.workload.repeat_every = number()?,

@@ -1,6 +1,8 @@
 //! The random setup of a run of a cluster. Each seed chooses a subset of features and faults, and their frequency. Runs
 //! that lack most faults find bugs that runs with all of them hide (Groce et al., Swarm Testing, 2012).
 
+mod bad_day;
+
 use std::time::Duration;
 
 use mews_core::{
@@ -288,34 +290,6 @@ impl RunPlan {
         self.options.config.resharding = None;
         self.disasters = Vec::new();
         self.moves = Move::choose_moves(&mut rng);
-    }
-
-    /// Gives a careful operator one to six nodes, which have joined or were laid out by hand.
-    pub fn enable_bad_day(&mut self, seed: u64) {
-        let mut rng = Rng::new(seed ^ 0x6261_6420_6461);
-        let HostOptions { fault, keep_trace, .. } = self.options;
-        *self = Self::base_plan(seed, 0);
-        let nodes: u16 = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 4, 5, 6]);
-        let joins = rng.one_in(2).then_some(usize::from(nodes) - 1);
-        let founders = if joins.is_some() { 1 } else { nodes };
-        let gateways = u16::from(founders > 3 && rng.one_in(3));
-        let zones = rng.pick(&[1, 2, 3, 3]);
-        self.zones = (0..usize::from(founders)).map(|host| host % zones).collect();
-        self.spare_hosts = 0;
-        self.gateways = gateways.into();
-        self.replication = rng.pick(&[3, 3, 3, 3, 3, 2, 2, 1, 5]).min(founders - gateways);
-        // Each broken connection would be a problem for a while.
-        self.network.reset_every = 0;
-        self.options = HostOptions {
-            engine: Engine::Map,
-            data_dirs: Some(1),
-            has_failing_disks: true,
-            fault,
-            keep_trace,
-            ..self.options.clone()
-        };
-        self.disasters = Vec::new();
-        self.bad_day = Some(BadDay::choose(&mut rng, joins));
     }
 
     /// Lets disks fail, if the choice has any faults for this seed. They replace the other losses of data, with which they

@@ -34,8 +34,9 @@ use serde::{Deserialize, Serialize};
 
 use super::hand_over::{HandOver, HandOverProgress};
 use crate::{
+    JobOutcome, OffloadProgress, TimeSlice,
     block::inspect,
-    JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
+    commit_local, load_progress_row, malformed_key,
     repair::withheld,
     rest_after_page,
     sync::{doubtful_rows, judge::Judge},

@@ -22,6 +22,7 @@ use super::{Host, HostEvent};
 use crate::{
     database::Database,
     disk::{DirFault, METADATA_DIR},
+    fault::PlantedFault,
     world::World,
 };
 
@@ -45,6 +46,7 @@ impl Host {
         let now = self.now(world);
         let disk = self.disk();
         let is_reported = self.options.data_dirs.is_some();
+        let hides_full_disk = self.options.fault == Some(PlantedFault::HiddenFullDisk);
         let process = self.process();
         let due = process.dirs.ticked_at.map_or(now.mono, |at| at.after(Duration::from_secs(1)));
         if now.mono < due {
@@ -80,6 +82,9 @@ impl Host {
                 });
             }
             let mut disks = process.files.list_disks();
+            if hides_full_disk && disks.iter().any(|(disk, _)| disk.state == DiskState::Full) {
+                return;
+            }
             let fault = disk.find_dir_fault(METADATA_DIR);
             let available = if fault == Some(DirFault::Full) { 0 } else { 1 << 40 };
             let space = Space { total: 1 << 40, available };

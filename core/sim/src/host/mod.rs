@@ -292,6 +292,8 @@ pub struct Host {
     pub node: NodeId,
     options: HostOptions,
     installation: Installation,
+    /// The host that its configuration file names, if not the usual one.
+    contact: Option<usize>,
     rng: Rng,
     /// The error of the wall clock, in milliseconds.
     clock_skew_ms: i64,
@@ -334,6 +336,7 @@ impl Host {
             state_files: SavedState::default(),
             options,
             installation: Installation::Configured,
+            contact: None,
             rng,
             clock_skew_ms: 0,
             slowdown: 1,
@@ -399,6 +402,10 @@ impl Host {
 
     pub fn install(&mut self, installation: Installation) {
         self.installation = installation;
+    }
+
+    pub fn set_contact(&mut self, host: Option<usize>) {
+        self.contact = host;
     }
 
     /// Lets the next [`Host::boot`], and only that, run with `--adopt-data`.
@@ -471,7 +478,7 @@ impl Host {
             return Setup { saved, ..Setup::single_node(self.node, boot, config, seed) };
         }
         // Every node knows one other. Establishing the full mesh is up to the nodes.
-        let known = if self.number == 0 { 1 } else { 0 };
+        let known = self.contact.unwrap_or(if self.number == 0 { 1 } else { 0 });
         let contact = Contact { id: None, address: Net::address(known) };
         let is_configured = self.installation == Installation::Configured;
         let bootstrap = is_configured.then_some(contact).into_iter().collect();

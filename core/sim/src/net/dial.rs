@@ -7,7 +7,7 @@ use mews_core::{
     node::{LinkId, RelayLeg, Ticket},
 };
 
-use super::{ConnectionEnd, Net, NetEvent, PORT, SimConnection, lines};
+use super::{ConnectionEnd, Net, NetConditions, NetEvent, PORT, SimConnection, lines};
 use crate::{
     host::Host,
     world::{self, World},
@@ -47,19 +47,42 @@ impl Net {
         (port.parse() == Ok(PORT) && host < self.zones.len()).then_some(host)
     }
 
-    fn can_dial(&self, dial: &DialAttempt, to: usize) -> bool {
-        let has_route = if dial.address.starts_with(LOCAL_PREFIX) {
-            self.zones[to] == self.zones[dial.host]
+    /// Whether a host accepts connections at its public address.
+    pub fn is_open(&self, host: usize) -> bool {
+        let NetConditions { has_nat, open_zones, .. } = &self.conditions;
+        let zone = self.zones[host];
+        !has_nat || open_zones.contains(&zone) || (open_zones.is_empty() && zone == self.zones[0])
+    }
+
+    /// Opens the zone of a host.
+    pub fn forward_port(&mut self, host: usize) {
+        let open = (0..self.zones.len()).filter(|it| *it == host || self.is_open(*it));
+        let zones: Vec<usize> = open.map(|it| self.zones[it]).collect();
+        self.conditions.open_zones.extend(zones);
+    }
+
+    /// Whether two hosts can have a direct connection.
+    pub fn can_link(&self, one: usize, other: usize) -> bool {
+        let has_route =
+            self.zones[one] == self.zones[other] || self.is_open(one) || self.is_open(other);
+        has_route && !self.is_blocked(one, other)
+    }
+
+    /// Whether a connection attempt would arrive.
+    pub fn can_dial_address(&self, from: usize, address: &str) -> bool {
+        let Some(to) = self.find_host(address) else { return false };
+        let has_route = if address.starts_with(LOCAL_PREFIX) {
+            self.zones[to] == self.zones[from]
         } else {
-            !self.conditions.has_nat || self.zones[to] == self.zones[0]
+            self.is_open(to)
         };
-        has_route && !self.is_blocked(dial.host, to)
+        has_route && !self.is_blocked(from, to)
     }
 
     pub(super) fn begin_dial(&mut self, world: &mut World, dial: DialAttempt) {
         let DialAttempt { host, link, ref address, .. } = dial;
         self.dials.insert((host, link));
-        let to = self.find_host(address).filter(|to| self.can_dial(&dial, *to));
+        let to = self.find_host(address).filter(|_| self.can_dial_address(host, address));
         let wait = to.map_or(DIAL_TIMEOUT, |to| self.latency(host, to, 0) * 4);
         world.trace.record_unhashed(world.now, || format!("host {host} dials {address}"));
         world.schedule(
@@ -102,7 +125,7 @@ impl Net {
                 Some(leg) => hosts[to].admit_leg(world, leg.ticket),
                 None => dial.expected.is_none_or(|id| id == hosts[to].node),
             };
-        if !self.can_dial(&dial, to) {
+        if !self.can_dial_address(dial.host, &dial.address) {
             self.fail_dial(world, hosts, &dial, "timed out");
         } else if !is_welcome {
             hosts[dial.host].record_refused_dial(dial.link);

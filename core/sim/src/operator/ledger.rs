@@ -19,11 +19,17 @@ struct Write {
     is_excused: bool,
     /// Since then, a problem or a plan has told of a loss.
     is_announced: bool,
+    /// One side of a fork has given it up, or cannot know of it. The plan of the recovery has said so.
+    is_apart: bool,
 }
 
 /// The writes of each key, oldest first.
 #[derive(Default)]
-pub(super) struct Ledger(BTreeMap<String, Vec<Write>>);
+pub(super) struct Ledger {
+    writes: BTreeMap<String, Vec<Write>>,
+    /// Whether two groups of nodes may be taking writes separately.
+    pub is_forked: bool,
+}
 
 /// The last acknowledged write and the later ones, if the key must still have the contents of one of them.
 fn find_owed(writes: &[Write]) -> Option<&[Write]> {
@@ -36,7 +42,7 @@ impl Ledger {
     /// Excuses the owed writes of which the disks have no complete copy. Returns the keys that have nothing left.
     pub(super) fn excuse_lost(&mut self, remains: &Remains) -> Vec<String> {
         let mut excused = Vec::new();
-        for (key, writes) in &mut self.0 {
+        for (key, writes) in &mut self.writes {
             let first = writes.len() - find_owed(writes).map_or(0, <[Write]>::len);
             let mut has_contents = false;
             for write in &mut writes[first..] {
@@ -53,18 +59,37 @@ impl Ledger {
 
     /// The operator has deleted these keys.
     pub(super) fn excuse_keys(&mut self, is_deleted: impl Fn(&String) -> bool) {
-        let deleted = self.0.iter_mut().filter(|(key, _)| is_deleted(key));
+        let deleted = self.writes.iter_mut().filter(|(key, _)| is_deleted(key));
         deleted.flat_map(|(_, writes)| writes).for_each(|write| write.is_excused = true);
     }
 
-    /// The operator has been told that data is lost, or may be.
+    /// The operator has been told that data is lost, or may be. In a fork, that is also about the data of the other side.
     pub(super) fn announce_losses(&mut self) {
-        self.0.values_mut().flatten().for_each(|write| write.is_announced = write.is_excused);
+        for write in self.writes.values_mut().flatten() {
+            write.is_announced = write.is_excused;
+            write.is_apart |= self.is_forked;
+        }
     }
 
     /// Owes the lost writes again of which nothing has told the operator.
     pub(super) fn withdraw_silent_excuses(&mut self) {
-        self.0.values_mut().flatten().for_each(|write| write.is_excused = write.is_announced);
+        for write in self.writes.values_mut().flatten() {
+            write.is_excused &= write.is_announced || write.is_apart;
+        }
+    }
+
+    /// The keys that must be readable, each with the contents that it may have.
+    pub(super) fn list_owed(&self) -> Vec<(String, Vec<TestContent>)> {
+        let owed = self.writes.iter().filter_map(|(key, writes)| {
+            Some((key.clone(), find_owed(writes)?.iter().filter_map(|it| it.content).collect()))
+        });
+        owed.collect()
+    }
+
+    /// The keys of which some write is lost.
+    pub(super) fn list_excused(&self) -> Vec<String> {
+        let lost = self.writes.iter().filter(|(_, writes)| writes.iter().any(|it| it.is_excused));
+        lost.map(|(key, _)| key.clone()).collect()
     }
 
     /// An owed key of which the disks have fewer copies.
@@ -73,7 +98,7 @@ impl Ledger {
             let mut contents = owed.iter().filter_map(|write| write.content);
             contents.all(|content| remains.count_copies(key, content.len) < Some(copies))
         };
-        let mut keys = self.0.iter();
+        let mut keys = self.writes.iter();
         let found =
             keys.find(|(key, writes)| find_owed(writes).is_some_and(|it| is_short(key, it)));
         found.map(|(key, _)| key.as_str())
@@ -82,7 +107,7 @@ impl Ledger {
 
 impl Operator<'_> {
     /// The running hosts that have a role.
-    fn list_serving(&self) -> Vec<usize> {
+    pub(super) fn list_serving(&self) -> Vec<usize> {
         let mut hosts = self.list_running();
         hosts
             .retain(|host| self.stress.cluster.hosts[*host].view().is_some_and(|it| it.has_role()));
@@ -99,7 +124,7 @@ impl Operator<'_> {
             let host = self.rng.pick(&hosts);
             self.stress.sent += 1;
             let key = format!("k{}", self.rng.below(KEYS));
-            let earlier = self.ledger.0.get(&key).map_or(0, Vec::len);
+            let earlier = self.ledger.writes.get(&key).map_or(0, Vec::len);
             let block = self.stress.plan.options.config.block_size as usize;
             let kind = self.rng.below(6);
             let number = self.rng.next_u64() << 1;
@@ -114,8 +139,14 @@ impl Operator<'_> {
             self.record(&format!(
                 "writes {content:?} to {key} at host {host}; acknowledged: {is_acknowledged}"
             ));
-            let write = Write { content, is_acknowledged, is_excused: false, is_announced: false };
-            self.ledger.0.entry(key).or_default().push(write);
+            let write = Write {
+                content,
+                is_acknowledged,
+                is_excused: false,
+                is_announced: false,
+                is_apart: self.ledger.is_forked,
+            };
+            self.ledger.writes.entry(key).or_default().push(write);
             // Later writes get later times, also on the other side of a cut.
             self.wait(SECOND / 100)?;
         }
@@ -123,7 +154,11 @@ impl Operator<'_> {
     }
 
     /// The response, if it reports success.
-    fn try_request(&mut self, host: usize, request: &ClientRequest) -> Option<HttpResponse> {
+    pub(super) fn try_request(
+        &mut self,
+        host: usize,
+        request: &ClientRequest,
+    ) -> Option<HttpResponse> {
         let response = self.stress.call(host, request).ok()?;
         let is_error = response.body.windows(7).any(|bytes| bytes == b"<Error>");
         (response.head.status / 100 == 2 && !is_error).then_some(response)
@@ -145,13 +180,7 @@ impl Operator<'_> {
 
     /// Reads each key at any host.
     pub(super) fn check_objects(&mut self) -> Result<(), String> {
-        let owed = self.ledger.0.iter().filter_map(|(key, writes)| {
-            Some((
-                key.clone(),
-                find_owed(writes)?.iter().filter_map(|write| write.content).collect::<Vec<_>>(),
-            ))
-        });
-        for (key, allowed) in owed.collect::<Vec<_>>() {
+        for (key, allowed) in self.ledger.list_owed() {
             let hosts = self.list_serving();
             if hosts.is_empty() {
                 return Err("no host serves clients".to_owned());

@@ -20,6 +20,8 @@ type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The rows of one host, including those that are held back, and its files.
 struct HostRemains {
+    /// The hosts of one group count as one copy.
+    group: String,
     objects: Vec<(Vec<u8>, ObjectRow)>,
     manifests: Rows,
     block_lists: Rows,
@@ -50,7 +52,11 @@ fn read_with_held(rows: &dyn Snapshot, table: Table) -> Result<Vec<Row>, StoreEr
     Ok(all)
 }
 
-fn read_host(rows: &dyn Snapshot, files: &[String]) -> Result<HostRemains, StoreError> {
+fn read_host(
+    rows: &dyn Snapshot,
+    files: &[String],
+    group: String,
+) -> Result<HostRemains, StoreError> {
     let mut objects = Vec::new();
     for (row_key, value) in read_with_held(rows, Table::Object)? {
         objects.push((row_key, decode(Table::Object, &value)?));
@@ -65,14 +71,22 @@ fn read_host(rows: &dyn Snapshot, files: &[String]) -> Result<HostRemains, Store
     }
     let manifests = Rows::from_iter(read_with_held(rows, Table::Manifest)?);
     let block_lists = Rows::from_iter(read_with_held(rows, Table::BlockList)?);
-    Ok(HostRemains { objects, manifests, block_lists, blocks })
+    Ok(HostRemains { group, objects, manifests, block_lists, blocks })
 }
 
 impl Remains {
     pub(super) fn inspect<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Result<Self, String> {
+        Self::inspect_groups(hosts, |host| host.number.to_string())
+    }
+
+    /// The same, for counting groups of hosts, such as zones.
+    pub(super) fn inspect_groups<'a>(
+        hosts: impl IntoIterator<Item = &'a Host>,
+        find_group: impl Fn(&Host) -> String,
+    ) -> Result<Self, String> {
         let inspect = |host: &Host| {
             let files = host.disk().mem.list_files();
-            host.peek(|rows| read_host(rows, &files))
+            host.peek(|rows| read_host(rows, &files, find_group(host)))
                 .ok_or_else(|| format!("cannot read the rows of host {}", host.number))
         };
         hosts.into_iter().map(inspect).collect::<Result<_, _>>().map(Self)
@@ -102,7 +116,8 @@ impl Remains {
     }
 
     fn count_hosts(&self, has_it: impl Fn(&HostRemains) -> bool) -> usize {
-        self.0.iter().filter(|host| has_it(host)).count()
+        let groups = self.0.iter().filter(|host| has_it(host)).map(|host| &host.group);
+        groups.collect::<BTreeSet<_>>().len()
     }
 
     /// The number of hosts that have the rarest of the data's blocks, or of the lines that list them.

@@ -8,11 +8,12 @@ use mews_core::{
         RemedyKind, RemedyResp,
     },
     id::NodeId,
+    placement::layout::Layout,
     problem::code,
     time::Instant,
 };
 
-use super::{CarefulOperator, Machine};
+use super::{CarefulOperator, Machine, answers::Answer, promises::NOTICE_TIME};
 use crate::{
     fault::PlantedFault,
     operator::{MINUTE, SECOND, remedies::Plan},
@@ -24,10 +25,14 @@ use crate::{
 const STEPS_MAX: usize = 40;
 
 /// The longest time without a step: some rounds of anti-entropy, and an hourly retry.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 
 /// The time for gossip and background work after a step, in which its problem may still be listed.
 const GRACE_TIME: Duration = Duration::from_secs(120);
+
+/// The answers that change the layout although no loss forces them.
+const FREE_CHOICES: [ChoiceKind; 4] =
+    [ChoiceKind::Grow, ChoiceKind::TakeBack, ChoiceKind::KeepCopies, ChoiceKind::Apply];
 
 /// A choice that the operator has made.
 pub(super) struct Attempt {
@@ -39,23 +44,29 @@ pub(super) struct Attempt {
     refusal: Option<String>,
 }
 
-/// What the operator does about a problem.
-enum Answer<'a> {
-    Choose(&'a ChoiceResp),
-    /// The operator has done something to the machines.
-    Acted,
+/// The result of a look at the status.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    /// The operator has done anything, or something has happened.
+    Step,
     Wait,
+    NoProblem,
 }
 
 /// The layout version and the running nodes, as a node sees them.
 type Situation = Option<(u64, BTreeSet<NodeId>)>;
 
-fn describe_problem(host: usize, problem: &ProblemResp) -> String {
+pub(super) fn describe_problem(host: usize, problem: &ProblemResp) -> String {
     let remedy = problem.remedy.clone().unwrap_or_default();
     let choices: Vec<&str> = remedy.choices.iter().map(|choice| choice.id.as_str()).collect();
     let RemedyResp { kind, caused_by, step, .. } = &remedy;
     let ProblemResp { code, seen, .. } = problem;
     format!("host {host} has {code} ({kind} {choices:?}, cause {caused_by:?}): {seen} {step}")
+}
+
+fn names_key(plan: &Plan, key: &str) -> bool {
+    let lines = plan.shown.message.iter();
+    lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == key)
 }
 
 impl CarefulOperator<'_> {
@@ -65,16 +76,23 @@ impl CarefulOperator<'_> {
         let mut idle_time = Duration::ZERO;
         loop {
             self.wait_for_restarts()?;
-            if self.take_next_step()? {
+            let turn = self.take_next_step()?;
+            if turn == Turn::Step {
                 steps += 1;
                 idle_time = Duration::ZERO;
             }
-            let Some(obstacle) = self.find_obstacle()? else { return Ok(()) };
-            if steps > STEPS_MAX || idle_time > IDLE_TIME_MAX {
-                return Err(format!("{REACHES_THE_GOAL}: after {steps} steps, {obstacle}"));
+            let is_overdue = steps > STEPS_MAX || idle_time > IDLE_TIME_MAX;
+            if turn == Turn::NoProblem || is_overdue {
+                let Some(obstacle) = self.find_obstacle()? else { return Ok(()) };
+                if is_overdue {
+                    return Err(format!("{REACHES_THE_GOAL}: after {steps} steps, {obstacle}"));
+                }
             }
             let pause = (idle_time / 2).clamp(2 * SECOND, SYNC_TIME);
             self.operator.wait(pause)?;
+            if idle_time < MINUTE && idle_time + pause >= MINUTE {
+                self.check_failures_are_named()?;
+            }
             idle_time += pause;
             if self.operator.rng.one_in(8) {
                 self.operator.write_objects(1)?;
@@ -82,37 +100,51 @@ impl CarefulOperator<'_> {
         }
     }
 
-    /// Returns whether the operator has done anything, or something has happened.
-    fn take_next_step(&mut self) -> Result<bool, String> {
+    fn take_next_step(&mut self) -> Result<Turn, String> {
         if self.operator.rng.one_in(6) && self.suffer_later_mishap()? {
-            return Ok(true);
+            return Ok(Turn::Step);
         }
         if !self.invitations.is_empty() {
-            if self.operator.rng.one_in(10) {
-                self.operator.record("loses the join line");
-                self.invitations.clear();
-                self.attempts.clear();
+            match self.operator.rng.below(32) {
+                0 => self.let_invitations_expire()?,
+                1..=3 => {
+                    self.operator.record("loses the join line");
+                    self.invitations.clear();
+                    self.attempts.clear();
+                }
+                _ => self.plug_in_machines()?,
             }
-            return self.plug_in_machines().map(|()| true);
+            return Ok(Turn::Step);
         }
-        let mut hosts = self.operator.list_running();
+        let mut hosts = self.list_visited_hosts();
         let mut has_problems = false;
         while !hosts.is_empty() {
             let host = hosts.swap_remove(self.operator.rng.index(hosts.len()));
-            let Some(status) = self.read_problems(host)? else { return Ok(false) };
+            let Some(status) = self.read_problems(host)? else { return Ok(Turn::Wait) };
             has_problems |= !status.problems.is_empty();
-            if self.take_away_machine(&status) || self.fix_first_problem(host, &status)? {
-                return Ok(true);
+            if self.take_away_machine(&status)? || self.fix_first_problem(host, &status)? {
+                return Ok(Turn::Step);
             }
         }
         if has_problems {
-            return Ok(false);
+            return Ok(Turn::Wait);
         }
-        if self.is_whole() {
-            return self.suffer_later_mishap();
+        if !self.is_whole() || !self.small_disks.is_empty() {
+            // No node misses them, but machines that were only off or cut off return some day.
+            return self.bring_all_back().map(|()| Turn::Step);
         }
-        // No node misses them, but machines that were only off or cut off return some day.
-        self.bring_all_back().map(|()| true)
+        Ok(if self.suffer_later_mishap()? { Turn::Step } else { Turn::NoProblem })
+    }
+
+    fn list_visited_hosts(&mut self) -> Vec<usize> {
+        let running = self.operator.list_running();
+        if !self.day.stays_at_one_node || running.is_empty() {
+            return running;
+        }
+        let desk = running.iter().copied().find(|host| Some(self.node_of(*host)) == self.desk);
+        let desk = desk.unwrap_or_else(|| self.operator.rng.pick(&running));
+        self.desk = Some(self.node_of(desk));
+        vec![desk]
     }
 
     fn suffer_later_mishap(&mut self) -> Result<bool, String> {
@@ -121,10 +153,17 @@ impl CarefulOperator<'_> {
     }
 
     /// The status of a host, in which each problem must have a remedy. `None` while it restarts.
-    fn read_problems(&mut self, host: usize) -> Result<Option<GetClusterStatusResponse>, String> {
+    pub(super) fn read_problems(
+        &mut self,
+        host: usize,
+    ) -> Result<Option<GetClusterStatusResponse>, String> {
         let Some(mut status) = self.operator.read_status(host) else { return Ok(None) };
         if self.operator.stress.plan.options.fault == Some(PlantedFault::ForgottenCopies) {
             status.problems.retain(|problem| problem.code != code::MISSING_COPIES.name);
+        }
+        self.note_growth(&status);
+        if self.operator.ledger.is_forked && self.is_whole() && self.find_common_layout().is_ok() {
+            self.operator.ledger.is_forked = false;
         }
         let losses = [code::DATA_LOSS, code::RECENT_WRITES_LOST, code::UNREADABLE_OBJECTS];
         for problem in &status.problems {
@@ -139,7 +178,11 @@ impl CarefulOperator<'_> {
                 return Err(format!("no remedy: {}", describe_problem(host, problem)));
             }
             if losses.iter().any(|loss| loss.name == problem.code) {
-                self.operator.ledger.announce_losses();
+                self.announce_losses();
+            }
+            // Its remedy names the other nodes at which to run `mews fix`.
+            if problem.code == code::RIVAL_BAN.name {
+                self.desk = None;
             }
         }
         Ok(Some(status))
@@ -160,24 +203,32 @@ impl CarefulOperator<'_> {
         if !self.is_whole() || !self.invitations.is_empty() || !self.day.later_mishaps.is_empty() {
             return Ok(Some("the operator has more to do".to_owned()));
         }
-        Ok(self.check_copies().err().map(|lack| format!("no node has a problem, but {lack}")))
+        Ok(self.check_wish().err().map(|lack| format!("no node has a problem, but {lack}")))
     }
 
-    /// Erases a machine that the status allows to switch off, or that a ban has locked out. That excuses no loss.
-    fn take_away_machine(&mut self, status: &GetClusterStatusResponse) -> bool {
-        let drained = status.nodes.iter().filter(|it| it.may_be_switched_off == Some(true));
-        let drained = drained.filter_map(|node| self.find_machine(&node.id)).next();
+    /// Erases a machine as soon as the status allows to switch it off, or a ban has locked it out. That excuses no loss.
+    fn take_away_machine(&mut self, status: &GetClusterStatusResponse) -> Result<bool, String> {
         let hosts = &self.operator.stress.cluster.hosts;
         let is_locked_out = |host: &usize| {
             let mut keyrings = hosts.iter().filter_map(|other| other.keyring());
             keyrings.any(|keyring| keyring.locks_out(hosts[*host].node))
         };
-        let locked_out = self.operator.list_running().into_iter().find(is_locked_out);
-        let found = locked_out.or(drained.filter(|_| self.operator.rng.one_in(3)));
-        let Some(host) = found else { return false };
+        if let Some(host) = self.operator.list_running().into_iter().find(is_locked_out) {
+            self.operator.record(&format!("takes the locked-out host {host} away"));
+            self.erase(host);
+            return Ok(true);
+        }
+        let ignores_relays =
+            self.operator.stress.plan.options.fault == Some(PlantedFault::ForgottenRelay);
+        let may_go = |node: &&NodeResp| {
+            node.may_be_switched_off == Some(true) || (ignores_relays && node.is_needed_as_relay)
+        };
+        let drained = status.nodes.iter().filter(may_go).find_map(|it| self.find_machine(&it.id));
+        let Some(host) = drained else { return Ok(false) };
+        let before = self.probe_before_step();
         self.operator.record(&format!("takes host {host} away"));
         self.erase(host);
-        true
+        self.check_no_harm(before, &format!("host {host} is switched off")).map(|()| true)
     }
 
     fn fix_first_problem(
@@ -189,7 +240,7 @@ impl CarefulOperator<'_> {
             let remedy = problem.remedy.as_ref().filter(|remedy| remedy.caused_by.is_none());
             let Some(remedy) = remedy else { continue };
             let answer = match remedy.kind {
-                RemedyKind::Question => self.answer_question(host, status, remedy)?,
+                RemedyKind::Question => self.answer_question(host, status, problem, remedy)?,
                 RemedyKind::Outside => self.act_outside(host, problem, remedy)?,
                 RemedyKind::Wait | RemedyKind::Other(_) => Answer::Wait,
             };
@@ -202,100 +253,6 @@ impl CarefulOperator<'_> {
             }
         }
         Ok(false)
-    }
-
-    fn act_outside<'a>(
-        &mut self,
-        host: usize,
-        problem: &ProblemResp,
-        remedy: &'a RemedyResp,
-    ) -> Result<Answer<'a>, String> {
-        // It waits for a join line, which the operator no longer has.
-        if let Some(invite) = remedy.choices.iter().find(|it| it.kind == ChoiceKind::Invite) {
-            return Ok(Answer::Choose(invite));
-        }
-        let conditions = &mut self.operator.stress.cluster.net.conditions;
-        if problem.code == code::LINE_SLOW.name && std::mem::take(&mut conditions.late_every) > 0 {
-            return Ok(Answer::Acted);
-        }
-        match problem.subject.node.as_ref().and_then(|id| self.find_machine(id)) {
-            Some(subject) if self.bring_back(subject, host)? => Ok(Answer::Acted),
-            None if !self.is_whole() => self.bring_all_back().map(|()| Answer::Acted),
-            Some(_) | None => Ok(Answer::Wait),
-        }
-    }
-
-    fn answer_question<'a>(
-        &mut self,
-        host: usize,
-        status: &GetClusterStatusResponse,
-        remedy: &'a RemedyResp,
-    ) -> Result<Answer<'a>, String> {
-        for id in remedy.choices.iter().flat_map(|choice| &choice.nodes) {
-            if let Some(machine) = self.find_machine(id)
-                && self.bring_back(machine, host)?
-            {
-                return Ok(Answer::Acted);
-            }
-        }
-        let mut answers = Vec::new();
-        for choice in &remedy.choices {
-            answers.extend(vec![choice; self.weigh_choice(status, remedy, choice)]);
-        }
-        if answers.is_empty() {
-            return Ok(Answer::Wait);
-        }
-        Ok(Answer::Choose(self.operator.rng.pick(&answers)))
-    }
-
-    /// How likely the operator gives this answer; 0 if it is not true, or not wanted.
-    fn weigh_choice(
-        &self,
-        status: &GetClusterStatusResponse,
-        remedy: &RemedyResp,
-        choice: &ChoiceResp,
-    ) -> usize {
-        let is_stolen = |id: &String| self.stolen.iter().any(|node| node.to_string() == *id);
-        let are_gone = choice.nodes.iter().all(|id| self.find_machine(id).is_none());
-        let needs_ban = choice.nodes.iter().any(is_stolen)
-            && remedy.choices.iter().any(|it| it.kind == ChoiceKind::Ban);
-        // Otherwise, a side that has never heard of the new wish may continue.
-        let may_wish = self.is_whole() && !self.may_have_forked;
-        let stages_wish = status.staged.as_ref().is_some_and(|staged| staged.copies.is_some());
-        match choice.kind {
-            ChoiceKind::Replace if are_gone && !needs_ban => 3,
-            ChoiceKind::Remove if are_gone && !needs_ban => 1,
-            ChoiceKind::Ban if are_gone && needs_ban => 1,
-            ChoiceKind::KeepCopies if may_wish => 1,
-            ChoiceKind::Apply if may_wish || !stages_wish => 2,
-            ChoiceKind::Invite if !choice.nodes.is_empty() => 0,
-            ChoiceKind::Invite | ChoiceKind::Grow => 8,
-            ChoiceKind::Restore => 3,
-            ChoiceKind::Revert
-            | ChoiceKind::TakeBack
-            | ChoiceKind::Continue
-            | ChoiceKind::RepeatBan
-            | ChoiceKind::Discard
-            | ChoiceKind::AcceptLoss
-            | ChoiceKind::DeleteObjects
-            | ChoiceKind::ConfirmClock
-            | ChoiceKind::AcceptDifference
-            | ChoiceKind::ClearErrors
-            | ChoiceKind::NewDisk
-            | ChoiceKind::ConfirmDeletion
-            | ChoiceKind::TurnsOver
-            | ChoiceKind::ForgetBackup => 1,
-            ChoiceKind::Replace
-            | ChoiceKind::Remove
-            | ChoiceKind::Ban
-            | ChoiceKind::KeepCopies
-            | ChoiceKind::Apply
-            | ChoiceKind::Leave
-            | ChoiceKind::Accept
-            | ChoiceKind::Away
-            | ChoiceKind::RestoreBackup
-            | ChoiceKind::Other(_) => 0,
-        }
     }
 
     /// Whether the operator still waits for the effect of an answer to this problem. Fails if the choice has had its time.
@@ -337,16 +294,26 @@ impl CarefulOperator<'_> {
     ) -> Result<(), String> {
         let before = self.read_situation(host);
         let node = self.node_of(host);
+        let is_free = FREE_CHOICES.contains(&choice.kind);
         let outcome = match self.operator.plan_choice(host, remedy, choice) {
             Ok(plan) => {
                 let planned = self.read_situation(host);
                 if !self.hesitate()? || self.node_of(host) != node {
                     return Ok(());
                 }
+                let served = if is_free { Some(self.probe_before_step()) } else { None };
+                let layout = self.read_layout(host);
                 let is_stale = before == planned && planned != self.read_situation(host);
                 let outcome = self.operator.take_step(&plan);
                 if is_stale && outcome.is_ok() {
                     return Err(format!("host {host} has acted on a stale plan: {choice:?}"));
+                }
+                if outcome.is_ok() {
+                    self.check_inherited_zone(host, layout.as_deref(), choice)?;
+                    if let Some(served) = served {
+                        self.note_free_change(host, layout, choice.kind == ChoiceKind::Apply);
+                        self.check_no_harm(served, &format!("`{}`", choice.id))?;
+                    }
                 }
                 outcome.map(|step| (plan, step))
             }
@@ -354,13 +321,17 @@ impl CarefulOperator<'_> {
         };
         let refusal = match outcome {
             Ok((plan, step)) => {
-                step.invitation.iter().for_each(|shown| self.note_invitation(shown));
+                step.invitation.iter().for_each(|shown| self.note_invitation(shown, &choice.nodes));
                 self.note_success(status, choice, &plan)?;
-                self.note_returned_node(host, status, remedy);
+                if choice.kind == ChoiceKind::Grow {
+                    self.note_raised_copies(host, status, remedy);
+                }
                 None
             }
             Err(refused) if refused.refusal == Some(Refusal::Outdated) => return Ok(()),
             Err(_) if !self.operator.list_running().contains(&host) => return Ok(()),
+            // A node that has just started is busy for a moment. The step must work once the cluster is quiet.
+            Err(_) if !self.is_quiet() => return self.operator.wait(NOTICE_TIME),
             Err(refused) => Some(refused.message),
         };
         let problem = remedy.problem.clone();
@@ -397,9 +368,15 @@ impl CarefulOperator<'_> {
             (choice.kind == ChoiceKind::KeepCopies).then_some(present)
         };
         if let Some(wish) = wish.and_then(|copies| u16::try_from(copies).ok()) {
-            self.wanted_copies = wish;
-            // The wish must leave its machine before the next mishap.
-            self.operator.wait(20 * SECOND)?;
+            self.note_chosen_copies(wish)?;
+        }
+        if choice.kind == ChoiceKind::AcceptLoss {
+            let keys = self.operator.ledger.list_owed().into_iter().map(|(key, _)| key);
+            self.given_up.extend(keys.filter(|key| names_key(plan, key)));
+        }
+        // Its node restarts.
+        if choice.kind == ChoiceKind::NewDisk {
+            self.disturbed_at = self.now();
         }
         if choice.kind == ChoiceKind::Ban {
             let named = self.stolen.iter().filter(|it| choice.nodes.contains(&it.to_string()));
@@ -413,32 +390,66 @@ impl CarefulOperator<'_> {
         }
         if plan.shown.loses_data {
             self.check_named_losses(choice, plan)?;
-            self.operator.ledger.announce_losses();
+            self.announce_losses();
         }
         Ok(())
     }
 
-    /// Putting a returned node to use is a wish for the copies that there were before its loss, as the choice says.
-    fn note_returned_node(
+    fn announce_losses(&mut self) {
+        self.knows_of_loss = true;
+        if self.operator.stress.plan.options.fault != Some(PlantedFault::SilentLoss) {
+            self.operator.ledger.announce_losses();
+        }
+    }
+
+    /// A machine that was installed anew stands where it stood, so it must get the zone of its earlier node.
+    fn check_inherited_zone(
+        &self,
+        host: usize,
+        before: Option<&Layout>,
+        choice: &ChoiceResp,
+    ) -> Result<(), String> {
+        let Some((before, after)) = before.zip(self.read_layout(host)) else { return Ok(()) };
+        for (old, heir) in &self.reinstalled {
+            let is_replaced =
+                choice.nodes.contains(&old.to_string()) && !before.roles.contains_key(heir);
+            if let (true, Some(old), Some(new)) =
+                (is_replaced, before.roles.get(old), after.roles.get(heir))
+                && old.zone != new.zone
+            {
+                return Err(format!("{REACHES_THE_GOAL}: {heir} has left the zone {}", old.zone));
+            }
+        }
+        Ok(())
+    }
+
+    /// Putting a returned node to use, or new ones beside a single copy, is a wish for the copies that the choice names.
+    fn note_raised_copies(
         &mut self,
         host: usize,
         before: &GetClusterStatusResponse,
         remedy: &RemedyResp,
     ) {
         let mut answered = before.problems.iter().filter(|it| it.remedy.as_ref() == Some(remedy));
-        if answered.any(|problem| problem.code == code::SPARE_COPIES.name) {
+        let raising = [code::SPARE_COPIES.name, code::STAGED_LAYOUT.name];
+        if answered.any(|problem| raising.contains(&problem.code.as_str())) {
             let cluster = &self.operator.stress.cluster;
             let status = cluster.hosts[host].status(&cluster.world);
             let raised = status.map_or(0, |status| status.history.wanted_copies());
-            self.wanted_copies = self.wanted_copies.max(raised);
+            let wishes = self.wish.copies.iter().map(|copies| raised.max(*copies));
+            let wishes: Vec<u16> = wishes.collect();
+            if self.is_whole() && !self.may_have_forked {
+                self.wish.copies.clear();
+            }
+            self.wish.copies.extend(wishes);
+            self.wish.is_unchosen = false;
         }
     }
 
     /// Excuses the keys whose last copy the step has destroyed, if its plan has named them.
     fn check_named_losses(&mut self, choice: &ChoiceResp, plan: &Plan) -> Result<(), String> {
         let text = plan.shown.message.join(" ");
-        let is_named =
-            |key: &String| text.split(|c: char| !c.is_alphanumeric()).any(|it| it == key);
+        let is_named = |key: &String| names_key(plan, key);
         if choice.kind == ChoiceKind::DeleteObjects && self.may_have_forked {
             // The other side may have copies, which the deletion reaches later.
             self.operator.ledger.excuse_keys(is_named);

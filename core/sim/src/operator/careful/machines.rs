@@ -1,21 +1,15 @@
 //! The truth about the machines and their lines, and what the operator does to them by hand.
 
-use mews_core::{
-    admin_api::{api::CreateInvitationResponse, call::Call},
-    daemon::join::{self, JoinProgress, RETRY_DELAY, STEP_TIMEOUT},
-    id::NodeId,
-    trust::{JoinToken, Welcome},
-};
+use std::collections::BTreeSet;
+
+use mews_core::{admin_api::call::Call, block::disk::Disk, id::NodeId};
 use serde_json::json;
 
 use super::CarefulOperator;
 use crate::{
-    host::Installation,
+    net::Net,
     operator::{DISK_SIZE, SECOND},
 };
-
-/// How often the operator runs `mewsd join`, if it says "Run the same command again".
-const JOINS_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Machine {
@@ -27,12 +21,6 @@ pub(super) enum Machine {
     /// It has only the blocks of this node, and can replace it.
     BlocksOf(NodeId),
     Stolen,
-}
-
-pub(super) struct Invitation {
-    token: JoinToken,
-    /// A mishap has happened since it was shown, so the join may fail.
-    pub is_doubtful: bool,
 }
 
 impl CarefulOperator<'_> {
@@ -52,19 +40,107 @@ impl CarefulOperator<'_> {
 
     /// Whether all machines run, and can reach each other.
     pub(super) fn is_whole(&self) -> bool {
-        self.cut_off.is_empty() && self.list_machines(Machine::Off).is_empty()
+        self.cut_off.is_empty()
+            && self.list_machines(Machine::Off).is_empty()
+            && self.find_unroutable_pair().is_none()
+    }
+
+    fn net(&self) -> &Net {
+        &self.operator.stress.cluster.net
+    }
+
+    /// Whether two hosts can have a connection: a direct one, or one through a running host.
+    pub(super) fn has_route(&self, one: usize, other: usize) -> bool {
+        let is_direct = |one, other| self.net().can_link(one, other);
+        let mut relays = self.list_machines(Machine::Running).into_iter();
+        is_direct(one, other) || relays.any(|it| is_direct(one, it) && is_direct(it, other))
+    }
+
+    fn find_unroutable_pair(&self) -> Option<(usize, usize)> {
+        let running = self.list_machines(Machine::Running);
+        let mut pairs = running.iter().flat_map(|one| running.iter().map(|other| (*one, *other)));
+        pairs.find(|(one, other)| !self.has_route(*one, *other))
+    }
+
+    /// A running host that accepts connections from other sites.
+    pub(super) fn find_open_host(&self) -> Option<usize> {
+        let mut running = self.list_machines(Machine::Running).into_iter();
+        running.find(|host| self.net().is_open(*host))
+    }
+
+    /// The sites whose running hosts accept connections. `None` without NAT.
+    pub(super) fn count_open_sites(&self) -> Option<usize> {
+        let net = self.net();
+        let open = self.list_machines(Machine::Running).into_iter().filter(|it| net.is_open(*it));
+        let sites: BTreeSet<usize> = open.map(|host| net.zone(host)).collect();
+        if net.conditions.has_nat { Some(sites.len()) } else { None }
+    }
+
+    /// Forwards the port at the site of a host. Returns whether it was closed.
+    pub(super) fn forward_port(&mut self, host: usize) -> bool {
+        if self.net().is_open(host) {
+            return false;
+        }
+        self.operator.record(&format!("forwards the port of host {host}"));
+        self.operator.stress.cluster.net.forward_port(host);
+        self.note_disturbance();
+        true
+    }
+
+    /// The same at any site with a running host.
+    pub(super) fn forward_another_port(&mut self) -> bool {
+        self.list_machines(Machine::Running).into_iter().any(|host| self.forward_port(host))
+    }
+
+    /// `mews node connect` at `from`.
+    pub(super) fn connect(&mut self, from: usize, to: usize) {
+        let contact = format!("{}@{}", self.node_of(to), Net::address(to));
+        self.operator.command(from, Call::ConnectClusterNodes, &json!([contact]));
+    }
+
+    pub(super) fn note_disturbance(&mut self) {
+        self.disturbed_at = self.now();
+        self.attempts.clear();
+    }
+
+    pub(super) fn has_room_for_block(&self, host: usize) -> bool {
+        let stress = &self.operator.stress;
+        let space = stress.cluster.hosts[host].disk().mem.space("");
+        space.is_ok_and(|it| it.available >= stress.plan.options.config.block_size.into())
+    }
+
+    /// Leaves less than a block free on the data disk of a host.
+    pub(super) fn fill_disk(&mut self, host: usize, left: u64) -> Result<(), String> {
+        let disk = self.operator.stress.cluster.hosts[host].disk();
+        let space = disk.mem.space("").map_err(|error| error.to_string())?;
+        disk.mem.set_capacity(space.total - space.available + left);
+        self.small_disks.insert(host);
+        self.note_disturbance();
+        Ok(())
+    }
+
+    /// Returns whether the data disk of the host was small.
+    pub(super) fn enlarge_disk(&mut self, host: usize) -> bool {
+        self.operator.stress.cluster.hosts[host].disk().mem.set_capacity(DISK_SIZE);
+        self.small_disks.remove(&host)
     }
 
     /// A node restarts by itself to use a new disk.
     pub(super) fn wait_for_restarts(&mut self) -> Result<(), String> {
         while self.operator.list_running() != self.list_machines(Machine::Running) {
             self.operator.wait(SECOND)?;
+            self.disturbed_at = self.now();
         }
         Ok(())
     }
 
     pub(super) fn switch_on(&mut self, host: usize) -> Result<(), String> {
-        self.operator.stress.cluster.hosts[host].disk().mem.set_capacity(DISK_SIZE);
+        if self.machines[host] == Machine::Off {
+            self.note_disturbance();
+        }
+        if !self.small_disks.contains(&host) {
+            self.enlarge_disk(host);
+        }
         self.machines[host] = Machine::Running;
         self.attempts.clear();
         self.operator.stress.boot(host)
@@ -73,7 +149,8 @@ impl CarefulOperator<'_> {
     pub(super) fn switch_off(&mut self, host: usize) {
         self.operator.stop(host);
         self.machines[host] = Machine::Off;
-        self.attempts.clear();
+        self.former_hosts.insert(self.node_of(host), host);
+        self.note_disturbance();
     }
 
     /// The machine keeps nothing of its node, not even the key.
@@ -83,6 +160,7 @@ impl CarefulOperator<'_> {
         cluster.hosts[host].wipe(&mut cluster.world);
         cluster.hosts[host].lose_metadata(&mut cluster.world, false);
         self.machines[host] = Machine::Spare;
+        self.small_disks.remove(&host);
     }
 
     /// Makes the network as `cut_off` says.
@@ -95,7 +173,7 @@ impl CarefulOperator<'_> {
             cluster.net.cut(&mut cluster.world, &side, &rest);
             cluster.net.cut(&mut cluster.world, &rest, &side);
         }
-        self.attempts.clear();
+        self.note_disturbance();
     }
 
     /// Starts a machine, or mends the lines between it and another one. Returns whether there was anything to do.
@@ -106,6 +184,8 @@ impl CarefulOperator<'_> {
         } else if self.cut_off.contains(&host) != self.cut_off.contains(&to) {
             self.cut_off.clear();
             self.lay_lines();
+        } else if !self.has_route(host, to) && self.forward_port(host) {
+            self.connect(to, host);
         } else {
             return Ok(false);
         }
@@ -116,127 +196,13 @@ impl CarefulOperator<'_> {
         self.operator.record("brings all machines back");
         self.cut_off.clear();
         self.lay_lines();
-        self.list_machines(Machine::Off).into_iter().try_for_each(|host| self.switch_on(host))
-    }
-
-    pub(super) fn note_invitation(&mut self, shown: &CreateInvitationResponse) {
-        let token: JoinToken = shown.token.parse().expect("a node shows valid tokens");
-        for _ in 0..shown.invitation.nodes {
-            self.invitations.push(Invitation { token: token.clone(), is_doubtful: false });
+        for host in self.small_disks.clone() {
+            self.enlarge_disk(host);
         }
-    }
-
-    /// `mews node invite`.
-    pub(super) fn invite_by_hand(&mut self, host: usize) {
-        let request = json!({ "nodes": 1 });
-        if let Some(shown) = self.operator.call(host, Call::CreateInvitation, "", &request) {
-            self.note_invitation(&shown);
-        }
-    }
-
-    /// Runs each join line on a machine.
-    pub(super) fn plug_in_machines(&mut self) -> Result<(), String> {
-        let invitations = std::mem::take(&mut self.invitations);
-        // Two invitations may be for the same place.
-        let has_rivals = invitations.iter().any(|it| it.token != invitations[0].token);
-        for invitation in invitations {
-            self.attempts.clear();
-            match self.join_machine(&invitation.token) {
-                Err(error) if invitation.is_doubtful || has_rivals => self.operator.record(&error),
-                joined => joined?,
-            }
+        self.list_machines(Machine::Off).into_iter().try_for_each(|host| self.switch_on(host))?;
+        while let Some((host, other)) = self.find_unroutable_pair() {
+            self.bring_back(host, other)?;
         }
         Ok(())
-    }
-
-    /// `mewsd join`.
-    fn join_machine(&mut self, token: &JoinToken) -> Result<(), String> {
-        let inviter = self.find_machine(&token.node.to_string()).ok_or("the inviter is gone")?;
-        let host = self.choose_new_machine(inviter);
-        self.operator.record(&format!("joins host {host} at host {inviter}"));
-        // A machine that is used again gets another name, unless it inherits one.
-        let name = format!("node-{:.8}", self.node_of(host).to_string());
-        let welcome = self.fetch_welcome(host, inviter, &name, token)?;
-        let predecessor = welcome.predecessor.as_ref().map(|it| it.node);
-        let has_blocks = predecessor.map(Machine::BlocksOf) == Some(self.machines[host]);
-        let cluster = &mut self.operator.stress.cluster;
-        if !has_blocks {
-            cluster.hosts[host].wipe(&mut cluster.world);
-        }
-        let has_zone = predecessor.is_none() && self.operator.rng.one_in(2);
-        let progress = JoinProgress {
-            token: token.clone(),
-            name: None,
-            zone: has_zone.then(|| format!("zone-{}", cluster.net.zone(host))),
-            capacity: None,
-            is_admitted: true,
-            predecessor,
-            has_blocks,
-        };
-        cluster.hosts[host].save_welcome(token, &welcome, Some(name));
-        cluster.hosts[host].install(Installation::Join(predecessor));
-        self.switch_on(host)?;
-        self.operator.stress.cluster.hosts[host].install(Installation::Join(None));
-        let mut answer = self.request_role(host, &progress);
-        for _ in 1..JOINS_MAX {
-            answer = answer.or_else(|_| self.request_role(host, &progress));
-        }
-        self.operator.record(&format!("reads: {}", answer?.replace('\n', " ")));
-        Ok(())
-    }
-
-    /// One that has been used before, or a new one. It stands on the inviter's side of a cut.
-    fn choose_new_machine(&mut self, inviter: usize) -> usize {
-        let has_blocks = |it: &Machine| matches!(it, Machine::BlocksOf(_));
-        let spare = self.machines.iter().position(|it| *it == Machine::Spare);
-        let used = self.machines.iter().position(has_blocks).or(spare);
-        let host = used.filter(|_| !self.operator.rng.one_in(4)).unwrap_or_else(|| {
-            self.machines.push(Machine::Spare);
-            let stress = &mut *self.operator.stress;
-            stress.cluster.add_host(self.operator.rng.index(3), &stress.plan.options)
-        });
-        if !self.cut_off.is_empty() {
-            self.cut_off.remove(&host);
-            if self.cut_off.contains(&inviter) {
-                self.cut_off.insert(host);
-            }
-            self.lay_lines();
-        }
-        host
-    }
-
-    fn fetch_welcome(
-        &mut self,
-        host: usize,
-        inviter: usize,
-        name: &str,
-        token: &JoinToken,
-    ) -> Result<Welcome, String> {
-        let guest = self.node_of(host);
-        let end = self.operator.stress.cluster.world.now.after(STEP_TIMEOUT);
-        while self.operator.stress.cluster.world.now < end {
-            let cluster = &mut self.operator.stress.cluster;
-            let answer = cluster.hosts[inviter].serve_join(&mut cluster.world, guest, name, token);
-            cluster.flush();
-            match answer.map_err(|refusal| format!("host {host} cannot join: {refusal}"))? {
-                Some(welcome) => return Ok(welcome),
-                None => self.operator.wait(RETRY_DELAY)?,
-            }
-        }
-        Err(format!("host {host} cannot join: the inviting node stays busy"))
-    }
-
-    fn request_role(&mut self, host: usize, join: &JoinProgress) -> Result<String, String> {
-        let seed = self.operator.rng.seed();
-        let stress = &mut *self.operator.stress;
-        let view = stress.cluster.hosts[host].view().ok_or("the new node is down")?;
-        let (task, slot) = join::create_role_task(view, join, seed);
-        stress.cluster.start_task(host, task);
-        loop {
-            match slot.get() {
-                Some(answer) => return answer.clone(),
-                None => stress.step()?,
-            }
-        }
     }
 }

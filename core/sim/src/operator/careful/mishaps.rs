@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 use super::{CarefulOperator, Machine};
 use crate::{
+    fault::PlantedFault,
+    host::Installation,
     operator::{DAY, DISK_SIZE, MINUTE, SECOND},
     rng::Rng,
 };
@@ -34,9 +36,17 @@ pub enum Mishap {
     Join,
     /// `mews node remove` or `mews node replace` for a running node.
     Retire,
+    /// The same for a node that accepts connections, and so may be a relay.
+    RetireRelay,
+    /// `mews settings copies`, with another number.
+    SetCopies,
+    /// Some data disks have no room for another block.
+    FillDisks,
+    /// A machine is installed anew, and connects by the common secret as a new node.
+    Reinstall,
 }
 
-const NAMES: [(Mishap, &str); 12] = [
+const NAMES: [(Mishap, &str); 16] = [
     (Mishap::Destroy, "destroy"),
     (Mishap::DestroyQuorum, "destroy-quorum"),
     (Mishap::LoseMetadata, "lose-metadata"),
@@ -49,6 +59,10 @@ const NAMES: [(Mishap, &str); 12] = [
     (Mishap::RecoverDuringCut, "recover-during-cut"),
     (Mishap::Join, "join"),
     (Mishap::Retire, "retire"),
+    (Mishap::RetireRelay, "retire-relay"),
+    (Mishap::SetCopies, "set-copies"),
+    (Mishap::FillDisks, "fill-disks"),
+    (Mishap::Reinstall, "reinstall"),
 ];
 
 impl Mishap {
@@ -73,12 +87,19 @@ impl CarefulOperator<'_> {
         self.operator.record(&format!("suffers {}", mishap.name()));
         self.attempts.clear();
         self.invitations.iter_mut().for_each(|invitation| invitation.is_doubtful = true);
-        self.cause(mishap).map_err(|error| format!("{}: {error}", mishap.name()))?;
+        self.cause(mishap).map_err(|error| format!("{error} (mishap {})", mishap.name()))?;
         let waits = [SECOND / 10, 2 * SECOND, 20 * SECOND, 20 * SECOND, 2 * MINUTE];
         let rng = &mut self.operator.rng;
-        let time = if rng.one_in(16) { 2 * DAY } else { rng.pick(&waits) };
+        let time = if rng.one_in(32) { 2 * DAY } else { rng.pick(&waits) };
         let count = rng.below(4);
         self.operator.wait(time)?;
+        self.wait_for_restarts()?;
+        if self.is_quiet() {
+            self.check_failures_are_named()?;
+        }
+        if time >= 2 * MINUTE {
+            self.try_promises()?;
+        }
         self.operator.write_objects(count)
     }
 
@@ -92,6 +113,7 @@ impl CarefulOperator<'_> {
                 self.switch_off(host);
                 let cluster = &mut self.operator.stress.cluster;
                 cluster.hosts[host].lose_data_disk(&mut cluster.world);
+                self.small_disks.remove(&host);
                 self.operator.excuse_lost()?;
                 self.switch_on(host)?;
             }
@@ -107,7 +129,25 @@ impl CarefulOperator<'_> {
                 self.invite_by_hand(host);
                 self.plug_in_machines()?;
             }
-            Mishap::Retire => self.retire(host)?,
+            Mishap::Retire => {
+                if let Some(node) = self.pick_storage_node(host, true) {
+                    self.retire(host, node.id)?;
+                }
+            }
+            Mishap::RetireRelay => {
+                if let Some(relay) = self.find_open_host() {
+                    self.retire(host, self.node_of(relay).to_string())?;
+                }
+            }
+            Mishap::SetCopies => self.set_copies(host)?,
+            Mishap::FillDisks => {
+                let block = u64::from(self.operator.stress.plan.options.config.block_size);
+                let left = self.operator.rng.pick(&[0, block / 2]);
+                for host in self.pick_others(host).into_iter().chain([host]) {
+                    self.fill_disk(host, left)?;
+                }
+            }
+            Mishap::Reinstall => self.reinstall()?,
         }
         Ok(())
     }
@@ -164,6 +204,25 @@ impl CarefulOperator<'_> {
         self.operator.excuse_lost().map(drop)
     }
 
+    /// Only nodes with a complete configuration file connect by themselves. A ban ends the common secret.
+    fn reinstall(&mut self) -> Result<(), String> {
+        if self.day.joins.is_some() || !self.stolen.is_empty() {
+            return self.destroy(1);
+        }
+        for host in self.pick_victims(1) {
+            let old = self.node_of(host);
+            self.erase(host);
+            self.operator.excuse_lost()?;
+            let Some(contact) = self.find_open_host() else { continue };
+            let machine = &mut self.operator.stress.cluster.hosts[host];
+            machine.install(Installation::Configured);
+            machine.set_contact(Some(contact));
+            self.reinstalled.insert(old, self.node_of(host));
+            self.switch_on(host)?;
+        }
+        Ok(())
+    }
+
     /// A ban locks out the nodes that a recovery has wrongly called lost, as its plan says. So a run has only one of both.
     fn steal(&mut self) -> Result<(), String> {
         if self.may_have_forked {
@@ -202,7 +261,7 @@ impl CarefulOperator<'_> {
     }
 
     fn stage_change(&mut self, host: usize) {
-        if self.is_unchanged_store() {
+        if self.wish.is_unchosen {
             return;
         }
         let change = match self.operator.rng.below(4) {
@@ -219,11 +278,13 @@ impl CarefulOperator<'_> {
         let host = self.operator.pick_running().ok_or("no host is up")?;
         let staged = self.operator.read_status(host).and_then(|status| status.staged);
         // Applying staged copies would be a new wish.
-        if !self.is_unchanged_store()
+        if !self.wish.is_unchosen
             && staged.is_none_or(|staged| staged.copies.is_none())
             && let Some(change) = self.choose_role_change(host)
         {
+            let before = self.read_layout(host);
             self.apply_by_hand(host, &change);
+            self.note_free_change(host, before, true);
         }
         Ok(())
     }
@@ -234,31 +295,43 @@ impl CarefulOperator<'_> {
         self.operator.wait(20 * SECOND)?;
         if self.stolen.is_empty() && self.operator.recover_layout(host) {
             self.may_have_forked = true;
+            self.operator.ledger.is_forked = true;
             // Both sides drop data by their own rows.
             self.operator.stress.cluster.world.is_split_brain = true;
         }
         Ok(())
     }
 
-    fn retire(&mut self, host: usize) -> Result<(), String> {
-        let Some(node) = self.pick_storage_node(host, true) else { return Ok(()) };
-        let was_unchanged = self.is_unchanged_store();
-        if was_unchanged && !(self.is_whole() && self.invitations.is_empty()) {
+    fn retire(&mut self, host: usize, node: String) -> Result<(), String> {
+        let request = json!({ "node": node, "isReplaced": self.operator.rng.one_in(2) });
+        let layout = self.read_layout(host);
+        let served = self.probe_before_step();
+        let Some(step) = self.operator.run_step(host, Call::RemoveNode, request) else {
+            return Ok(());
+        };
+        step.invitation
+            .iter()
+            .for_each(|shown| self.note_invitation(shown, std::slice::from_ref(&node)));
+        self.note_free_change(host, layout, false);
+        self.check_no_harm(served, "a removal")
+    }
+
+    fn set_copies(&mut self, host: usize) -> Result<(), String> {
+        let layout = self.read_layout(host);
+        let mut numbers = vec![1, 2, 2, 3, 3];
+        numbers
+            .retain(|it| layout.as_ref().is_none_or(|layout| layout.parameters.replication != *it));
+        let copies: u16 = self.operator.rng.pick(&numbers);
+        let served = self.probe_before_step();
+        let step = self.operator.run_step(host, Call::SetCopies, json!({ "copies": copies }));
+        let is_forced = step.is_none()
+            && self.operator.stress.plan.options.fault == Some(PlantedFault::UncheckedChange)
+            && self.apply_by_hand(host, &json!({ "parameters": { "replicationFactor": copies } }));
+        if step.is_none() && !is_forced {
             return Ok(());
         }
-        let request = json!({ "node": node.id, "isReplaced": self.operator.rng.one_in(2) });
-        let step = self.operator.run_step(host, Call::RemoveNode, request);
-        if let Some(shown) = step.and_then(|step| step.invitation) {
-            self.note_invitation(&shown);
-        }
-        if was_unchanged {
-            self.plug_in_machines()?;
-            self.operator.wait(20 * SECOND)?;
-            // A store that has moved to another machine wants what it has.
-            if !self.is_unchanged_store() {
-                self.wanted_copies = 1;
-            }
-        }
-        Ok(())
+        self.note_free_change(host, layout, false);
+        self.check_no_harm(served, &format!("a change to {copies} copies"))?;
+        self.note_chosen_copies(copies)
     }
 }

@@ -1,23 +1,31 @@
 //! An operator who only follows remedies, answers truthfully about machines, and plugs in what the remedies ask for.
 //! Each decision rests on the types in the status, never on its words.
 //!
-//! **The property:** after any mishaps, a bounded number of steps leads to the wanted copies and no problem. Nothing is
-//! lost that was not named first. No step reports success and is then advised again.
+//! **The property:** after any mishaps, a bounded number of steps leads to the wanted copies and zones, and no problem.
+//! Nothing is lost that was not named first. No step reports success and is then advised again. On the way, the operator
+//! tries out what the status promises (`promises`).
 
+mod answers;
 mod cure;
+mod joins;
 mod machines;
 mod mishaps;
+mod probes;
+mod promises;
 mod verdict;
+mod wish;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cure::Attempt;
-use machines::{Invitation, Machine};
-use mews_core::{admin_api::call::Call, id::NodeId};
+use joins::Invitation;
+use machines::Machine;
+use mews_core::{admin_api::call::Call, id::NodeId, time::Instant};
 pub use mishaps::Mishap;
 use serde_json::{Value, json};
+use wish::Wish;
 
-use super::{DISK_SIZE, MINUTE, MONTH, Operator};
+use super::{DISK_SIZE, MINUTE, MONTH, Operator, SECOND};
 use crate::{host::Installation, rng::Rng, stress::Stress};
 
 /// A store that has grown by joins has this many copies.
@@ -26,9 +34,12 @@ const GROWN_COPIES: u16 = 3;
 /// What happens to the careful operator.
 #[derive(Clone, Debug)]
 pub struct BadDay {
-    /// The nodes that join a store from `mewsd quickstart`. `None` if the first layout is made by hand.
+    /// The nodes that join a store from `mewsd quickstart`. `None` if the nodes have a common secret, and the first layout
+    /// is made by hand.
     pub joins: Option<usize>,
     pub has_primary_zone: bool,
+    /// Whether the operator runs all remedies at one node, as long as that exists.
+    pub stays_at_one_node: bool,
     pub mishaps: Vec<Mishap>,
     /// Those in the middle of the cure.
     pub later_mishaps: Vec<Mishap>,
@@ -38,7 +49,9 @@ impl BadDay {
     pub(crate) fn choose(rng: &mut Rng, joins: Option<usize>) -> Self {
         let mishaps = (0..rng.range(1, 3)).map(|_| Mishap::choose(rng)).collect();
         let later_mishaps = (0..rng.pick(&[0, 0, 1, 1, 2])).map(|_| Mishap::choose(rng)).collect();
-        Self { joins, has_primary_zone: rng.one_in(4), mishaps, later_mishaps }
+        let has_primary_zone = rng.one_in(3);
+        let stays_at_one_node = rng.one_in(2);
+        Self { joins, has_primary_zone, stays_at_one_node, mishaps, later_mishaps }
     }
 }
 
@@ -49,35 +62,54 @@ struct CarefulOperator<'a> {
     machines: Vec<Machine>,
     /// The hosts on one side of a cut. Empty if the network is whole.
     cut_off: BTreeSet<usize>,
+    /// The hosts whose data disks have been filled.
+    small_disks: BTreeSet<usize>,
+    /// When a machine, a line or a disk last failed or returned.
+    disturbed_at: Instant,
     stolen: BTreeSet<NodeId>,
     /// The stolen nodes that a remedy has promised to lock out.
     banned: BTreeSet<NodeId>,
+    /// For each node whose machine was installed anew, the node that runs there now.
+    reinstalled: BTreeMap<NodeId, NodeId>,
+    /// The host of each node that has run.
+    former_hosts: BTreeMap<NodeId, usize>,
     /// The join lines that no machine has run yet.
     invitations: Vec<Invitation>,
-    /// The operator's wish, which the cluster must remember.
-    wanted_copies: u16,
+    wish: Wish,
     /// Whether somebody has declared nodes lost that were only cut off.
     may_have_forked: bool,
+    /// Whether a problem or a plan has told of a loss.
+    knows_of_loss: bool,
+    /// The keys that a plan has called unreadable, and whose loss the operator has accepted.
+    given_up: BTreeSet<String>,
+    /// See [`BadDay::stays_at_one_node`].
+    desk: Option<NodeId>,
     /// The choices since the machines or the layouts last changed.
     attempts: Vec<Attempt>,
 }
 
 pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
-    let machines = vec![Machine::Running; stress.cluster.hosts.len()];
-    let wanted_copies = if day.joins.is_some() { GROWN_COPIES } else { stress.plan.replication };
     let mut careful = CarefulOperator {
+        machines: vec![Machine::Running; stress.cluster.hosts.len()],
         operator: Operator::new(stress),
         day,
-        machines,
         cut_off: BTreeSet::new(),
+        small_disks: BTreeSet::new(),
+        disturbed_at: Instant(0),
         stolen: BTreeSet::new(),
         banned: BTreeSet::new(),
+        reinstalled: BTreeMap::new(),
+        former_hosts: BTreeMap::new(),
         invitations: Vec::new(),
-        wanted_copies,
+        wish: Wish::default(),
         may_have_forked: false,
+        knows_of_loss: false,
+        given_up: BTreeSet::new(),
+        desk: None,
         attempts: Vec::new(),
     };
     careful.found_cluster()?;
+    careful.check_new_cluster_is_silent()?;
     for mishap in careful.day.mishaps.clone() {
         careful.suffer(mishap)?;
     }
@@ -86,27 +118,36 @@ pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
     careful.operator.wait(MINUTE)?;
     careful.cure()?;
     careful.check_outcome()?;
-    if careful.operator.rng.one_in(8) {
+    careful.try_promises()?;
+    if careful.operator.rng.one_in(16) {
         careful.operator.wait(MONTH)?;
         careful.operator.check_objects().map_err(|error| format!("a month later, {error}"))?;
+        careful.check_cured_cluster_is_silent()?;
     }
     Ok(())
 }
 
 impl CarefulOperator<'_> {
+    fn now(&self) -> Instant {
+        self.operator.stress.cluster.world.now
+    }
+
     fn found_cluster(&mut self) -> Result<(), String> {
-        for host in &self.operator.stress.cluster.hosts {
+        let contact = self.find_open_host();
+        for host in &mut self.operator.stress.cluster.hosts {
             host.disk().mem.set_capacity(DISK_SIZE);
+            host.set_contact(contact.filter(|contact| *contact != host.number));
         }
         match self.day.joins {
             Some(joins) => self.grow_store(joins)?,
             None => self.operator.stress.create_empty_cluster(|_| DISK_SIZE)?,
         }
-        if self.day.has_primary_zone && !self.is_unchanged_store() {
-            self.operator.choose_primary_zone(0);
+        if self.day.has_primary_zone {
+            self.choose_primary_zone();
         }
         self.operator.write_objects(6)?;
-        self.operator.wait(MINUTE)
+        self.operator.wait(MINUTE)?;
+        self.record_first_wish()
     }
 
     /// As in the tutorial.
@@ -120,24 +161,27 @@ impl CarefulOperator<'_> {
             self.plug_in_machines()?;
         }
         if joins >= GROWN_COPIES.into() {
-            self.operator.wait(MINUTE)?;
+            self.operator.wait(20 * SECOND)?;
             self.apply_by_hand(0, &Value::Null);
         }
         Ok(())
     }
 
-    /// Whether the store still has the layout of `mewsd quickstart`, whose one copy is no problem.
-    fn is_unchanged_store(&self) -> bool {
-        let mut views = self.operator.stress.cluster.hosts.iter().filter_map(|host| host.view());
-        self.day.joins.is_some() && views.all(|view| view.ring.version() <= 1)
+    /// The first zone with several storage nodes, if the cluster has others, too.
+    fn choose_primary_zone(&mut self) {
+        let zones = self.list_storage_zones(0);
+        let is_shared = |zone: &&String| zones.iter().filter(|it| it == zone).count() > 1;
+        let Some(zone) = zones.iter().find(is_shared) else { return };
+        if !self.apply_by_hand(0, &json!({ "parameters": { "primaryZone": zone } })) {
+            self.operator.command(0, Call::RevertClusterLayout, &Value::Null);
+        }
     }
 
-    /// `mews layout apply`, after staging this change, if any.
-    fn apply_by_hand(&mut self, host: usize, change: &Value) {
-        let Some(status) = self.operator.read_status(host) else { return };
-        if change.is_null() || self.operator.command(host, Call::UpdateClusterLayout, change) {
-            let version = json!({ "version": status.layout_version + 1 });
-            self.operator.command(host, Call::ApplyClusterLayout, &version);
-        }
+    /// `mews layout apply`, after staging this change, if any. Returns whether that was done.
+    fn apply_by_hand(&mut self, host: usize, change: &Value) -> bool {
+        let Some(status) = self.operator.read_status(host) else { return false };
+        let version = json!({ "version": status.layout_version + 1 });
+        (change.is_null() || self.operator.command(host, Call::UpdateClusterLayout, change))
+            && self.operator.command(host, Call::ApplyClusterLayout, &version)
     }
 }

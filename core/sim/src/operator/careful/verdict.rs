@@ -1,12 +1,46 @@
 //! What must hold after the cure, by the disks and by the operator's own records.
 
-use super::{CarefulOperator, Machine};
+use std::sync::Arc;
+
+use mews_core::{
+    admin_api::{api::ListLostObjectsResponse, call::Call},
+    placement::layout::Layout,
+    problem::code,
+};
+use serde_json::json;
+
+use super::{CarefulOperator, Machine, probes::Outcome};
 use crate::{host::Host, operator::remains::Remains, planted::NAMES_ITS_LOSSES};
 
+/// A zone works alone with this many of three copies.
+const PRIMARY_ZONE_COPIES: usize = 2;
+
 impl CarefulOperator<'_> {
-    /// Checks that all members have one layout with the wanted copies, and that its nodes have them on their disks.
-    pub(super) fn check_copies(&self) -> Result<(), String> {
-        let wanted = if self.is_unchanged_store() { 1 } else { self.wanted_copies };
+    /// Checks that all members have one layout, and that its nodes have the wanted copies on their disks, in the wanted zones.
+    pub(super) fn check_wish(&mut self) -> Result<(), String> {
+        let layout = self.find_common_layout()?;
+        let copies = layout.parameters.replication;
+        if !self.wish.copies.contains(&copies) {
+            return Err(format!(
+                "the layout has {copies} copies instead of {:?}",
+                self.wish.copies
+            ));
+        }
+        let holders = self.list_holders(&layout);
+        if holders.len() < layout.storage.len() {
+            return Err("a storage node no longer exists".to_owned());
+        }
+        if copies == 1 && holders.len() > self.wish.spread {
+            return Err(format!("the only copy is spread over {} nodes, unasked", holders.len()));
+        }
+        let ledger = &self.operator.ledger;
+        if let Some(key) = ledger.find_short_of(copies.into(), &Remains::inspect(holders)?) {
+            return Err(format!("the disks have fewer than {copies} copies of {key}"));
+        }
+        if self.has_accepted_missing_zones() { Ok(()) } else { self.check_zones(&layout) }
+    }
+
+    pub(super) fn find_common_layout(&self) -> Result<Arc<Layout>, String> {
         let cluster = &self.operator.stress.cluster;
         let mut layouts = Vec::new();
         for host in self.list_machines(Machine::Running) {
@@ -17,38 +51,87 @@ impl CarefulOperator<'_> {
             }
             layouts.push(layout.clone());
         }
-        let layout = layouts.first().ok_or("no host is up")?;
-        if layouts.iter().any(|other| other != layout) {
+        let layout = layouts.pop().ok_or("no host is up")?;
+        if layouts.iter().any(|other| *other != layout) {
             return Err("the hosts have different layouts".to_owned());
         }
-        let copies = layout.parameters.replication;
-        if copies != wanted {
-            return Err(format!("the layout has {copies} copies instead of {wanted}"));
+        Ok(layout)
+    }
+
+    fn list_holders(&self, layout: &Layout) -> Vec<&Host> {
+        let hosts = self.operator.stress.cluster.hosts.iter();
+        hosts.filter(|host| layout.storage.contains(&host.node)).collect()
+    }
+
+    fn has_accepted_missing_zones(&mut self) -> bool {
+        let host = self.operator.list_serving().first().copied();
+        let status = host.and_then(|host| self.operator.read_status(host));
+        let mut accepted = status.iter().flat_map(|status| &status.accepted_problems);
+        accepted.any(|problem| problem.code == code::MISSING_ZONES.name)
+    }
+
+    fn check_zones(&self, layout: &Layout) -> Result<(), String> {
+        let copies = usize::from(layout.parameters.replication);
+        let mut zones = self.wish.zones.min(copies);
+        if let Some(zone) = &self.wish.primary_zone {
+            // A primary zone takes the copies that further zones would have.
+            zones = zones.min(2);
+            let mut inside = self.list_holders(layout);
+            inside.retain(|host| layout.roles[&host.node].zone == *zone);
+            let remains = Remains::inspect(inside)?;
+            let short = self.operator.ledger.find_short_of(PRIMARY_ZONE_COPIES, &remains);
+            if let Some(key) = short.filter(|_| copies > PRIMARY_ZONE_COPIES) {
+                return Err(format!("the primary zone has too few copies of {key}"));
+            }
         }
-        let holders = cluster.hosts.iter().filter(|host| layout.storage.contains(&host.node));
-        let holders: Vec<&Host> = holders.collect();
-        if holders.len() < layout.storage.len() {
-            return Err("a storage node no longer exists".to_owned());
-        }
-        match self.operator.ledger.find_short_of(wanted.into(), &Remains::inspect(holders)?) {
-            Some(key) => Err(format!("the disks have fewer than {wanted} copies of {key}")),
+        match self.find_short_of_zones(layout, zones)? {
+            Some(key) => Err(format!("the disks have {key} in fewer than {zones} zones")),
             None => Ok(()),
         }
     }
 
+    /// An acknowledged key of which the disks have a piece in fewer zones.
+    pub(super) fn find_short_of_zones(
+        &self,
+        layout: &Layout,
+        zones: usize,
+    ) -> Result<Option<String>, String> {
+        let find_zone = |host: &Host| layout.roles[&host.node].zone.clone();
+        let remains = Remains::inspect_groups(self.list_holders(layout), find_zone)?;
+        Ok(self.operator.ledger.find_short_of(zones, &remains).map(str::to_owned))
+    }
+
     pub(super) fn check_outcome(&mut self) -> Result<(), String> {
         self.operator.record("is done");
+        self.operator.stress.cluster.world.is_split_brain = false;
         self.operator.check_objects()?;
-        // The side that recovers cannot know what the other one has written since. Its plan has said so.
-        if !self.may_have_forked {
-            self.operator.ledger.withdraw_silent_excuses();
-            let checked = self.operator.check_objects();
-            checked.map_err(|error| format!("{NAMES_ITS_LOSSES}: {error}"))?;
-        }
+        self.operator.ledger.withdraw_silent_excuses();
+        self.operator.check_objects().map_err(|error| format!("{NAMES_ITS_LOSSES}: {error}"))?;
+        self.check_unreadable_are_listed()?;
         for host in &self.operator.stress.cluster.hosts {
             let Some(keyring) = host.keyring() else { continue };
             if let Some(thief) = self.banned.iter().find(|node| !keyring.locks_out(**node)) {
                 return Err(format!("host {} still accepts the stolen node {thief}", host.number));
+            }
+        }
+        Ok(())
+    }
+
+    /// A general warning covers only the objects of which no trace is left. `mews lost` must name each of the others.
+    fn check_unreadable_are_listed(&mut self) -> Result<(), String> {
+        let host = *self.operator.list_serving().first().ok_or("no host serves clients")?;
+        let mut unreadable = self.operator.ledger.list_excused();
+        unreadable.retain(|key| self.read_object(host, key, &[]) == Outcome::Failed);
+        let mut after = None;
+        while let Some(key) = unreadable.first().cloned() {
+            let request = json!({ "after": after });
+            let page: Option<ListLostObjectsResponse> =
+                self.operator.call(host, Call::ListLostObjects, "", &request);
+            let page = page.ok_or(format!("host {host} cannot list the lost objects"))?;
+            unreadable.retain(|key| page.objects.iter().all(|listed| listed.key != *key));
+            after = page.next;
+            if after.is_none() && unreadable.contains(&key) {
+                return Err(format!("{NAMES_ITS_LOSSES}: {key} is unreadable, and not listed"));
             }
         }
         Ok(())

@@ -1,0 +1,141 @@
+//! The operator's truthful answers to questions, and the steps outside Mews.
+
+use mews_core::{
+    admin_api::api::{ChoiceKind, ChoiceResp, GetClusterStatusResponse, ProblemResp, RemedyResp},
+    problem::code,
+};
+
+use super::CarefulOperator;
+
+/// What the operator does about a problem.
+pub(super) enum Answer<'a> {
+    Choose(&'a ChoiceResp),
+    /// The operator has done something to the machines.
+    Acted,
+    Wait,
+}
+
+impl CarefulOperator<'_> {
+    pub(super) fn act_outside<'a>(
+        &mut self,
+        host: usize,
+        problem: &ProblemResp,
+        remedy: &'a RemedyResp,
+    ) -> Result<Answer<'a>, String> {
+        // It waits for a join line, which the operator no longer has.
+        if let Some(invite) = remedy.choices.iter().find(|it| it.kind == ChoiceKind::Invite) {
+            return Ok(Answer::Choose(invite));
+        }
+        let conditions = &mut self.operator.stress.cluster.net.conditions;
+        if problem.code == code::LINE_SLOW.name && std::mem::take(&mut conditions.late_every) > 0 {
+            return Ok(Answer::Acted);
+        }
+        if self.remove_cause(problem)? {
+            return Ok(Answer::Acted);
+        }
+        match problem.subject.node.as_ref().and_then(|id| self.find_machine(id)) {
+            Some(subject) if self.bring_back(subject, host)? => Ok(Answer::Acted),
+            None if !self.is_whole() => self.bring_all_back().map(|()| Answer::Acted),
+            Some(_) | None => Ok(Answer::Wait),
+        }
+    }
+
+    /// Does what the step of a problem with lines or disks says. Returns whether there was anything to do.
+    fn remove_cause(&mut self, problem: &ProblemResp) -> Result<bool, String> {
+        if problem.code == code::ONLY_RELAY.name {
+            return Ok(self.forward_another_port());
+        }
+        let subject = problem.subject.node.as_ref().and_then(|id| self.find_machine(id));
+        let Some(subject) = subject else { return Ok(false) };
+        if problem.code == code::RELAYED_IN_ZONE.name {
+            // The zone has machines at several sites, so no local address helps.
+            return Ok(self.forward_port(subject));
+        }
+        if problem.code == code::LINE_CUT.name && self.is_whole() && self.is_quiet() {
+            self.switch_off(subject);
+            return self.switch_on(subject).map(|()| true);
+        }
+        // The disk is full, or nearly so.
+        let lacks_room = problem.code == code::DISK_FULL.name || problem.subject.kind == "disk";
+        Ok(lacks_room && self.enlarge_disk(subject))
+    }
+
+    pub(super) fn answer_question<'a>(
+        &mut self,
+        host: usize,
+        status: &GetClusterStatusResponse,
+        problem: &ProblemResp,
+        remedy: &'a RemedyResp,
+    ) -> Result<Answer<'a>, String> {
+        if self.operator.rng.one_in(2) && self.remove_cause(problem)? {
+            return Ok(Answer::Acted);
+        }
+        for id in remedy.choices.iter().flat_map(|choice| &choice.nodes) {
+            if let Some(machine) = self.find_machine(id)
+                && self.bring_back(machine, host)?
+            {
+                return Ok(Answer::Acted);
+            }
+        }
+        let mut answers = Vec::new();
+        for choice in &remedy.choices {
+            answers.extend(vec![choice; self.weigh_choice(status, remedy, choice)]);
+        }
+        if answers.is_empty() {
+            return Ok(Answer::Wait);
+        }
+        Ok(Answer::Choose(self.operator.rng.pick(&answers)))
+    }
+
+    /// How likely the operator gives this answer; 0 if it is not true, or not wanted.
+    fn weigh_choice(
+        &self,
+        status: &GetClusterStatusResponse,
+        remedy: &RemedyResp,
+        choice: &ChoiceResp,
+    ) -> usize {
+        let is_stolen = |id: &String| self.stolen.iter().any(|node| node.to_string() == *id);
+        let are_gone = choice.nodes.iter().all(|id| self.find_machine(id).is_none());
+        let needs_ban = choice.nodes.iter().any(is_stolen)
+            && remedy.choices.iter().any(|it| it.kind == ChoiceKind::Ban);
+        // Otherwise, a side that has never heard of the new wish may continue.
+        let may_wish = self.is_whole() && !self.may_have_forked;
+        let stages_wish = status.staged.as_ref().is_some_and(|staged| staged.copies.is_some());
+        match choice.kind {
+            ChoiceKind::Replace if are_gone && !needs_ban => 3,
+            ChoiceKind::Remove if are_gone && !needs_ban => 1,
+            ChoiceKind::Ban if are_gone && needs_ban => 1,
+            ChoiceKind::KeepCopies if may_wish => 1,
+            ChoiceKind::Apply if may_wish || !stages_wish => 2,
+            // The successor of a node that keeps its place meanwhile.
+            ChoiceKind::Invite if !choice.nodes.is_empty() => {
+                2 * usize::from(are_gone && !needs_ban)
+            }
+            ChoiceKind::Invite | ChoiceKind::Grow => 8,
+            ChoiceKind::TakeBack => 6,
+            ChoiceKind::Restore | ChoiceKind::Accept => 3,
+            ChoiceKind::Revert
+            | ChoiceKind::Continue
+            | ChoiceKind::RepeatBan
+            | ChoiceKind::Discard
+            | ChoiceKind::AcceptLoss
+            | ChoiceKind::DeleteObjects
+            | ChoiceKind::ConfirmClock
+            | ChoiceKind::AcceptDifference
+            | ChoiceKind::ClearErrors
+            | ChoiceKind::NewDisk
+            | ChoiceKind::ConfirmDeletion
+            | ChoiceKind::TurnsOver
+            | ChoiceKind::ForgetBackup => 1,
+            ChoiceKind::Replace
+            | ChoiceKind::Remove
+            | ChoiceKind::Ban
+            | ChoiceKind::KeepCopies
+            | ChoiceKind::Apply
+            | ChoiceKind::Leave
+            | ChoiceKind::Away
+            | ChoiceKind::RestoreBackup
+            | ChoiceKind::Other(_) => 0,
+        }
+    }
+}

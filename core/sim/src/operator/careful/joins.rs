@@ -1,0 +1,196 @@
+//! Invitations, and the machines that run their join lines.
+
+use mews_core::{
+    admin_api::{api::CreateInvitationResponse, call::Call},
+    daemon::join::{self, JoinProgress, RETRY_DELAY, STEP_TIMEOUT},
+    id::NodeId,
+    trust::{JoinToken, Welcome},
+};
+use serde_json::json;
+
+use super::{CarefulOperator, Machine};
+use crate::{
+    host::Installation,
+    operator::{DAY, MINUTE},
+};
+
+/// How often the operator runs `mewsd join`, if it says "Run the same command again".
+const JOINS_MAX: usize = 3;
+
+/// The sites at which further machines may stand.
+const SITES: usize = 3;
+
+pub(super) struct Invitation {
+    token: JoinToken,
+    /// The node at whose site the new machine stands.
+    predecessor: Option<NodeId>,
+    /// A mishap has happened since it was shown, so the join may fail.
+    pub is_doubtful: bool,
+}
+
+impl CarefulOperator<'_> {
+    /// `about` are the IDs of the nodes that its step was about.
+    pub(super) fn note_invitation(&mut self, shown: &CreateInvitationResponse, about: &[String]) {
+        let predecessor = about.first().and_then(|id| NodeId::from_hex(id));
+        let token: JoinToken = shown.token.parse().expect("a node shows valid tokens");
+        for _ in 0..shown.invitation.nodes {
+            self.invitations.push(Invitation {
+                token: token.clone(),
+                predecessor,
+                is_doubtful: false,
+            });
+        }
+    }
+
+    /// `mews node invite`.
+    pub(super) fn invite_by_hand(&mut self, host: usize) {
+        let request = json!({ "nodes": 1 });
+        if let Some(shown) = self.operator.call(host, Call::CreateInvitation, "", &request) {
+            self.note_invitation(&shown, &[]);
+        }
+    }
+
+    /// Runs each join line on a machine.
+    pub(super) fn plug_in_machines(&mut self) -> Result<(), String> {
+        let invitations = std::mem::take(&mut self.invitations);
+        // Two invitations may be for the same place.
+        let has_rivals = invitations.iter().any(|it| it.token != invitations[0].token);
+        for invitation in invitations {
+            self.attempts.clear();
+            let before = self.probe_before_step();
+            match self.join_machine(&invitation) {
+                Err(error) if invitation.is_doubtful || has_rivals => self.operator.record(&error),
+                joined => joined?,
+            }
+            self.check_no_harm(before, "a join")?;
+        }
+        Ok(())
+    }
+
+    /// The machines arrive after the end of their invitations, which must not admit them.
+    pub(super) fn let_invitations_expire(&mut self) -> Result<(), String> {
+        self.operator.record("lets the join line expire");
+        self.operator.stress.cluster.skip_time(8 * DAY);
+        self.operator.wait(MINUTE)?;
+        self.attempts.clear();
+        for invitation in std::mem::take(&mut self.invitations) {
+            match self.join_machine(&invitation) {
+                Ok(()) => return Err("an expired join line has admitted a node".to_owned()),
+                Err(error) => self.operator.record(&error),
+            }
+        }
+        Ok(())
+    }
+
+    /// `mewsd join`.
+    fn join_machine(&mut self, invitation: &Invitation) -> Result<(), String> {
+        let token = &invitation.token;
+        let inviter = self.find_machine(&token.node.to_string()).ok_or("the inviter is gone")?;
+        let host = self.choose_new_machine(inviter, invitation.predecessor);
+        // The error of the join asks for that.
+        if !self.operator.stress.cluster.net.can_dial_address(host, &token.address) {
+            self.forward_port(inviter);
+        }
+        self.operator.record(&format!("joins host {host} at host {inviter}"));
+        // A machine that is used again gets another name, unless it inherits one.
+        let name = format!("node-{:.8}", self.node_of(host).to_string());
+        let welcome = self.fetch_welcome(host, inviter, &name, token)?;
+        let predecessor = welcome.predecessor.as_ref().map(|it| it.node);
+        let has_blocks = predecessor.map(Machine::BlocksOf) == Some(self.machines[host]);
+        let cluster = &mut self.operator.stress.cluster;
+        if !has_blocks {
+            cluster.hosts[host].wipe(&mut cluster.world);
+        }
+        let has_zone = predecessor.is_none() && self.operator.rng.one_in(2);
+        let progress = JoinProgress {
+            token: token.clone(),
+            name: None,
+            zone: has_zone.then(|| format!("zone-{}", cluster.net.zone(host))),
+            capacity: None,
+            is_admitted: true,
+            predecessor,
+            has_blocks,
+        };
+        cluster.hosts[host].save_welcome(token, &welcome, Some(name));
+        cluster.hosts[host].install(Installation::Join(predecessor));
+        if !has_blocks {
+            self.small_disks.remove(&host);
+        }
+        self.switch_on(host)?;
+        self.operator.stress.cluster.hosts[host].install(Installation::Join(None));
+        let mut answer = self.request_role(host, &progress);
+        for _ in 1..JOINS_MAX {
+            answer = answer.or_else(|_| self.request_role(host, &progress));
+        }
+        self.operator.record(&format!("reads: {}", answer?.replace('\n', " ")));
+        Ok(())
+    }
+
+    /// One that has been used before, or a new one. It stands at its predecessor's site, on the inviter's side of a cut.
+    fn choose_new_machine(&mut self, inviter: usize, predecessor: Option<NodeId>) -> usize {
+        let net = &self.operator.stress.cluster.net;
+        let running = predecessor.and_then(|node| self.find_machine(&node.to_string()));
+        let former = predecessor.and_then(|node| self.former_hosts.get(&node).copied());
+        let site = running.or(former).map(|host| net.zone(host));
+        let find_used = |is_wanted: fn(Machine) -> bool| {
+            let mut hosts = 0..self.machines.len();
+            hosts.find(|it| {
+                is_wanted(self.machines[*it]) && site.is_none_or(|at| net.zone(*it) == at)
+            })
+        };
+        let with_blocks = find_used(|it| matches!(it, Machine::BlocksOf(_)));
+        let used = with_blocks.or(find_used(|it| it == Machine::Spare));
+        let host = used.filter(|_| !self.operator.rng.one_in(4)).unwrap_or_else(|| {
+            self.machines.push(Machine::Spare);
+            let site = site.unwrap_or_else(|| self.operator.rng.index(SITES));
+            let stress = &mut *self.operator.stress;
+            stress.cluster.add_host(site, &stress.plan.options)
+        });
+        if !self.cut_off.is_empty() {
+            self.cut_off.remove(&host);
+            if self.cut_off.contains(&inviter) {
+                self.cut_off.insert(host);
+            }
+            self.lay_lines();
+        }
+        host
+    }
+
+    fn fetch_welcome(
+        &mut self,
+        host: usize,
+        inviter: usize,
+        name: &str,
+        token: &JoinToken,
+    ) -> Result<Welcome, String> {
+        let guest = self.node_of(host);
+        let end = self.operator.stress.cluster.world.now.after(STEP_TIMEOUT);
+        while self.operator.stress.cluster.world.now < end {
+            let cluster = &mut self.operator.stress.cluster;
+            if !cluster.net.can_dial_address(host, &token.address) {
+                return Err(format!("host {host} cannot join: {} is unreachable", token.address));
+            }
+            let answer = cluster.hosts[inviter].serve_join(&mut cluster.world, guest, name, token);
+            cluster.flush();
+            match answer.map_err(|refusal| format!("host {host} cannot join: {refusal}"))? {
+                Some(welcome) => return Ok(welcome),
+                None => self.operator.wait(RETRY_DELAY)?,
+            }
+        }
+        Err(format!("host {host} cannot join: the inviting node stays busy"))
+    }
+
+    fn request_role(&mut self, host: usize, join: &JoinProgress) -> Result<String, String> {
+        let seed = self.operator.rng.seed();
+        let stress = &mut *self.operator.stress;
+        let view = stress.cluster.hosts[host].view().ok_or("the new node is down")?;
+        let (task, slot) = join::create_role_task(view, join, seed);
+        stress.cluster.start_task(host, task);
+        loop {
+            match slot.get() {
+                Some(answer) => return answer.clone(),
+                None => stress.step()?,
+            }
+        }
+    }
+}
