@@ -1,10 +1,10 @@
 //! Clients that create and delete buckets and write objects into them. If two clients create a bucket with the same
-//! name, one of them wins. The deletion of a bucket must not delete acknowledged objects: see [`bucket_history`].
+//! name, one of them wins. The deletion of a bucket must not delete acknowledged objects: see [`bucket_timeline`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    bucket_history::{self, NameOperation, NameStep},
+    bucket_timeline::{self, NameOperation, NameStep},
     client::{ClientRequest, TestContent, xml_texts},
     host::HttpResponse,
     linearizability::Tick,
@@ -276,7 +276,7 @@ impl BucketClients {
         let found = self
             .histories
             .iter()
-            .map(|(name, recorded)| bucket_history::find_order(name, recorded));
+            .map(|(name, recorded)| bucket_timeline::find_order(name, recorded));
         found.filter_map(Result::err).collect()
     }
 }

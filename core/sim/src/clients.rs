@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use crate::{
     client::{ClientRequest, ContentSlice, TestContent, total_len},
     counter::CounterModel,
-    history::{KeyHistory, KeyStep, Tick, WriteId},
     rng::Rng,
+    timeline::{KeyStep, KeyTimeline, Tick, WriteId},
     versions::VersionModel,
 };
 
@@ -103,7 +103,7 @@ pub struct Clients {
     workload: Workload,
     rng: Rng,
     /// All writes and reads.
-    pub history: KeyHistory,
+    pub history: KeyTimeline,
     pending: BTreeMap<u64, PendingRequest>,
     uploads: BTreeMap<u64, OpenUpload>,
     versions: VersionModel,
@@ -120,7 +120,7 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(workload: Workload, rng: Rng) -> Self {
-        let mut history = KeyHistory::default();
+        let mut history = KeyTimeline::default();
         history.tags.has_versions = workload.versions;
         Self {
             workload,

@@ -4,7 +4,7 @@
 
 pub mod body;
 pub mod bucket_clients;
-pub mod bucket_history;
+pub mod bucket_timeline;
 pub mod client;
 pub mod clients;
 pub mod cluster;
@@ -22,7 +22,6 @@ mod drop_check;
 mod export;
 pub mod fault;
 pub mod fault_injection;
-pub mod history;
 pub mod host;
 mod level_check;
 pub mod linearizability;
@@ -42,6 +41,7 @@ pub mod sim;
 pub mod stress;
 pub mod swarm;
 pub mod tags;
+pub mod timeline;
 pub mod trace;
 pub mod versions;
 pub mod workload;

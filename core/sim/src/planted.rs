@@ -4,10 +4,10 @@
 //!
 //! | checker | where | proven by |
 //! |---|---|---|
-//! | each key is linearizable, and each write takes effect once | `KeyHistory::find_violations` | quorum-of-one, recovering, starts, outdated, read-repair, copy-place, freeze |
-//! | no acknowledged change of tags lost | `TagHistory::find_violations` | marks |
+//! | each key is linearizable, and each write takes effect once | `KeyTimeline::find_violations` | quorum-of-one, recovering, starts, outdated, read-repair, copy-place, freeze |
+//! | no acknowledged change of tags lost | `TagTimeline::find_violations` | marks |
 //! | no acknowledged object lost, nothing broken | `Stress::read_all` | fencing |
-//! | no resurrection | `KeyHistory::find_violations` | early-forget |
+//! | no resurrection | `KeyTimeline::find_violations` | early-forget |
 //! | replicas equal, byte for byte | `convergence::check_convergence` | sync |
 //! | references equal to blocks | `check_references`, `check_local_state` | references, fetch |
 //! | counters equal to a recount | `check_counters` | counters |
@@ -23,7 +23,7 @@
 //! | [`KEEPS_PROMISES`] | `operator::careful::promises` | assumed-survival |
 //! | [`NAMES_FAILURES`] | `operator::careful::promises` | hidden-full-disk |
 //! | [`DOES_NO_HARM`] | `operator::careful::promises` | unchecked-change, forgotten-relay |
-//! | one bucket per name; its deletion loses no object | `bucket_history::find_order` | promises, seal |
+//! | one bucket per name; its deletion loses no object | `bucket_timeline::find_order` | promises, seal |
 //! | [`KEEPS_READABLE`] | `Host::check_salvage`, `Host::check_removal` | empty-salvage, unverified-snapshot |
 //! | [`EXPORTS_WHOLE`] | `host::offers` | early-release |
 //! | [`FITS_WITH_HOLDS`] | `scripts::holds` | endless-hold |

@@ -58,7 +58,7 @@ impl Model for TagModel {
 }
 
 #[derive(Debug, Default)]
-pub struct TagHistory {
+pub struct TagTimeline {
     /// With versioning, a copy of an object onto itself is a copy like any other.
     pub has_versions: bool,
     keys: BTreeMap<String, Vec<Operation<TagStep>>>,
@@ -66,7 +66,7 @@ pub struct TagHistory {
     pending: BTreeMap<u64, (String, usize)>,
 }
 
-impl TagHistory {
+impl TagTimeline {
     /// Records the start of a request.
     pub fn record_request(&mut self, request: u64, s3_op: &ClientRequest, began: Tick) {
         #[allow(clippy::wildcard_enum_match_arm, reason = "other requests do not change tags")]
@@ -105,7 +105,7 @@ impl TagHistory {
         self.keys.entry(key.to_owned()).or_default().push(operation);
     }
 
-    /// Records that all processes have ended: see [`KeyHistory::record_crash`](crate::history::KeyHistory::record_crash).
+    /// Records that all processes have ended: see [`KeyTimeline::record_crash`](crate::timeline::KeyTimeline::record_crash).
     pub fn record_crash(&mut self, now: Tick) {
         for operation in self.keys.values_mut().flatten() {
             if operation.step != TagStep::Create {
@@ -141,7 +141,7 @@ mod tests {
     /// Performs requests at times 0..10, 1..11 and so on if `concurrent`, else one after the other. Returns whether these tags
     /// are possible afterwards.
     fn can_read(requests: &[ClientRequest], concurrent: bool, tags: &[TagValue]) -> bool {
-        let mut history = TagHistory::default();
+        let mut history = TagTimeline::default();
         for (at, s3_op) in (0..).zip(requests) {
             history.record_request(at, s3_op, if concurrent { at } else { 2 * at });
             history.record_response(at, true, true, if concurrent { 10 + at } else { 2 * at + 1 });
@@ -172,7 +172,7 @@ mod tests {
     fn an_unanswered_change_takes_effect_before_the_crash_or_never() {
         let tag = ClientRequest::PutTags("k".to_owned(), 2);
         for (crashed, is_possible) in [(false, true), (true, false)] {
-            let mut history = TagHistory::default();
+            let mut history = TagTimeline::default();
             history.record_request(0, &ClientRequest::Put("k".to_owned(), PUT), 0);
             history.record_response(0, true, true, 1);
             history.record_request(1, &tag, 2);

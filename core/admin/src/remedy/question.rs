@@ -7,7 +7,7 @@ use mews_base::id::NodeId;
 use mews_cluster::{
     node::status::Status,
     placement::{
-        history::{Change, Fork},
+        lineage::{Change, Fork},
         trackers::Step,
     },
     problem::{Problem, Question, format_id, format_ids},

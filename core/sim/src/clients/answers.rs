@@ -11,8 +11,8 @@ use crate::{
         total_len, xml_texts,
     },
     counter,
-    history::{KeyStep, ListingEntry, SeenWrites, Tick},
     host::HttpResponse,
+    timeline::{KeyStep, ListingEntry, SeenWrites, Tick},
 };
 
 impl Clients {
@@ -115,7 +115,7 @@ impl Clients {
     }
 
     /// Checks a single answer, and records what it shows of each key: see
-    /// [`KeyHistory::find_violations`](crate::history::KeyHistory::find_violations).
+    /// [`KeyTimeline::find_violations`](crate::timeline::KeyTimeline::find_violations).
     fn check_response(
         &mut self,
         request: u64,

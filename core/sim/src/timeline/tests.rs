@@ -5,7 +5,7 @@ fn read_step(request: u64) -> KeyStep {
 }
 
 /// Performs these reads in order. Returns whether all answers are possible.
-fn is_linearizable(history: &mut KeyHistory, steps: &[KeyStep]) -> bool {
+fn is_linearizable(history: &mut KeyTimeline, steps: &[KeyStep]) -> bool {
     for step in steps {
         let began = history.tick();
         history.record_read("k", began, step.clone());
@@ -13,8 +13,8 @@ fn is_linearizable(history: &mut KeyHistory, steps: &[KeyStep]) -> bool {
     history.find_violations().is_empty()
 }
 
-fn history_with_puts(requests: &[u64]) -> KeyHistory {
-    let mut history = KeyHistory::default();
+fn history_with_puts(requests: &[u64]) -> KeyTimeline {
+    let mut history = KeyTimeline::default();
     // Concurrent, so that their order is unknown.
     let writes = requests.iter().map(|request| history.begin_write("k", KeyStep::Put(*request, 5)));
     let writes: Vec<_> = writes.collect();
@@ -56,7 +56,7 @@ fn an_unacknowledged_write_takes_effect_late_or_never() {
     history.record_success(&again);
     assert!(is_linearizable(&mut history, &[read_step(3), KeyStep::Read(None)]));
     assert!(!is_linearizable(&mut history, &[read_step(3)]));
-    let mut history = KeyHistory::default();
+    let mut history = KeyTimeline::default();
     history.begin_write("k", KeyStep::Put(1, 5));
     history.record_crash();
     assert!(is_linearizable(&mut history, &[KeyStep::Read(None)]));
@@ -64,7 +64,7 @@ fn an_unacknowledged_write_takes_effect_late_or_never() {
         !is_linearizable(&mut history, &[read_step(1)]),
         "its process had ended, and it was not there"
     );
-    let mut history = KeyHistory::default();
+    let mut history = KeyTimeline::default();
     history.begin_write("k", KeyStep::Put(1, 5));
     history.record_crash();
     assert!(is_linearizable(&mut history, &[read_step(1), read_step(1)]));
@@ -90,7 +90,7 @@ fn self_copy_must_not_undo_a_concurrent_write() {
 fn copy_must_match_its_source_at_the_time_of_the_copy() {
     for (copies_late, fits) in [(false, true), (true, false)] {
         let mut history = history_with_puts(&[1]);
-        let copy = |history: &mut KeyHistory| {
+        let copy = |history: &mut KeyTimeline| {
             let step = KeyStep::Copy { request: 3, from: "k".to_owned(), bytes: None };
             let copy = history.begin_write("copy", step);
             history.record_success(&copy);
@@ -115,7 +115,7 @@ fn copy_must_match_its_source_at_the_time_of_the_copy() {
 
 #[test]
 fn self_copy_may_reveal_bytes_of_an_unacknowledged_copy() {
-    let mut history = KeyHistory::default();
+    let mut history = KeyTimeline::default();
     history.begin_write("k", KeyStep::Copy { request: 2, from: "source".to_owned(), bytes: None });
     let relabel = history.begin_write("k", KeyStep::SelfCopy(3));
     history.record_success(&relabel);

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::Tick;
+use crate::timeline::Tick;
 
 /// The state of a bucket's name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

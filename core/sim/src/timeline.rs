@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use crate::linearizability::Tick;
 use crate::{
     linearizability::{self, Model, Operation, Violation},
-    tags::{TagHistory, TagValue},
+    tags::{TagTimeline, TagValue},
 };
 
 /// The writes that an answer shows.
@@ -193,9 +193,9 @@ fn state_after_write(step: &KeyStep) -> Option<Option<ObjectState>> {
 pub struct WriteId(String, usize);
 
 #[derive(Debug, Default)]
-pub struct KeyHistory {
+pub struct KeyTimeline {
     keys: BTreeMap<String, Vec<Operation<KeyStep>>>,
-    pub tags: TagHistory,
+    pub tags: TagTimeline,
     now: Tick,
     /// With an even number of copies, a read may show a write that is not acknowledged, and the next read may miss it.
     pub reads_may_flicker: bool,
@@ -207,7 +207,7 @@ pub struct KeyHistory {
     stale_copies: BTreeSet<Tick>,
 }
 
-impl KeyHistory {
+impl KeyTimeline {
     /// Advances the time by one.
     pub fn tick(&mut self) -> Tick {
         self.now += 1;
@@ -288,7 +288,7 @@ impl KeyHistory {
         self.tags.record_crash(now);
     }
 
-    /// Records that all replicas are equal. Like [`KeyHistory::record_crash`], and from now on reads are stable.
+    /// Records that all replicas are equal. Like [`KeyTimeline::record_crash`], and from now on reads are stable.
     pub fn mark_converged(&mut self) {
         self.record_crash();
         self.reads_may_flicker = false;
