@@ -42,6 +42,10 @@ impl CarefulOperator<'_> {
 
     /// Does what the step of a problem with lines or disks says. Returns whether there was anything to do.
     fn remove_cause(&mut self, problem: &ProblemResp) -> Result<bool, String> {
+        // A new node cannot reach the others.
+        if problem.code == code::NO_LAYOUT.name && !self.is_whole() {
+            return self.bring_all_back().map(|()| true);
+        }
         if problem.code == code::ONLY_RELAY.name {
             return Ok(self.forward_another_port());
         }

@@ -81,6 +81,10 @@ impl CarefulOperator<'_> {
                 steps += 1;
                 idle_time = Duration::ZERO;
             }
+            // The others know nothing of a node without a role that has lost them.
+            if turn == Turn::NoProblem && idle_time > GRACE_TIME {
+                self.desk = None;
+            }
             let is_overdue = steps > STEPS_MAX || idle_time > IDLE_TIME_MAX;
             if turn == Turn::NoProblem || is_overdue {
                 let Some(obstacle) = self.find_obstacle()? else { return Ok(()) };
