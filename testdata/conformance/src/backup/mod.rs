@@ -440,7 +440,7 @@ fn repeated_backup_is_shown_and_missed_once_it_has_ended() {
     repeating.kill().unwrap();
     repeating.wait().unwrap();
     wait_until(&|| site.json(&["backup", "list"])[0]["overdue"] == true);
-    wait_until(&|| site.run_ok(&["status", "--verbose"]).contains("mews backup forget nightly"));
+    wait_until(&|| site.run_ok(&["status", "--verbose"]).contains("Check its schedule"));
     site.run_ok(&["backup", "forget", name]);
     wait_until(&|| !site.run_ok(&["status", "--verbose"]).contains(name));
 }

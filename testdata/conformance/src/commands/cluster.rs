@@ -71,7 +71,7 @@ fn layout_changes_are_staged_and_applied(binary: &Path) {
     cli.expect(&["layout", "show"], "Layout version 1: 1 copy");
     cli.expect(&["layout", "assign", node, "--zone", "attic", "--tag", "ssd"], "Staged:");
     cli.expect(&["layout", "config", "--redundancy", "1"], "at least 1 zone");
-    let staged = format!("no effect yet: roles of {}; parameters. Check them", cli.node_name());
+    let staged = format!("no effect yet: roles of {}; parameters. Run `mews fix`", cli.node_name());
     cli.expect(&["status", "--verbose"], &staged);
     cli.expect(&["layout", "plan"], "mews layout apply --version 2");
     cli.expect_err(&["layout", "apply", "--version", "7"], 1, "then apply version 2");
