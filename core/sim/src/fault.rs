@@ -217,17 +217,17 @@ impl PlantedFault {
         Self::NoHearing,
         Self::AlwaysHealthy,
         Self::AssumedCopies,
+        Self::RemovedRottenRow,
         Self::EmptySalvage,
         Self::EndlessWait,
         Self::UncheckedCopy,
-        Self::RemovedRottenRow,
         Self::ForgottenCopies,
         Self::IdleRemedy,
+        Self::SilentLoss,
         Self::AssumedSurvival,
         Self::HiddenFullDisk,
         Self::UncheckedChange,
         Self::ForgottenRelay,
-        Self::SilentLoss,
     ];
 
     /// The name on the command line and in scenarios.

@@ -96,7 +96,7 @@ fn single_node_expires_nothing_after_clock_jump_until_confirmed() {
     let mut cluster = node_after_a_jump();
     let problem = read_clock_problem(&mut cluster).expect("a problem");
     assert!(
-        problem.contains("24 h of uptime") && problem.contains("mews node confirm clock"),
+        problem.contains("24 h of uptime") && problem.contains("run `mews fix`"),
         "{problem}"
     );
     assert_eq!(cluster.run(0, Job::Lifecycle), STALLED);

@@ -129,6 +129,8 @@ fn rebalance_moves_exactly_the_planned_bytes() {
     assert!(moved <= stored * 3 / 4 + stored / 64, "a fair share for the fourth: {moved}");
 
     for index in 0..4 {
+        // The first run removes the rows, and the second finds that none is left.
+        assert_eq!(cluster.run(index, Job::Offload), JobOutcome::Done);
         let JobResult { outcome, offloaded, .. } = cluster.run_to_end(index, Job::Offload);
         assert_eq!((outcome, offloaded.map(|done| done.completed)), (JobOutcome::Done, Some(2)));
     }

@@ -121,6 +121,8 @@ fn jobs_that_need_a_node_that_is_down_wait_instead_of_failing() {
     cluster.restart();
     cluster.set_down(&[1, 2]);
     for job in [Job::Intents, Job::Sync] {
+        // Only the sync of a recovering node needs the other replicas.
+        cluster.hosts[0].view_mut().recovering = job == Job::Sync;
         for (is_up, outcome) in [(true, JobOutcome::Failed), (false, JobOutcome::Waiting)] {
             cluster.hosts[0].view_mut().peers.values_mut().for_each(|peer| peer.up = is_up);
             assert_eq!(cluster.run(0, job), outcome, "{job:?}");

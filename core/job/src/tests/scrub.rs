@@ -48,6 +48,8 @@ fn scrub_catches_up_after_downtime() {
 fn scrub_counts_bad_blocks_and_quarantines_damaged_files() {
     let mut host = bare_host(3);
     host.put_data(POSITION, test_id(1), &(0..5).map(test_block).collect::<Vec<_>>());
+    // Until the fetch has seen the files, the blocks count as under way.
+    assert_eq!(host.run(Job::Fetch), JobOutcome::Done);
     let file_of = |host: &Host, n: u64| {
         let name = test_block(n).hash().to_string();
         host.disk.list_files().into_iter().find(|file| file.contains(&name)).unwrap()
