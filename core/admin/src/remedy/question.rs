@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
 use mews_base::id::NodeId;
 use mews_cluster::{
-    node::status::Status,
+    node::{gossip::DoubtState, status::Status},
     placement::{
         lineage::{Change, Fork},
         trackers::Step,
@@ -206,14 +206,23 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
         Question::Conflict => vec![Offer::new(ChoiceKind::Apply, Some(Action::EndConflict))],
         Question::RivalBan => return ask_about_rivals(status, texts),
         Question::Fork => return ask_about_fork(status, problem, texts),
-        // It may yet find more, and refuses both answers.
-        Question::Held if status.find_node(node).is_some_and(|it| it.recovering) => {
-            return Remedy::wait(texts.summary, "Keep all nodes running while it looks for more.");
+        Question::Held => {
+            let discard = decide(ChoiceKind::Discard, Decision::DiscardHeld);
+            match read_doubt(status, node) {
+                DoubtState::Open => {
+                    vec![decide(ChoiceKind::Restore, Decision::RestoreHeld), discard]
+                }
+                DoubtState::Growing => {
+                    let step = "Keep all nodes running while it looks for more.";
+                    return Remedy::wait(texts.summary, step);
+                }
+                DoubtState::Unrestorable => {
+                    let remedy = offer_answers(question, texts, problem.node, vec![discard]);
+                    let question = "They cannot be restored, because the other nodes have erased their data. Discard them?";
+                    return Remedy { question: Some(question.to_owned()), ..remedy };
+                }
+            }
         }
-        Question::Held => vec![
-            decide(ChoiceKind::Restore, Decision::RestoreHeld),
-            decide(ChoiceKind::Discard, Decision::DiscardHeld),
-        ],
         Question::Kept => vec![
             decide(ChoiceKind::Restore, Decision::RestoreKept),
             decide(ChoiceKind::Discard, Decision::DiscardKept),
@@ -244,6 +253,14 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
         }
     };
     offer_answers(question, texts, problem.node, offers)
+}
+
+fn read_doubt(status: &Status, node: NodeId) -> DoubtState {
+    match status.find_node(node) {
+        Some(node) if node.recovering => DoubtState::Growing,
+        Some(node) => node.notices.doubt,
+        None => DoubtState::Open,
+    }
 }
 
 /// Whether a node has yet to get the rows that the newest layout assigns to it.

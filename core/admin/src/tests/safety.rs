@@ -141,6 +141,22 @@ fn a_change_that_would_stop_writes_is_not_offered() {
 }
 
 #[test]
+fn held_rows_are_offered_for_restoration_only_if_that_can_work() {
+    use mews_cluster::node::gossip::DoubtState;
+    let mut status = build_three_copies("abc");
+    status.nodes[1].unconfirmed_rows = 1;
+    let cases: [(DoubtState, &[&str]); 3] = [
+        (DoubtState::Open, &["restore", "discard", "leave"]),
+        (DoubtState::Growing, &[]),
+        (DoubtState::Unrestorable, &["discard", "leave"]),
+    ];
+    for (doubt, choices) in cases {
+        status.nodes[1].notices.doubt = doubt;
+        assert_eq!(list_choices(&find_remedy_of(&status, "held-rows")), choices, "{doubt:?}");
+    }
+}
+
+#[test]
 fn lost_objects_are_not_asked_about_while_their_node_syncs() {
     let mut status = build_three_copies("abc");
     change_history(&mut status, |history| {

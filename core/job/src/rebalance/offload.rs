@@ -17,7 +17,13 @@ use mews_base::{
     id::{Hash, NodeId, Position},
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_cluster::{
+    effect::PeerError,
+    node::{gossip::DoubtState, pace::WorkKind},
+    quorum,
+    task::Cx,
+    view::View,
+};
 use mews_domain::{meta::MetaRow, pager::Pager};
 use mews_store::{
     Batch, Op, Outcome, Read, Rows, Table,
@@ -80,6 +86,9 @@ struct OffloadRow {
     /// Whether the operator has published the held rows, so that the next hand-over sends them with all their data.
     #[serde(rename = "r", default)]
     restore: bool,
+    /// The number of rows that the last restoration has held back again, because their holders had dropped the data.
+    #[serde(rename = "u", default)]
+    unrestorable: u64,
 }
 
 mews_store::impl_decode!(OffloadRow);
@@ -112,8 +121,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let oldest = view.ring.oldest();
     if !row.is_current(view) {
         let restore = row.restore && row.version == version;
-        let clean_version = row.clean_version;
-        row = OffloadRow { version, oldest, restore, clean_version, ..OffloadRow::default() };
+        let OffloadRow { clean_version, unrestorable, .. } = row;
+        let empty = OffloadRow::default();
+        row = OffloadRow { version, oldest, restore, clean_version, unrestorable, ..empty };
     }
     let released = list_released_ranges(view);
     // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
@@ -133,6 +143,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     let before = row.clone();
     row.ended = None;
+    if held == 0 {
+        row.unrestorable = 0;
+    }
     row.hand_over.held = held.max(row.hand_over.held);
     if is_withholding && !clean {
         row.hand_over.damaged = row.hand_over.damaged.max(1);
@@ -140,6 +153,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut verdict = hand_over(cx, slice, &mut row).await;
     if verdict == Ok(JobOutcome::Done) && !row.hand_over.is_complete() {
         // The data of held and damaged rows stays until the operator has acted.
+        if row.restore {
+            row.unrestorable = doubtful_rows::count_rows(cx).await?;
+        }
         row.restore = false;
         if row != before {
             PROGRESS_ROW.save(cx, &row).await?;
@@ -241,6 +257,19 @@ pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
     let row = load_progress(cx).await?;
     let has_ended = row.is_current(view) && (row.ended.is_some() || row.hand_over.has_judged_all());
     Ok(!has_ended && !has_no_rows(cx, &list_released_ranges(view)).await?)
+}
+
+/// What the operator can decide about the `held` rows of this node.
+pub(crate) async fn assess_doubt(cx: &Cx, held: u64) -> Result<DoubtState, PeerError> {
+    if held == 0 {
+        Ok(DoubtState::Open)
+    } else if has_unjudged_rows(cx).await? {
+        Ok(DoubtState::Growing)
+    } else if load_progress(cx).await?.unrestorable == held {
+        Ok(DoubtState::Unrestorable)
+    } else {
+        Ok(DoubtState::Open)
+    }
 }
 
 pub(crate) fn forget_progress_op() -> Op {

@@ -2,6 +2,7 @@
 //! while the third hands everything to others. What the two have written must not be lost when they are back.
 
 use mews_base::id::BucketId;
+use mews_cluster::node::gossip::DoubtState;
 use mews_cluster::placement::layout::Layout;
 use mews_store::table::{
     access::{AliasRow, Lww},
@@ -266,6 +267,25 @@ fn publishing_held_rows_hands_them_over_with_their_blocks() {
 }
 
 #[test]
+fn a_held_object_whose_data_was_dropped_is_reported_as_unrestorable() {
+    let data = version_now(&Cluster::with_old_layout(), 1);
+    let (mut cluster, block) = return_with_an_object_in_doubt();
+    let read_doubt = |cluster: &mut Cluster| {
+        cluster.run(0, Job::Watch);
+        cluster.hosts[0].watch_report.as_ref().map(|report| report.notices.doubt)
+    };
+    assert_eq!(read_doubt(&mut cluster), Some(DoubtState::Open));
+    for index in [2, 3, 4] {
+        let dropped = intent_op(Position::of_shard(BUCKET, 0), data, IntentRow::Dropped);
+        cluster.hosts[index].apply_ops(vec![dropped]);
+    }
+    cluster.publish_held(0);
+    cluster.run_to_end(0, Job::Offload);
+    assert_eq!(read_doubt(&mut cluster), Some(DoubtState::Unrestorable));
+    assert!(cluster.hosts[0].is_block_intact(block));
+}
+
+#[test]
 fn discarding_held_rows_lets_a_removed_node_drain() {
     let (mut cluster, block) = return_with_an_object_in_doubt();
     let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
@@ -369,7 +389,7 @@ fn hand_over_waits_until_holder_clocks_are_known() {
         peer.clock = None;
     }
     cluster.skew[1..].fill((7 * DAY).as_millis() as u64);
-    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Waiting);
     assert_eq!(cluster.row_counts(Table::Object), [1, 1, 0, 0, 0]);
 }
 

@@ -105,6 +105,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx).await?).collect();
     notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
     let held_rows = doubtful_rows::count_rows(cx).await?;
+    notices.doubt = crate::rebalance::offload::assess_doubt(cx, held_rows).await?;
     // A failure must not hide the other findings.
     let holds = daily::review_holds(cx).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();

@@ -20,7 +20,7 @@ use crate::{
     node::{
         LinkId, NodeEffect,
         effects::Effects,
-        gossip::{Gossip, HoldSummary, Known, Network, Notices},
+        gossip::{DoubtState, Gossip, HoldSummary, Known, Network, Notices},
         links::Link,
         peers::PeerState,
     },
@@ -204,6 +204,9 @@ impl Membership {
         }
         if level < Feature::DiskStates.level() {
             info.disks.clear();
+        }
+        if level < Feature::EarlyWarnings.level() {
+            info.notices.doubt = DoubtState::default();
         }
         if level < Feature::DailyHolds.level() {
             info.notices.holds = HoldSummary::default();

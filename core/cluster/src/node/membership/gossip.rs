@@ -209,6 +209,24 @@ pub struct Notices {
     /// Not sent to nodes below level 5.
     #[serde(rename = "h", default, skip_serializing_if = "is_default")]
     pub holds: HoldSummary,
+    /// Not sent to nodes below level 6.
+    #[serde(rename = "d", default, skip_serializing_if = "is_default")]
+    pub doubt: DoubtState,
+}
+
+/// What the operator can decide about the rows that a node holds back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DoubtState {
+    /// The rows can be restored or discarded.
+    #[default]
+    #[serde(rename = "o")]
+    Open,
+    /// The node is still comparing its rows, and may hold back more. A further row would cancel a restoration.
+    #[serde(rename = "g")]
+    Growing,
+    /// A restoration has failed, because the other nodes have erased the data of these rows.
+    #[serde(rename = "u")]
+    Unrestorable,
 }
 
 /// The deleted data that the daily snapshots of a node hold.
