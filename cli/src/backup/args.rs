@@ -19,9 +19,9 @@ use crate::admin::value::parse_duration;
     note = "Objects with SSE-S3 arrive decrypted. Objects with SSE-C are left out. Lines that \
             begin with ! name what the backup lacks. `mews restore` brings it back.",
     error_code(0, "Everything is in the backup."),
-    error_code(1, "Failure, or something is missing."),
+    error_code(1, "Failure, something is missing, or the store reports lost data."),
     error_code(2, "Usage error."),
-    error_code(3, "With --detailed-exit-code: only objects are missing that no retry can copy.")
+    error_code(3, "With --detailed-exit-code: as 1, but a retry would be useless.")
 )]
 pub struct BackupArgs {
     /// the folder of the backup; the first run needs a new or empty one
@@ -75,7 +75,7 @@ pub struct BackupArgs {
     /// number of objects copied at the same time (default 8)
     #[argh(option)]
     pub connections: Option<usize>,
-    /// exit with 3 instead of 1 if a retry would be useless, as for objects with SSE-C
+    /// exit with 3 instead of 1 if a retry would be useless, as for objects with SSE-C, or while the store reports lost data
     #[argh(switch)]
     pub detailed_exit_code: bool,
     /// agree that objects with SSE-S3 are stored decrypted; the backup remembers it

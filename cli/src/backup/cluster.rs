@@ -153,20 +153,6 @@ impl<'a> ClusterSource<'a> {
         Self { client, exclude, has_met_loss: AtomicBool::new(false) }
     }
 
-    /// Whether `--exclude` matches a whole bucket.
-    pub fn excludes_bucket(&self, bucket: &BucketRecord) -> bool {
-        list_bucket_names(bucket).into_iter().any(|name| self.excludes_path(name))
-    }
-
-    /// Whether `--exclude` matches an object, under any name of its bucket.
-    fn excludes_key(&self, bucket: &BucketRecord, key: &str) -> bool {
-        if self.exclude.is_empty() {
-            return false;
-        }
-        let names = list_bucket_names(bucket);
-        names.into_iter().any(|name| self.excludes_path(&format!("{name}/{key}")))
-    }
-
     fn excludes_path(&self, path: &str) -> bool {
         self.exclude.iter().any(|pattern| glob::matches(pattern, path))
     }
@@ -203,6 +189,20 @@ impl Source for ClusterSource<'_> {
             Ok(versions) => !self.excludes_key(bucket, &versions[0].key),
             Err(_) => true,
         }))
+    }
+
+    /// Whether `--exclude` matches a whole bucket.
+    fn excludes_bucket(&self, bucket: &BucketRecord) -> bool {
+        list_bucket_names(bucket).into_iter().any(|name| self.excludes_path(name))
+    }
+
+    /// Whether `--exclude` matches an object, under any name of its bucket.
+    fn excludes_key(&self, bucket: &BucketRecord, key: &str) -> bool {
+        if self.exclude.is_empty() {
+            return false;
+        }
+        let names = list_bucket_names(bucket);
+        names.into_iter().any(|name| self.excludes_path(&format!("{name}/{key}")))
     }
 
     fn open_reader(&self) -> Box<dyn ObjectReader + '_> {

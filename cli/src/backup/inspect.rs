@@ -63,20 +63,21 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
     let mut json = Vec::new();
     let mut damage = Vec::new();
     for number in folder.list_runs().map_err(Failure::failed)? {
-        let RunRecord { started, finished, omissions, buckets, expired_buckets, .. } =
-            match folder.read_run(number) {
-                Ok(run) => run,
-                Err(error) => {
-                    damage.push(error.to_string());
-                    continue;
-                }
-            };
+        let RunRecord {
+            started, finished, omissions, after_loss, buckets, expired_buckets, ..
+        } = match folder.read_run(number) {
+            Ok(run) => run,
+            Err(error) => {
+                damage.push(error.to_string());
+                continue;
+            }
+        };
         // The totals are unknown if the run has not listed some bucket to its end.
         let objects: Option<u64> = buckets.iter().map(|state| state.objects).sum();
         let bytes = objects.map(|_| buckets.iter().map(|state| state.bytes).sum::<u64>());
         let result = match (&finished, omissions) {
             (None, _) => "interrupted",
-            (Some(_), 0) => "complete",
+            (Some(_), 0) if !after_loss => "complete",
             (Some(_), _) => "incomplete",
         };
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());

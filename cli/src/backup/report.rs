@@ -27,7 +27,8 @@ pub fn append_findings(page: Page, findings: &Findings) -> Page {
 }
 
 /// The output of a run into the folder `dir`, as text and as JSON. `name` is the backup's name in
-/// the cluster. The output is a failure if the run has ended early, or has left something out.
+/// the cluster. The output is a failure if the run has ended early or has left something out, or if
+/// the store reports lost data.
 pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
     let RunProgress { objects, bytes, copied, copied_bytes } = report.progress;
     let json = json!({
@@ -59,7 +60,7 @@ pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
     let failure = match (&report.abort, report.omissions.count) {
         (Some(error), _) => Some(error.to_string()),
         (None, 1..) => Some("see the lines with an exclamation mark".to_owned()),
-        (None, 0) => None,
+        (None, 0) => report.describe_failure(),
     };
     Output::with_page(json, page).with_failure(failure)
 }
@@ -143,5 +144,29 @@ fn post_report(client: &Client, mut request: ReportBackupRequest) -> Result<(), 
             client.post(call::ReportBackup, &request).map(drop)
         }
         result => result.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_backup::Coverage;
+
+    use super::*;
+    use crate::page::Screen;
+
+    #[test]
+    fn run_after_a_loss_is_no_success_for_scripts_or_for_the_cluster() {
+        let dir = Path::new("usb");
+        for (coverage, is_complete) in [(Coverage::Whole, true), (Coverage::AfterLoss, false)] {
+            let report = RunReport { coverage, ..RunReport::default() };
+            let (json, failure) =
+                show_report(&report, "usb", dir).render(true, Screen::of_stdout());
+            let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+            assert_eq!(json["complete"], is_complete);
+            assert_eq!(failure.is_none(), is_complete);
+            let request =
+                build_request(&BackupArgs::default(), dir, "usb".into(), &Ok(report), None);
+            assert_eq!(request.failure.is_none(), is_complete);
+        }
     }
 }

@@ -11,7 +11,9 @@ use std::{
 };
 
 use mews_admin_api::{api, call};
-use mews_backup::{Answer, Folder, KeyRecord, Operator, RunOptions, RunProgress, RunReport};
+use mews_backup::{
+    Answer, Folder, KeyRecord, Operator, RunOptions, RunProgress, RunReport, Source,
+};
 use mews_base::date;
 
 use super::{
@@ -70,7 +72,7 @@ impl<'a> Backup<'a> {
     pub fn run_single(&self) -> Result<Output, Failure> {
         let report = self.run_and_report(Turn::First)?;
         let mut output = report::show_report(&report, &self.build_report_name(), self.dir);
-        if self.args.detailed_exit_code && report.has_only_lasting_omissions() {
+        if self.args.detailed_exit_code && report.is_retry_useless() {
             output.failure_code = Some(EXIT_RETRY_IS_USELESS);
         }
         Ok(output)

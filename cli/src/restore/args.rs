@@ -65,7 +65,7 @@ pub struct RestoreArgs {
     /// let the backup win over the cluster: replace newer objects, and different settings and permissions; allow more access than now, and keys that may be outdated. At a terminal, access gets a question of its own
     #[argh(switch)]
     pub overwrite: bool,
-    /// restore only objects, also with --overwrite: give no permission, public access or ACL, and change no setting of an existing bucket
+    /// restore only objects, also with --overwrite: give no permission, public access or ACL, and change no setting of an existing bucket. Settings that an attacker may have changed are reported
     #[argh(switch)]
     pub objects_only: bool,
     /// skip the confirmation

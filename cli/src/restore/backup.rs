@@ -106,13 +106,6 @@ impl RunReader<'_> {
         if let Some(name) = &args.to {
             rename_bucket(&mut bucket, name);
         }
-        if args.objects_only {
-            bucket.withhold_grants(|_| true);
-            bucket.close_public_access();
-            bucket
-                .notes
-                .hint("it comes back private, and without permissions. See `mews bucket allow`");
-        }
         if !args.lost {
             resolve_grants(&mut bucket, &mut inventory.keys, self.target);
         }

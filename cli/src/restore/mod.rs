@@ -9,11 +9,13 @@
 //! | `backup`, `plain` | which buckets the folder has |
 //! | `run`, `keys` | which run of a backup is used, and which of its access keys |
 //! | `placement` | how much of each bucket in the cluster the restore may change |
+//! | `objects_only` | what `--objects-only` leaves out, and what it must report |
 //! | `withdrawn` | which access a deleted bucket does not get back |
 
 mod args;
 mod backup;
 mod keys;
+mod objects_only;
 mod placement;
 mod plain;
 mod run;
@@ -32,7 +34,9 @@ use crate::{
     failure::Failure,
     page::Page,
     terminal,
-    transfer::{self, Session, model::inventory::Purpose, read::admin::fetch_inventory},
+    transfer::{
+        self, AccessQuestion, Session, model::inventory::Purpose, read::admin::fetch_inventory,
+    },
 };
 
 /// `mews restore DIR --lost`, for `mews fix`.
@@ -51,7 +55,7 @@ pub fn run_restore(client: Client, mut args: RestoreArgs) -> Result<Output, Fail
     let mut session = plan_restore(&client, &args)?;
     let mut findings = transfer::compare_stores(&mut session)?;
     let asks_about_access = args.overwrite && !args.yes && !args.diff && can_ask();
-    if asks_about_access && !confirm_access(findings.describe_access(&session)) {
+    if asks_about_access && !confirm_access(findings.build_access_question(&session)) {
         args.objects_only = true;
         args.keys = false;
         session = plan_restore(&client, &args)?;
@@ -60,14 +64,20 @@ pub fn run_restore(client: Client, mut args: RestoreArgs) -> Result<Output, Fail
     transfer::carry_out(&mut session, findings)
 }
 
-/// Shows the `changes` that give access, and asks whether to make them. Without any, it asks
-/// nothing.
-fn confirm_access(changes: Vec<String>) -> bool {
-    if changes.is_empty() {
+/// Shows the changes that give access, and asks whether to make them. Without such changes, the
+/// answer is yes, and the user is not asked.
+fn confirm_access(question: AccessQuestion) -> bool {
+    if question.given.is_empty() {
         return true;
     }
     let heading = "The backup has access that the cluster does not give now:";
-    terminal::print_to_stderr(&Page::new().line(heading).lines(changes));
+    let mut page = Page::new().line(heading).lines(question.given);
+    if !question.kept_after_no.is_empty() {
+        let warning = "After a no, the cluster keeps all its settings. These have changed since the \
+                       backup, and may give access or delete objects:";
+        page = page.line(warning).lines(question.kept_after_no);
+    }
+    terminal::print_to_stderr(&page);
     ask_yes_or_no("Restore this access, too? Otherwise, only the objects come back.")
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use mews_daemon::quickstart::DEFAULT_BUCKET;
 
-use super::{args::RestoreArgs, withdrawn::keep_withdrawals};
+use super::{args::RestoreArgs, objects_only, withdrawn::keep_withdrawals};
 use crate::{
     client::S3Store,
     transfer::{
@@ -128,6 +128,17 @@ pub fn place_buckets(
             // The hints so far are about permissions and names, which this treatment leaves alone.
             (Treatment::ObjectsOnly, _) => bucket.notes.hints.clear(),
             (Treatment::Create | Treatment::Finish | Treatment::Compare, _) => {}
+        }
+        if args.objects_only && request == Request::Objects {
+            // Only a sound backup of this very bucket tells which settings the bucket had.
+            let knows_settings = kind == FolderKind::Backup && args.to.is_none();
+            if knows_settings
+                && treatment == Treatment::ObjectsOnly
+                && let Some(position) = find_target_bucket(&bucket, target)
+            {
+                objects_only::note_risky_settings(&mut bucket, &target.buckets[position]);
+            }
+            objects_only::withhold_access(&mut bucket);
         }
         inventory.buckets.push(bucket);
     }

@@ -5,11 +5,13 @@
 //! run 5 does. So the bucket gets only the access that both its *earlier* and its *later* state
 //! give.
 
-use crate::transfer::model::{
-    grant::{Grant, subtract_grant},
-    inventory::InventoryBucket,
-    setting::{ACCESS_KINDS, ACL, POLICY, SettingKind, WEBSITE},
-    statement::has_deny,
+use crate::transfer::{
+    model::{
+        grant::{Grant, subtract_grant},
+        inventory::InventoryBucket,
+        setting::ACCESS_KINDS,
+    },
+    plan::risks::may_allow_more,
 };
 
 /// Removes the access from `bucket` that its `later` state no longer gives, and notes that.
@@ -59,24 +61,6 @@ fn limit_grant(grant: &mut Grant, later: Option<&Grant>) -> bool {
     !withdrawals.is_empty()
 }
 
-/// Whether the `earlier` document of a setting may allow something that the `later` one does not.
-/// `None` means that the setting is absent. Two different documents are not analysed, so in doubt
-/// the answer is yes.
-fn may_allow_more(kind: SettingKind, earlier: Option<&str>, later: Option<&str>) -> bool {
-    if earlier == later {
-        return false;
-    }
-    match kind {
-        // Even the absence of a policy may allow more, if the later policy has a `Deny`.
-        POLICY => earlier.is_some() || later.is_some_and(has_deny),
-        ACL => earlier.is_some(),
-        // Any website shows all objects, so only its removal withdraws something.
-        WEBSITE => later.is_none(),
-        // A public access block and ownership controls only restrict.
-        _ => later.is_some(),
-    }
-}
-
 /// The public prefixes that both lists cover. In the lists and in the result, an empty list means
 /// all objects. `None` means that nothing is public in both.
 fn intersect_prefixes(earlier: &[String], later: &[String]) -> Option<Vec<String>> {
@@ -101,7 +85,6 @@ fn intersect_prefixes(earlier: &[String], later: &[String]) -> Option<Vec<String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::model::setting::ACCESS_BLOCK;
 
     #[test]
     fn only_prefixes_that_are_public_in_both_runs_stay_public() {
@@ -117,27 +100,6 @@ mod tests {
         ] {
             let found = intersect_prefixes(&split(earlier), &split(later));
             assert_eq!(found, both.map(split), "{earlier} and {later}");
-        }
-    }
-
-    #[test]
-    fn later_setting_wins_wherever_the_earlier_one_may_allow_more() {
-        let allow = Some(r#"{"Statement": {"Effect": "Allow"}}"#);
-        let deny = Some(r#"{"Statement": {"Effect": "Deny"}}"#);
-        for (kind, earlier, later, is_replaced) in [
-            (POLICY, allow, allow, false),
-            (POLICY, allow, None, true),
-            (POLICY, None, allow, false),
-            (POLICY, None, deny, true),
-            (ACL, Some("public-read"), None, true),
-            (ACL, None, Some("public-read"), false),
-            (WEBSITE, Some("one"), Some("other"), false),
-            (WEBSITE, Some("one"), None, true),
-            (ACCESS_BLOCK, None, Some("block"), true),
-            (ACCESS_BLOCK, Some("block"), None, false),
-        ] {
-            let row = (kind.name, earlier, later);
-            assert_eq!(may_allow_more(kind, earlier, later), is_replaced, "{row:?}");
         }
     }
 }

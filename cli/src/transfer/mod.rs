@@ -29,6 +29,7 @@ mod session;
 mod survey;
 mod temporary_key;
 
+pub use access::AccessQuestion;
 use heal::LostObjects;
 use report::Preview;
 pub use session::Session;
@@ -48,9 +49,10 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// A line for each kind of access that the transfer would give; none if it gives no access.
-    pub fn describe_access(&self, session: &Session<'_>) -> Vec<String> {
-        access::describe_access(session, &self.surveys)
+    /// Lists what the transfer would newly allow to access keys or to the public, such as "allow
+    /// key K to write" or "make public 3 objects", so that the user can be asked about it.
+    pub fn build_access_question(&self, session: &Session<'_>) -> AccessQuestion {
+        access::build_question(session, &self.surveys)
     }
 }
 

@@ -33,7 +33,7 @@ pub struct Session<'a> {
     /// The S3 API of the cluster.
     pub(super) cluster: S3Store,
     pub(super) source: Inventory,
-    target: Inventory,
+    pub(super) target: Inventory,
     pub(super) options: TransferOptions,
     pub(super) plan: TransferPlan,
     /// For a restore: how public the objects of each bucket may become. Empty for an import.

@@ -17,12 +17,16 @@ use crate::{
     format::BucketState,
     names::{PathChooser, fit_bucket_name, name_bucket},
     report::RunReport,
-    source::Coverage,
+    source::{Coverage, Source},
     walk::{PassEnd, PassKind, walk_bucket},
 };
 
 /// After this many passes over a bucket that keeps changing, the run names the bucket and goes on.
 const PASSES_MAX: u32 = 4;
+
+/// The settings that decide who has access to a bucket, by their query parameters in S3.
+const ACCESS_SETTINGS: [&str; 5] =
+    ["acl", "ownershipControls", "policy", "publicAccessBlock", "website"];
 
 /// The buckets of one run.
 pub struct BucketPlan {
@@ -43,6 +47,7 @@ pub struct BucketPlan {
 /// of the previous run.
 pub fn plan_buckets(
     root: &Root,
+    source: &dyn Source,
     buckets: &[BucketRecord],
     selection: &[String],
     coverage: Coverage,
@@ -82,9 +87,10 @@ pub fn plan_buckets(
             // Only a run over the whole store may conclude that a bucket was deleted.
             plan.states.push(old);
         } else if coverage == Coverage::AfterLoss
+            && !source.excludes_bucket(&old.bucket)
             && !buckets.iter().any(|it| it.id == old.bucket.id)
         {
-            // The bucket was not renamed, so the store may have lost it.
+            // The bucket was neither excluded nor renamed, so the store may have lost it.
             plan.retained_objects += old.objects.unwrap_or(0);
             plan.states.push(old);
         }
@@ -93,13 +99,14 @@ pub fn plan_buckets(
     Ok(plan)
 }
 
-/// Whether two states of a bucket have the same public prefixes and settings.
+/// Whether two states of a bucket have the same public prefixes and [`ACCESS_SETTINGS`].
 ///
 /// Only then may a vanished key stay in the new run. Say that the owner has deleted a private
 /// object, and then published the bucket. If the run still had the object, a restore would take it
 /// for a public one.
 fn is_equally_public(one: &BucketRecord, other: &BucketRecord) -> bool {
-    one.public_prefixes == other.public_prefixes && one.settings == other.settings
+    let is_equal = |name: &&str| one.settings.get(*name) == other.settings.get(*name);
+    one.public_prefixes == other.public_prefixes && ACCESS_SETTINGS.iter().all(is_equal)
 }
 
 /// A bucket whose last pass has found no change, and has left nothing out.

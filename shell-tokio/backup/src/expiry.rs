@@ -27,7 +27,8 @@ use crate::{
     durable::Access,
     error::BackupError,
     folder::Folder,
-    format::{self, CATALOG_DIR, DAMAGED_LINES_FILE, Entry, Identity, RUNS_DIR},
+    format::{self, CATALOG_DIR, DAMAGED_LINES_FILE, Entry, Identity, RUNS_DIR, RunRecord},
+    kept::KeptRuns,
     report::{RunReport, format_pause},
     retention::Retention,
     source::Coverage,
@@ -54,18 +55,36 @@ impl Cutoffs {
     }
 }
 
-/// Deletes all that is due at the time `now`. Even if nothing is, it moves damaged lines out of the
-/// catalogs, so that this run copies their versions again.
+/// Everything that decides how far the buckets may expire.
+struct ExpiryFacts {
+    coverage: Coverage,
+    /// Whether the store reports lost data or a wrong clock.
+    is_store_doubtful: bool,
+    /// The oldest run that `--keep` demands. `None` if no run is older than `--keep`.
+    oldest_by_age: Option<u64>,
+    /// For each bucket with an open question, the oldest run that has its vanished objects. `None`
+    /// if these buckets are unknown, as when a catalog cannot be read.
+    awaited: Option<BTreeMap<String, u64>>,
+}
+
+/// Decides how far each bucket may expire.
+fn choose_cutoffs(facts: ExpiryFacts) -> Cutoffs {
+    let trusts_source = facts.coverage == Coverage::Whole && !facts.is_store_doubtful;
+    match (facts.oldest_by_age, facts.awaited) {
+        (Some(by_age), Some(awaited)) if trusts_source => Cutoffs { by_age, awaited },
+        _ => Cutoffs::default(),
+    }
+}
+
+/// Deletes all runs and contents that are due at the time `now`. In any case, the function moves
+/// damaged lines out of the catalogs, so that this run copies their versions again.
 pub fn expire_runs(
     folder: &Folder,
     identity: &Identity,
     now: Timestamp,
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
-    let cutoffs = match report.coverage {
-        Coverage::Whole => choose_cutoffs(folder, identity, now, report)?,
-        Coverage::AfterLoss | Coverage::Partial => Cutoffs::default(),
-    };
+    let cutoffs = choose_cutoffs(gather_facts(folder, identity, now, report)?);
     let oldest_run = cutoffs.find_oldest_run();
     for pair in folder.list_runs()?.windows(2) {
         if let [run, next_run] = *pair
@@ -76,9 +95,11 @@ pub fn expire_runs(
         }
     }
     folder.root.sync_folder(RUNS_DIR)?;
-    // Rewriting a run needs free space. On a full disk, it must wait until the contents are
-    // deleted.
-    let is_disk_full = match mark_expired_buckets(folder, &cutoffs) {
+    let shortened = list_partly_expired_runs(folder, &cutoffs)?;
+    let rewrite_runs = || shortened.iter().try_for_each(|run| folder.rewrite_old_run(run));
+    // Rewriting a run needs free space. On a full disk, the rewriting must wait until the contents
+    // are deleted.
+    let is_disk_full = match rewrite_runs() {
         Ok(()) => false,
         Err(BackupError::DiskFull(_)) => true,
         Err(error) => return Err(error),
@@ -87,57 +108,84 @@ pub fn expire_runs(
         let expired = expire_bucket(folder, &bucket, cutoffs.find_for_bucket(&bucket), report);
         report.contain_error(&bucket, expired)?;
     }
-    if is_disk_full { mark_expired_buckets(folder, &cutoffs) } else { Ok(()) }
+    if is_disk_full { rewrite_runs() } else { Ok(()) }
 }
 
-/// Decides how far each bucket may expire. The report gets the reasons for any delay.
-fn choose_cutoffs(
+/// Reads the ages of the runs, and the open questions. The report gets the reasons for any delay.
+fn gather_facts(
     folder: &Folder,
     identity: &Identity,
     now: Timestamp,
     report: &mut RunReport,
-) -> Result<Cutoffs, BackupError> {
+) -> Result<ExpiryFacts, BackupError> {
     // A run with a damaged file has no known age. It expires once a later run is old enough.
     let runs = folder.list_runs()?.into_iter().filter_map(|number| folder.read_run(number).ok());
     let starts: Vec<_> = runs.map(|run| (run.number, run.start_time())).collect();
     let retention =
         Retention { starts: &starts, now, keep: Duration::from_secs(identity.keep_secs) };
-    if let Some(pause) = retention.find_uncounted_pause() {
+    if report.coverage == Coverage::Whole
+        && let Some(pause) = retention.find_uncounted_pause()
+    {
         report.notes.push(format!(
             "The {} since the last run do not count for --keep, in case a clock has jumped.",
             format_pause(pause)
         ));
     }
-    if report.doubt.is_some() {
-        return Ok(Cutoffs::default());
+    let mut facts = ExpiryFacts {
+        coverage: report.coverage,
+        is_store_doubtful: report.doubt.is_some(),
+        oldest_by_age: retention.find_oldest_kept(),
+        awaited: None,
+    };
+    // The search for open questions reads all catalogs, which is wasted if no run is old enough.
+    if facts.oldest_by_age.is_none() {
+        return Ok(facts);
     }
-    let Some(by_age) = retention.find_oldest_kept() else { return Ok(Cutoffs::default()) };
-    let deletions = deletion::list_open_deletions(folder, identity, now)?;
+    let deletions = deletion::list_open_deletions(folder, identity, &KeptRuns::read(folder)?)?;
     if let Some(error) = deletions.unreadable {
-        report.doubt = Some(error.to_string());
-        return Ok(Cutoffs::default());
+        report.doubt.get_or_insert(error.to_string());
+    } else {
+        let awaited = deletions.found.into_iter().map(|open| (open.shown.bucket, open.first_run));
+        facts.awaited = Some(awaited.collect());
     }
-    let awaited = deletions.found.into_iter().map(|open| (open.shown.bucket, open.first_run));
-    Ok(Cutoffs { by_age, awaited: awaited.collect() })
+    Ok(facts)
 }
 
-/// Rewrites the old runs that stay only for an open question: each other bucket moves to the run's
-/// list of expired buckets. A restore of such a run then says so, and does not report a damaged
-/// backup.
-fn mark_expired_buckets(folder: &Folder, cutoffs: &Cutoffs) -> Result<(), BackupError> {
+/// The new files for the old runs that stay only for an open question. Each bucket without a
+/// question moves to the run's list of expired buckets. A restore of such a run then says that the
+/// bucket has expired, and does not report a damaged backup.
+///
+/// The run also forgets its *omissions* in those buckets, the objects that it could not copy. Their
+/// entries are about to leave the catalog, and an omission without an entry would make the restore
+/// of each remaining bucket fail.
+fn list_partly_expired_runs(
+    folder: &Folder,
+    cutoffs: &Cutoffs,
+) -> Result<Vec<RunRecord>, BackupError> {
+    let mut runs = Vec::new();
     for number in folder.list_runs()?.into_iter().filter(|number| *number < cutoffs.by_age) {
         let Ok(mut run) = folder.read_run(number) else { continue };
-        let (expired, kept): (Vec<_>, Vec<_>) = run
-            .buckets
+        let (expired, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut run.buckets)
             .into_iter()
             .partition(|state| number < cutoffs.find_for_bucket(&state.folder));
-        if !expired.is_empty() {
-            run.buckets = kept;
-            run.expired_buckets.extend(expired);
-            folder.rewrite_old_run(&run)?;
+        if expired.is_empty() {
+            continue;
         }
+        for state in &expired {
+            if run.omissions > 0 {
+                // An unreadable catalog is reported by the expiry of its bucket.
+                let in_bucket = folder.count_omissions(&run, state).unwrap_or(0);
+                run.omissions = run.omissions.saturating_sub(in_bucket);
+            }
+        }
+        if run.omissions == 0 {
+            run.gaps.clear();
+        }
+        run.buckets = kept;
+        run.expired_buckets.extend(expired);
+        runs.push(run);
     }
-    Ok(())
+    Ok(runs)
 }
 
 /// Deletes the versions of a bucket that were gone by the run `oldest_kept`. The folder of its
@@ -240,4 +288,31 @@ fn save_damaged_lines(
         folder.build_damage_error(segment)
     ));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Coverage::*, *};
+
+    #[test]
+    fn buckets_expire_only_on_the_word_of_a_sound_store_and_never_past_their_question() {
+        let no_question = || Some(BTreeMap::new());
+        let question_since = |run: u64| Some(BTreeMap::from([("emptied".to_owned(), run)]));
+        // The last column has the oldest run that stays for `emptied`, and for any other bucket.
+        for (row, (coverage, is_store_doubtful, oldest_by_age, awaited, expected)) in (1..).zip([
+            (Whole, false, Some(5), no_question(), [5, 5]),
+            (Whole, false, Some(5), question_since(2), [2, 5]),
+            (Whole, false, Some(5), question_since(7), [5, 5]),
+            (Whole, false, Some(5), None, [0, 0]),
+            (Whole, false, None, no_question(), [0, 0]),
+            (Whole, true, Some(5), no_question(), [0, 0]),
+            (AfterLoss, false, Some(5), no_question(), [0, 0]),
+            (Partial, false, Some(5), no_question(), [0, 0]),
+        ]) {
+            let cutoffs =
+                choose_cutoffs(ExpiryFacts { coverage, is_store_doubtful, oldest_by_age, awaited });
+            let found = ["emptied", "other"].map(|bucket| cutoffs.find_for_bucket(bucket));
+            assert_eq!((found, cutoffs.find_oldest_run()), (expected, expected[0]), "row {row}");
+        }
+    }
 }

@@ -76,6 +76,14 @@ pub struct RunRecord {
     /// `None` if the run was interrupted. The keys that it did not reach are as in the previous
     /// run.
     pub finished: Option<String>,
+    /// The end of the run by the slowest clock; `started` and `finished` are by the fastest one. A
+    /// lifecycle rule explains a deletion only if the object was due by this time. `None` if the
+    /// run was killed, and in the runs of 0.5.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earliest_end: Option<String>,
+    /// Whether the store reported lost data during the run, so that objects may be missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub after_loss: bool,
     /// The number of objects, buckets and other items that the run could not copy.
     pub omissions: u64,
     /// Descriptions of the first omissions.

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{error::BackupError, folder::Folder};
+use mews_base::time::Timestamp;
+
+use crate::{error::BackupError, folder::Folder, format::parse_time};
 
 /// The lifecycle configuration that a bucket had from one run on, until the next period begins.
 pub struct LifecyclePeriod {
@@ -15,7 +17,7 @@ pub struct LifecyclePeriod {
     pub document: Option<String>,
 }
 
-/// The maps are indexed by the name of a bucket's folder.
+/// The maps with a text as their key are indexed by the name of a bucket's folder.
 #[derive(Default)]
 pub struct KeptRuns {
     /// The number of the oldest run that has a file; 0 if there is none.
@@ -23,6 +25,8 @@ pub struct KeptRuns {
     /// The newest kept run from which a bucket has expired.
     last_expired: BTreeMap<String, u64>,
     lifecycles: BTreeMap<String, Vec<LifecyclePeriod>>,
+    /// When each run has ended, by its number. If the end is unknown, the start stands in for it.
+    pub end_times: BTreeMap<u64, Timestamp>,
 }
 
 impl KeptRuns {
@@ -31,6 +35,8 @@ impl KeptRuns {
         let numbers = folder.list_runs()?;
         let mut kept = Self { first: numbers.first().copied().unwrap_or(0), ..Self::default() };
         for run in numbers.into_iter().filter_map(|number| folder.read_run(number).ok()) {
+            let end = run.earliest_end.as_ref().unwrap_or(&run.started);
+            kept.end_times.insert(run.number, parse_time(end));
             for state in run.expired_buckets {
                 kept.last_expired.insert(state.folder, run.number);
             }

@@ -72,21 +72,32 @@ impl Folder {
     /// may be missing.
     pub fn locates_all_gaps(&self, run: &RunRecord) -> Result<bool, BackupError> {
         let mut located = 0;
-        for state in run.buckets.iter().filter(|state| state.copied_in_run == run.number) {
+        for state in &run.buckets {
             if located >= run.omissions {
                 break;
             }
-            // A finished run has counted one omission for each bucket that it could not list.
-            if run.finished.is_some() && state.objects.is_none() {
-                located += 1;
-            }
-            self.visit_entries(&state.folder, |entry| {
-                if is_omission_of_run(entry, run.number) {
-                    located += 1;
-                }
-            })?;
+            located += self.count_omissions(run, state)?;
         }
         Ok(located >= run.omissions)
+    }
+
+    /// The number of a run's omissions that can be traced to the bucket `state`.
+    pub(crate) fn count_omissions(
+        &self,
+        run: &RunRecord,
+        state: &BucketState,
+    ) -> Result<u64, BackupError> {
+        if state.copied_in_run != run.number {
+            return Ok(0);
+        }
+        // A finished run has counted one omission for each bucket that it could not list.
+        let mut count = u64::from(run.finished.is_some() && state.objects.is_none());
+        self.visit_entries(&state.folder, |entry| {
+            if is_omission_of_run(entry, run.number) {
+                count += 1;
+            }
+        })?;
+        Ok(count)
     }
 
     /// Calls `visit` for each entry in the catalog of a bucket.

@@ -1,7 +1,8 @@
 //! Counts what one run of a backup has done and left out, and puts that into words.
 //!
 //! An *omission* is something that the backup should have but lacks, such as an unreadable object.
-//! Any omission makes the run incomplete, and the exit code 1.
+//! Any omission makes the run incomplete, and the exit code 1. So does a store that reports lost
+//! data, because its listings then prove nothing.
 
 use std::time::Duration;
 
@@ -190,10 +191,11 @@ impl RunReport {
         }
     }
 
-    /// Whether the run is incomplete only for reasons that a repetition cannot cure.
-    pub fn has_only_lasting_omissions(&self) -> bool {
+    /// Whether the run is incomplete only for reasons that a repetition cannot cure: objects that no
+    /// run can copy, or a loss that the store reports until its owner has dealt with it.
+    pub fn is_retry_useless(&self) -> bool {
         self.abort.is_none()
-            && self.omissions.count > 0
+            && self.describe_failure().is_some()
             && self.omissions.count == self.lasting_omissions
     }
 
@@ -202,11 +204,15 @@ impl RunReport {
         if let Some(error) = &self.abort {
             return Some(error.to_string());
         }
-        let first = self.omissions.texts.first()?;
-        Some(match self.omissions.count {
-            1 => format!("incomplete: {first}"),
-            count => format!("incomplete in {count} places, such as {first}"),
-        })
+        match (self.omissions.texts.first(), self.omissions.count) {
+            (Some(first), 1) => Some(format!("incomplete: {first}")),
+            (Some(first), count) => Some(format!("incomplete in {count} places, such as {first}")),
+            (None, _) if self.coverage == Coverage::AfterLoss => Some(
+                "the store reports lost data, so the backup may be incomplete; see `mews fix`"
+                    .to_owned(),
+            ),
+            (None, _) => None,
+        }
     }
 
     /// The last lines that a run prints. The caller prints the omissions before them.
@@ -264,7 +270,7 @@ impl RunReport {
         let RunProgress { objects, bytes, copied, copied_bytes } = self.progress;
         let copied = format!("{}, {}", format_objects(copied), BinarySize(copied_bytes));
         let all = format!("{}, {}", format_objects(objects), BinarySize(bytes));
-        let state = if self.describe_failure().is_some() {
+        let state = if self.abort.is_some() || self.omissions.count > 0 {
             "The backup is incomplete".to_owned()
         } else if self.coverage == Coverage::AfterLoss {
             format!(

@@ -73,8 +73,14 @@ pub fn run_backup(
     let coverage = options.coverage;
     let mut identity = folder.identity.clone().ok_or(BackupError::ReadOnly)?;
     let previous = folder.read_last_run()?.buckets;
-    let BucketPlan { mut states, selected, retaining, retained_objects } =
-        plan_buckets(&folder.root, &options.buckets, &options.selection, coverage, previous)?;
+    let BucketPlan { mut states, selected, retaining, retained_objects } = plan_buckets(
+        &folder.root,
+        source,
+        &options.buckets,
+        &options.selection,
+        coverage,
+        previous,
+    )?;
     let mut report = begin_run(folder, &mut identity, &options, &states)?;
     report.retained = retained_objects;
 
@@ -89,6 +95,7 @@ pub fn run_backup(
     let mut record = RunRecord {
         number: report.run,
         started: date::to_iso8601(started),
+        after_loss: coverage == Coverage::AfterLoss,
         buckets: states,
         backup: Some(identity.clone()),
         ..RunRecord::default()
@@ -162,6 +169,7 @@ fn end_run(
     now: Timestamp,
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
+    record.earliest_end = Some(date::to_iso8601(now));
     folder.recover()?;
     if report.coverage != Coverage::Partial {
         report.deletions = deletion::ask_about_deletions(folder, &mut identity, now)?;

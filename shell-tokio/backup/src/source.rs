@@ -28,6 +28,16 @@ pub trait Source: Sync {
     /// error stay in the backup as they are.
     fn list_keys<'a>(&'a self, bucket: &'a BucketRecord) -> KeyListing<'a>;
 
+    /// Whether the user has left out a whole bucket on purpose, so that the store has not lost it.
+    fn excludes_bucket(&self, _bucket: &BucketRecord) -> bool {
+        false
+    }
+
+    /// Whether the listing leaves out an object key on purpose, so that the store has not lost it.
+    fn excludes_key(&self, _bucket: &BucketRecord, _key: &str) -> bool {
+        false
+    }
+
     /// Opens a reader of contents. Each thread of a run has its own.
     fn open_reader(&self) -> Box<dyn ObjectReader + '_>;
 }

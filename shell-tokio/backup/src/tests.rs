@@ -72,6 +72,8 @@ struct MemoryStore {
     listed: Objects,
     /// The objects after the first listing, if a test lets the store change during a run.
     later: Option<Objects>,
+    /// The key, or the ID of the bucket, that `--exclude` leaves out.
+    excluded: &'static str,
     reads: Mutex<Vec<String>>,
     listings: AtomicU64,
 }
@@ -88,6 +90,14 @@ impl Source for MemoryStore {
             Some(_) | None => &self.listed,
         };
         Box::new(objects.iter().map(list))
+    }
+
+    fn excludes_bucket(&self, bucket: &BucketRecord) -> bool {
+        bucket.id == self.excluded
+    }
+
+    fn excludes_key(&self, _: &BucketRecord, key: &str) -> bool {
+        key == self.excluded
     }
 
     fn open_reader(&self) -> Box<dyn ObjectReader + '_> {

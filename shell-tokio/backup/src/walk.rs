@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_admin_api::api::ObjectRecord;
+use mews_admin_api::api::{BucketRecord, ObjectRecord};
 
 use crate::{
     catalog::{Catalog, KeyChanges},
@@ -110,6 +110,7 @@ struct BucketWalk<'a> {
     report: &'a mut RunReport,
     /// The name of the bucket's folder.
     name: &'a str,
+    bucket: &'a BucketRecord,
     kind: PassKind,
     catalog: Catalog<'a>,
     paths: PathChooser<'a>,
@@ -162,6 +163,7 @@ pub fn walk_bucket(
             run,
             report,
             name,
+            bucket: &state.bucket,
             kind,
             catalog: Catalog::open(run.folder, name)?,
             paths: PathChooser::new(root, name, number)?,
@@ -289,7 +291,7 @@ impl BucketWalk<'_> {
     ) -> Vec<ObjectRecord> {
         let wanted = match self.run.coverage {
             Coverage::Partial if !old.is_empty() => unite_versions(old, listed.clone()),
-            Coverage::AfterLoss if listed.is_empty() && self.run.retaining.contains(self.name) => {
+            Coverage::AfterLoss if listed.is_empty() && self.may_be_lost(old) => {
                 list_present_versions(old).cloned().collect()
             }
             Coverage::Whole | Coverage::AfterLoss | Coverage::Partial => return listed,
@@ -298,6 +300,14 @@ impl BucketWalk<'_> {
             self.report.retained += 1;
         }
         wanted
+    }
+
+    /// Whether a key that the store no longer lists is taken for lost, and not for deleted. `old`
+    /// has the key's entries in the catalog.
+    fn may_be_lost(&self, old: &[Entry]) -> bool {
+        let Some(entry) = old.first() else { return false };
+        self.run.retaining.contains(self.name)
+            && !self.run.source.excludes_key(self.bucket, &entry.object.key)
     }
 
     /// Decides whether a key needs work, and chooses the path for its current version.

@@ -6,6 +6,8 @@
 //! 2. Match the versions, and update the tags, locks and ACLs of those that are copied already.
 //! 3. Append the missing versions, unless that would hide a newer write, or publish the object.
 
+use std::collections::BTreeMap;
+
 use super::{
     content::{compare_plain_file, has_equal_content},
     object::copy_version,
@@ -98,6 +100,9 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), Co
         source = Vec::from_iter(current);
         found = match_versions(&source, &target);
     }
+    if worker.pair.source_features.gives_no_acls {
+        remove_new_acls(&mut source, &target, &found);
+    }
     for loss in source.iter().flat_map(|version| &version.losses) {
         worker.omit_object(loss, key);
     }
@@ -112,6 +117,18 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), Co
         append_versions(worker, key, missing, &target).await?;
     }
     Ok(())
+}
+
+/// Makes each version of the source private, unless its copy in the target has the same ACL already.
+/// So no object gains access, and a copy with any other ACL counts as different.
+fn remove_new_acls(source: &mut [VersionInfo], target: &[VersionInfo], found: &VersionMatch) {
+    let copies: BTreeMap<usize, usize> = found.matched.iter().copied().collect();
+    for (position, version) in source.iter_mut().enumerate() {
+        let present_acl = copies.get(&position).and_then(|copy| target[*copy].attributes.acl);
+        if version.attributes.acl != present_acl {
+            version.attributes.acl = None;
+        }
+    }
 }
 
 /// Returns whether the versions that the target lacks may be appended. If not, the tally gets the

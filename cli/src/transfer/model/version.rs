@@ -31,6 +31,9 @@ pub struct ObjectFeatures {
     pub hides_locks: bool,
     /// Whether the ACLs of objects are read and copied.
     pub has_acls: bool,
+    /// Whether no object may gain an ACL, as with `mews restore --objects-only`. An object in the
+    /// cluster may still lose an ACL that it did not have in the backup.
+    pub gives_no_acls: bool,
     /// Whether the copies get no retention and no legal hold, as with `mews restore --to`.
     pub drops_locks: bool,
 }

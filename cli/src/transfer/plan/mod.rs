@@ -7,6 +7,7 @@
 //! | `settings`, `policy` | the settings of a bucket |
 //! | `versions`, `attributes` | the versions of one key, with their tags, locks and ACLs |
 //! | `access` | the access that a restore must not give |
+//! | `risks` | which of two states of a bucket gives more access, or deletes more |
 //! | `marks` | the aliases that mark the buckets of an unfinished restore |
 
 pub mod access;
@@ -16,6 +17,7 @@ mod keys;
 mod list;
 pub mod marks;
 pub mod policy;
+pub mod risks;
 pub mod settings;
 pub mod versions;
 

@@ -44,13 +44,12 @@ pub struct OpenDeletions {
 pub fn list_open_deletions(
     folder: &Folder,
     identity: &Identity,
-    now: Timestamp,
+    kept: &KeptRuns,
 ) -> Result<OpenDeletions, BackupError> {
-    let kept = KeptRuns::read(folder)?;
     let mut deletions = OpenDeletions::default();
     for bucket in catalog::list_buckets(folder)? {
         let consent = identity.consents.get(&bucket).copied().unwrap_or_default();
-        match survey_bucket(folder, &bucket, consent, &kept, now) {
+        match survey_bucket(folder, &bucket, consent, kept) {
             Ok(found) => deletions.found.extend(found),
             Err(error) => deletions.unreadable = Some(error),
         }
@@ -60,14 +59,18 @@ pub fn list_open_deletions(
 
 /// Returns the questions for the report of a run, and notes in `identity` that they were shown. A
 /// later `--confirm-deletion` then covers these deletions, but none that the owner has not seen.
+/// `now` is the end of the present run, by the slowest clock.
 pub fn ask_about_deletions(
     folder: &Folder,
     identity: &mut Identity,
     now: Timestamp,
 ) -> Result<Vec<BackupDeletion>, BackupError> {
+    let mut kept = KeptRuns::read(folder)?;
+    // The file of the present run does not have its end yet.
+    kept.end_times.insert(identity.last_run, now);
     let mut questions = Vec::new();
     // An unreadable catalog needs no report here: the same run has met and reported it before.
-    for OpenDeletion { shown, .. } in list_open_deletions(folder, identity, now)?.found {
+    for OpenDeletion { shown, .. } in list_open_deletions(folder, identity, &kept)?.found {
         identity.consents.entry(shown.bucket.clone()).or_default().shown_run = shown.run;
         questions.push(shown);
     }
@@ -80,7 +83,6 @@ fn survey_bucket(
     bucket: &str,
     consent: Consent,
     kept: &KeptRuns,
-    now: Timestamp,
 ) -> Result<Option<OpenDeletion>, BackupError> {
     if consent.turns_over {
         return Ok(None);
@@ -89,7 +91,8 @@ fn survey_bucket(
     if !catalog.may_have_old_versions()? {
         return Ok(None);
     }
-    let mut survey = Survey::new(consent, StoredRules::parse(kept.list_lifecycles(bucket), now));
+    let rules = StoredRules::parse(kept.list_lifecycles(bucket), kept.end_times.clone());
+    let mut survey = Survey::new(consent, rules);
     let mut reader = catalog.read_keys("");
     while let Some(entries) = reader.next_key()? {
         survey.add_key(&entries);

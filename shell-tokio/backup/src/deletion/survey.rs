@@ -7,17 +7,16 @@
 //! state is compared with each earlier run, and not only with the last one, because one slow `rm`
 //! may span several runs. For example, a bucket has 40 objects in run 1, and loses 8 before each of
 //! the next three runs. No run sees a large deletion, but most objects of run 1 have vanished.
-
 //!
 //! "Most" means more than half of the objects, or more than half of the bytes: the originals of a
-//! gallery may be few among their thumbnails. Objects that a lifecycle rule excuses do not count at
-//! all.
+//! gallery may be few among their thumbnails. An object that a lifecycle rule has removed on time
+//! counts among the objects of its runs, but not as vanished.
 
 use std::collections::BTreeMap;
 
 use super::{
     lifecycle::StoredRules,
-    spans::{Span, list_spans},
+    spans::{Vanishing, list_spans},
 };
 use crate::format::{Consent, Entry};
 
@@ -26,9 +25,10 @@ use crate::format::{Consent, Entry};
 const LARGE_LOSS_OBJECTS: i64 = 10;
 const LARGE_LOSS_BYTES: i64 = 100 << 20;
 
-/// A small loss raises no question if the bucket now has this many objects for each deleted one.
-/// That is the test photo of a bucket that has been filled since. The factor is well above 1,
-/// because ransomware leaves a new file, and perhaps a ransom note, for each file that it deletes.
+/// A small loss raises no question if the bucket now has this many times the deleted objects, and
+/// this many times the vanished bytes. An example is the test photo of a bucket that has been filled
+/// since. The factor is well above 1, because ransomware leaves a new file, and perhaps a ransom
+/// note, for each file that it deletes.
 const GROWTH_FACTOR: i64 = 4;
 
 /// The objects that a bucket had in one run, and what has become of them since. The numbers are
@@ -66,8 +66,8 @@ impl Counts {
 }
 
 /// Whether the owner must be asked about the objects of one run. `next` has the counts of the run
-/// after it, and `present_objects` is the number of objects that the bucket has now.
-fn needs_answer(run: &Counts, next: &Counts, present_objects: i64) -> bool {
+/// after it, and `present` has those of the bucket as it is now.
+fn needs_answer(run: &Counts, next: &Counts, present: &Counts) -> bool {
     // Only a complete restore ends the question. After a partial one, the rest is still at stake.
     if run.missing == 0 {
         return false;
@@ -81,7 +81,9 @@ fn needs_answer(run: &Counts, next: &Counts, present_objects: i64) -> bool {
         return run.vanished * 2 > objects || run.vanished_bytes * 2 > bytes;
     }
     // Growth only prevents a question. One that was asked stays until the owner answers.
-    let is_outgrown = run.shown == 0 && present_objects >= run.deleted * GROWTH_FACTOR;
+    let is_outgrown = run.shown == 0
+        && present.objects >= run.deleted * GROWTH_FACTOR
+        && present.bytes >= run.vanished_bytes * GROWTH_FACTOR;
     run.deleted * 2 > objects && !is_outgrown
 }
 
@@ -130,15 +132,24 @@ impl Survey {
             if span.entry.content_file().is_none() {
                 continue;
             }
-            let counts = self.count_span(&span);
-            let (Some(until), 1..) = (span.until, counts.vanished) else {
-                self.add_to_runs(counts, span.from, span.until);
-                continue;
+            let existence = Counts {
+                objects: 1,
+                bytes: span.entry.object.size.cast_signed(),
+                fleeting: span.is_fleeting().into(),
+                ..Counts::default()
             };
-            for runs in self.rules.list_unexcused_runs(&span.entry.object, span.from..until) {
-                self.add_to_runs(counts, runs.start, Some(runs.end));
-                if counts.missing > 0 {
-                    latest_loss = latest_loss.max(span.vanishing.map(|vanishing| vanishing.run));
+            self.add_to_runs(existence, span.from, span.until);
+
+            let (Some(until), Some(vanishing)) = (span.until, span.vanishing) else { continue };
+            if vanishing.run <= self.consent.agreed_run {
+                continue;
+            }
+            let object = &span.entry.object;
+            let loss = self.count_loss(object.size, vanishing);
+            for runs in self.rules.list_unexcused_runs(object, span.from..until, vanishing.run) {
+                self.add_to_runs(loss, runs.start, Some(runs.end));
+                if loss.missing > 0 {
+                    latest_loss = latest_loss.max(Some(vanishing.run));
                 }
             }
         }
@@ -147,23 +158,17 @@ impl Survey {
         }
     }
 
-    /// What one version adds to the counts of each run in which it was the current one.
-    fn count_span(&self, span: &Span<'_>) -> Counts {
-        let bytes = span.entry.object.size.cast_signed();
-        let mut counts =
-            Counts { objects: 1, bytes, fleeting: span.is_fleeting().into(), ..Counts::default() };
-        if let Some(vanishing) = span.vanishing
-            && vanishing.run > self.consent.agreed_run
-        {
-            counts.vanished = 1;
-            counts.vanished_bytes = bytes;
-            counts.deleted = vanishing.is_deleted.into();
-            if !vanishing.is_back {
-                counts.missing = 1;
-                counts.shown = (vanishing.run <= self.consent.shown_run).into();
-            }
+    /// What a vanished version of `size` bytes adds to the losses of each run that had the version.
+    fn count_loss(&self, size: u64, vanishing: Vanishing) -> Counts {
+        let is_missing = !vanishing.is_back;
+        Counts {
+            vanished: 1,
+            vanished_bytes: size.cast_signed(),
+            deleted: vanishing.is_deleted.into(),
+            missing: is_missing.into(),
+            shown: (is_missing && vanishing.run <= self.consent.shown_run).into(),
+            ..Counts::default()
         }
-        counts
     }
 
     /// Adds `counts` to each run that is at least `from`, and before `until`.
@@ -199,7 +204,7 @@ impl Survey {
             let (next_run, next_counts) = pair[1];
             // All runs before `next_run` have the same counts. The last one stands for them.
             let run = next_run - 1;
-            if run >= oldest_complete && needs_answer(&counts, &next_counts, present.objects) {
+            if run >= oldest_complete && needs_answer(&counts, &next_counts, present) {
                 affected.push((run, counts.missing));
             }
         }
@@ -311,6 +316,13 @@ mod tests {
             let loss = survey_with_consent(&groups, Consent { shown_run, ..Consent::default() });
             assert_eq!(loss.is_some(), is_asked, "{deleted} deleted, {uploaded} uploaded");
         }
+    }
+
+    #[test]
+    fn growth_in_objects_excuses_no_loss_of_most_bytes() {
+        let deleted: (usize, &[Version]) = (9, &[("photo", 1, 2)]);
+        assert_eq!(survey_keys(&[deleted, (36, &[("tiny", 2, 0)])], 0), Some([9, 1, 1]));
+        assert_eq!(survey_keys(&[deleted, (36, &[("photo", 2, 0)])], 0), None);
     }
 
     #[test]

@@ -289,6 +289,95 @@ fn lifecycle_rule_excuses_a_deletion_only_if_the_earlier_runs_have_stored_it() {
     }
 }
 
+/// The day on which the objects of [`MemoryStore`] were written.
+const DAY_OF_UPLOADS: u64 = 19_675;
+
+/// The next day's run of a bucket whose lifecycle rule has this content in its `<Expiration>`.
+fn run_with_rule(bench: &mut Bench, words: &str, expiration: &str) -> RunReport {
+    bench.day += 1;
+    let rule = format!(
+        "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>\
+         <Expiration>{expiration}</Expiration></Rule></LifecycleConfiguration>"
+    );
+    let mut options = RunOptions { keep: Some(Duration::from_millis(4 * DAY)), ..bench.options() };
+    options.buckets[0].settings.insert("lifecycle".to_owned(), rule);
+    // This clock is a year ahead, which must excuse nothing.
+    options.clocks.push(Timestamp((bench.day + 365) * DAY));
+    bench.run_with(&build_store(words), options)
+}
+
+#[test]
+fn question_stays_open_when_the_stolen_objects_would_have_become_due() {
+    let mut bench = Bench { day: DAY_OF_UPLOADS, ..Bench::new() };
+    run_with_rule(&mut bench, &list_photos(0..20), "<Days>4</Days>");
+    for day in 2..12 {
+        let report = run_with_rule(&mut bench, "", "<Days>4</Days>");
+        assert_eq!(report.deletions.len(), 1, "day {day}");
+    }
+    assert_eq!(bench.count_version_files(), 20);
+}
+
+#[test]
+fn few_early_deletions_raise_no_question_once_the_rule_has_removed_the_rest() {
+    let mut bench = Bench { day: DAY_OF_UPLOADS, ..Bench::new() };
+    for photos in [0..30, 0..20, 0..0] {
+        let report = run_with_rule(&mut bench, &list_photos(photos), "<Days>2</Days>");
+        assert_eq!(report.deletions.len(), 0);
+    }
+}
+
+#[test]
+fn lifecycle_rule_with_a_date_excuses_nothing() {
+    let mut bench = Bench { day: 20_000, ..Bench::new() };
+    let date = "<Date>2024-01-01T00:00:00Z</Date>";
+    run_with_rule(&mut bench, &list_photos(0..20), date);
+    assert_eq!(run_with_rule(&mut bench, "", date).deletions.len(), 1);
+}
+
+#[test]
+fn omission_in_an_expired_bucket_does_not_spoil_the_run_that_stays_for_a_question() {
+    let mut bench = Bench::new();
+    for (files, test) in [("a=1 own=SSE-C", "a=1"), ("a=1", ""), ("a=1", "")] {
+        bench.day += 1;
+        let store = TwoBuckets(build_store(files), build_store(test));
+        let mut options = RunOptions { keep: Some(Duration::ZERO), ..bench.options() };
+        let global_aliases = vec!["test".to_owned()];
+        options.buckets.push(BucketRecord { id: "2".into(), global_aliases, ..Default::default() });
+        let mut folder = Folder::open_for_run(&bench.dir, "cluster", false).unwrap();
+        run_backup(&mut folder, &store, options, &Unattended).unwrap();
+    }
+    let folder = Folder::open_for_reading(&bench.dir).unwrap();
+    let first = folder.read_run(1).unwrap();
+    assert_eq!(first.expired_buckets[0].folder, "files");
+    assert!(folder.locates_all_gaps(&first).unwrap());
+}
+
+#[test]
+fn only_a_changed_access_setting_ends_the_protection_after_a_loss() {
+    for (setting, retained) in [("cors", 1), ("tagging", 1), ("policy", 0), ("website", 0)] {
+        let bench = Bench::new();
+        bench.back_up("a=1 b=2");
+        let mut options = RunOptions { coverage: Coverage::AfterLoss, ..bench.options() };
+        options.buckets[0].settings.insert(setting.to_owned(), "new".to_owned());
+        assert_eq!(bench.run_with(&build_store("b=2"), options).retained, retained, "{setting}");
+    }
+}
+
+#[test]
+fn excluded_keys_and_buckets_are_not_taken_for_lost() {
+    let bench = Bench::new();
+    let after_loss = || RunOptions { coverage: Coverage::AfterLoss, ..bench.options() };
+    bench.back_up("excluded=1 lost=2");
+    let store = MemoryStore { excluded: "excluded", ..MemoryStore::default() };
+    assert_eq!(bench.run_with(&store, after_loss()).retained, 1);
+    assert_eq!(bench.list_files("files"), ["/lost=2"]);
+
+    let store = MemoryStore { excluded: "1", ..MemoryStore::default() };
+    let without_bucket = RunOptions { buckets: Vec::new(), ..after_loss() };
+    assert_eq!(bench.run_with(&store, without_bucket).retained, 0);
+    assert!(!bench.dir.join("files").exists());
+}
+
 #[test]
 fn vanished_keys_and_buckets_stay_in_place_while_the_store_reports_a_loss() {
     let bench = Bench::new();
@@ -296,7 +385,9 @@ fn vanished_keys_and_buckets_stay_in_place_while_the_store_reports_a_loss() {
     bench.back_up("a=1 b=2");
     let report = bench.run_with(&build_store("b=3 c=4"), after_loss());
     assert_eq!(bench.list_files("files"), ["/a=1", "/b=3", "/c=4"]);
-    assert_eq!((report.retained, report.describe_failure()), (1, None));
+    assert_eq!(report.retained, 1);
+    assert!(report.describe_failure().unwrap().contains("lost data") && report.is_retry_useless());
+    assert!(Folder::open_for_reading(&bench.dir).unwrap().read_run(2).unwrap().after_loss);
     assert!(!report.summarize().concat().contains("is complete"));
 
     let without_bucket = RunOptions { buckets: Vec::new(), ..after_loss() };
@@ -317,7 +408,7 @@ fn only_omissions_that_no_repetition_cures_are_lasting() {
         [("a=1", false), ("a=SSE-C", true), ("a=SSE-C b=SSE-S3", true), ("a=SSE-C c=wrong", false)]
     {
         let report = bench.run_with(&build_store(words), bench.options());
-        assert_eq!(report.has_only_lasting_omissions(), is_lasting, "{words}");
+        assert_eq!(report.is_retry_useless(), is_lasting, "{words}");
     }
 }
 

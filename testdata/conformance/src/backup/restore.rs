@@ -236,6 +236,34 @@ fn restore_of_only_objects_replaces_contents_and_gives_no_access() {
 }
 
 #[test]
+fn restore_of_only_objects_resets_the_acls_of_a_thief_and_reports_the_settings() {
+    let site = Site::start();
+    let backup = site.path("backup");
+    let bucket = site.bucket(BUCKET);
+    let set_acl = |key, acl| bucket.send_ok("PUT", (key, "acl="), &[("x-amz-acl", acl)], b"");
+    let is_shared = |key| bucket.send_ok("GET", (key, "acl="), &[], b"").contains("AllUsers");
+    let keys = ["passport", "flyer", "withdrawn"];
+    keys.iter().for_each(|key| bucket.put(key, b"content"));
+    set_acl("flyer", "public-read");
+    set_acl("withdrawn", "public-read");
+    site.run_ok(&["backup", &backup]);
+    set_acl("passport", "public-read");
+    set_acl("withdrawn", "private");
+
+    site.expect(&["restore", &backup, "--objects-only", "--yes"], 1, "(passport)");
+    let restore = ["restore", &backup, "--overwrite", "--objects-only", "--yes"];
+    site.run_ok(&restore);
+    assert_eq!(keys.map(is_shared), [false, true, false]);
+
+    bucket.configure(
+        "lifecycle",
+        "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>\
+         <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>",
+    );
+    site.expect(&restore, 1, "lifecycle rules: changed since the backup");
+}
+
+#[test]
 fn restore_of_a_prefix_fails_if_the_catalog_has_lost_its_lines() {
     let site = Site::start();
     let backup = site.path("backup");

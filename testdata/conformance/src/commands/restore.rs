@@ -39,3 +39,21 @@ fn overwrite_at_a_terminal_asks_about_access_separately() {
         assert_eq!(may_write(), has_access, "{answer:?}: {shown}");
     }
 }
+
+#[test]
+fn question_about_access_lists_no_removal_and_tells_what_a_no_keeps() {
+    let cli = &CliRunner::start(&programs::mewsd());
+    let scratch = tempfile::tempdir().expect("a folder");
+    let backup = scratch.path().join("backup").display().to_string();
+    cli.run_ok(&["key", "create", "leaked"]);
+    cli.run_ok(&["bucket", "allow", BUCKET, "--key", "leaked", "--write"]);
+    cli.run_ok(&["backup", &backup]);
+    cli.run_ok(&["bucket", "deny", BUCKET, "--key", "leaked", "--write"]);
+    cli.run_ok(&["bucket", "website", BUCKET, "--allow"]);
+
+    let reply = |shown: &str| if shown.ends_with("[y/N] ") { Some("n".to_owned()) } else { None };
+    let (code, shown) = converse(cli, &["restore", &backup, "--overwrite"], reply);
+    let (given, kept) = shown.split_once("After a no").expect(&shown);
+    assert!(!given.contains("website"), "{shown}");
+    assert!(code == Some(1) && kept.contains("website: changed since the backup"), "{shown}");
+}
