@@ -30,7 +30,7 @@ pub struct BackupArgs {
     /// bucket to copy; can be repeated. Others stay in the backup as they are (default: all buckets)
     #[argh(option)]
     pub bucket: Vec<String>,
-    /// treat the buckets, or the objects as BUCKET/KEY, that match this pattern with * and ? as deleted; can be repeated
+    /// leave out the buckets or objects (BUCKET/KEY) that match this pattern with * and ?. Their earlier copies count as deleted; can be repeated
     #[argh(option, arg_name = "pattern")]
     pub exclude: Vec<String>,
     /// how long deleted and replaced objects stay; the backup remembers it (default 30d)
@@ -42,13 +42,13 @@ pub struct BackupArgs {
     /// delete the access keys in the backup, and store none from now on
     #[argh(switch)]
     pub forget_keys: bool,
-    /// agree that the deletion in this bucket that the last run has shown may expire; can be repeated
+    /// confirm that the large deletion in this bucket, about which an earlier run has asked, was meant. The deleted objects then expire from the backup as usual; can be repeated
     #[argh(option, arg_name = "bucket")]
     pub confirm_deletion: Vec<String>,
     /// never ask when most of this bucket is deleted or overwritten; the backup remembers it; can be repeated
     #[argh(option, arg_name = "bucket")]
     pub turns_over: Vec<String>,
-    /// end --turns-over for this bucket; can be repeated
+    /// ask again about large deletions in this bucket, which undoes --turns-over; can be repeated
     #[argh(option, arg_name = "bucket")]
     pub protect: Vec<String>,
     /// limit the transfer, in bits per second, such as 5Mbit
@@ -57,7 +57,7 @@ pub struct BackupArgs {
     /// keep running, and repeat the backup at this interval, such as 24h
     #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     pub every: Option<Duration>,
-    /// let `mews status` warn after this time without a success; 0 for never. The cluster remembers it (default with --every: two intervals)
+    /// let `mews status` warn if this backup has had no successful run for this time; 0 for never. The cluster remembers the time (default with --every: two intervals)
     #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     pub overdue_after: Option<Duration>,
     /// the name of this backup in `mews status` (default HOST:DIR)
@@ -66,7 +66,7 @@ pub struct BackupArgs {
     /// begin again in an empty folder that had a backup before, such as a second disk
     #[argh(switch)]
     pub new: bool,
-    /// continue the backup of another store, from which this one was restored
+    /// continue a backup that was made of another store. Use it after you have restored that backup into this store
     #[argh(switch)]
     pub adopt: bool,
     /// read all files of the backup, and copy damaged ones again

@@ -2,8 +2,7 @@
 //!
 //! A backup runs unattended, so it waits for a node that restarts. But it must not wait as long for
 //! each of a million lost objects. So after a failure, this module decides whether the cluster is
-//! down, which ends the run, or whether only one object is unreadable, which costs only that
-//! object.
+//! down, which ends the run, or whether only one object is unreadable, which the run then skips.
 
 use std::{
     io::Write,
@@ -26,9 +25,9 @@ use crate::{
     transfer::{model::glob, read::inspect::select_version},
 };
 
-/// How often an object is tried if the cluster says that its data is lost. Once any object has
-/// failed for good, this limit applies to all others. The usual half minute for each would take
-/// days.
+/// How often an object is tried if the cluster says that its data is lost. Once one object has
+/// failed for good, this limit also applies to any other failure of a later object. With the usual
+/// retries of half a minute, many lost objects would take days.
 const ATTEMPTS_AFTER_LOSS: u32 = 3;
 
 /// Makes a read-only call, and repeats it for half a minute while the cluster restarts or is busy.
@@ -70,7 +69,8 @@ pub fn fetch_list<C: TypedCall<Body = NoBody, Answer: DeserializeOwned> + Copy>(
 ) -> Result<C::Answer, Failure> {
     match fetch_patiently(client, call, query)? {
         Some(answer) => Ok(answer),
-        // Here, 404 means that the daemon is too old for the call. `fetch` has the error for that.
+        // Here, 404 means that the daemon is too old for the call. `Client::fetch` repeats the
+        // call, and turns that status into the right error message.
         None => client.fetch(call, query),
     }
 }
@@ -88,21 +88,26 @@ pub fn fetch_buckets(client: &Client) -> Result<api::ListBucketRecordsResponse, 
 
 /// The codes of the cluster's problems that mean lost data or a wrong clock, such as `data-loss`.
 /// `store` is the cluster's answer to [`fetch_buckets`].
-pub fn list_doubts(client: &Client, store: &api::ListBucketRecordsResponse) -> Vec<String> {
+pub fn list_loss_or_clock_codes(
+    client: &Client,
+    store: &api::ListBucketRecordsResponse,
+) -> Vec<String> {
     if let Some(codes) = &store.doubts {
         return codes.clone();
     }
-    // A node of 0.4.0 has these codes only in its status, which a token for backups may not read.
-    // The backup then relies on its own guards against large deletions and jumping clocks.
+    // A node of 0.4.0 sends no codes with its list of buckets, so they are taken from its status. A
+    // token for backups may not read the status. The backup then relies on its own guards against
+    // large deletions and jumping clocks.
     let Ok(status) = client.fetch(call::GetClusterStatus, &[]) else { return Vec::new() };
     let doubts = code::ALL.iter().filter(|code| code.data != DataState::Sound);
     let names = doubts.map(|code| code.name.to_owned());
     names.filter(|name| status.problems.iter().any(|problem| problem.code == *name)).collect()
 }
 
-/// Decides by the codes from [`list_doubts`] whether objects may be missing from the cluster's
-/// listings. A wrong clock removes none, and an object with lost data is still listed. Any other
-/// code may, also one of a later release.
+/// Decides by the codes from [`list_loss_or_clock_codes`] whether objects may be missing from the
+/// cluster's listings. A wrong clock removes no object, and an object with lost data is still
+/// listed. Any other problem may have removed objects from the listings. That includes a code of a
+/// later release, which this program does not know.
 pub fn judge_coverage(codes: &[String]) -> Coverage {
     let harmless =
         [code::CLOCK_JUMP, code::CLOCK_SKEW, code::UNREADABLE_OBJECTS, code::FAILED_BLOCKS];
@@ -110,15 +115,15 @@ pub fn judge_coverage(codes: &[String]) -> Coverage {
     if codes.iter().all(is_harmless) { Coverage::Whole } else { Coverage::AfterLoss }
 }
 
-/// Puts the codes from [`list_doubts`] into words. `None` if there are none.
-pub fn describe_doubts(codes: &[String]) -> Option<String> {
+/// Puts the codes from [`list_loss_or_clock_codes`] into words. `None` if there is no code.
+pub fn describe_problem_codes(codes: &[String]) -> Option<String> {
     if codes.is_empty() {
         return None;
     }
     Some(format!("the store reports {}; see `mews status`", codes.join(", ")))
 }
 
-/// Fetches all access keys with their secrets. A key that is deleted meanwhile is left out.
+/// Fetches all access keys with their secrets. An access key that is deleted meanwhile is left out.
 pub fn fetch_keys(client: &Client) -> Result<Vec<KeyRecord>, Failure> {
     let listed = client.get_all(call::ListKeys, LIST_PAGE_SIZE)?.parse()?;
     let mut keys = Vec::new();
@@ -145,12 +150,12 @@ pub struct ClusterSource<'a> {
     /// The patterns of `--exclude`. They match the name of a bucket, or `BUCKET/KEY`.
     exclude: &'a [String],
     /// Whether some object has stayed unreadable although the cluster was up.
-    has_met_loss: AtomicBool,
+    has_seen_lost_object: AtomicBool,
 }
 
 impl<'a> ClusterSource<'a> {
     pub fn new(client: &'a Client, exclude: &'a [String]) -> Self {
-        Self { client, exclude, has_met_loss: AtomicBool::new(false) }
+        Self { client, exclude, has_seen_lost_object: AtomicBool::new(false) }
     }
 
     fn excludes_path(&self, path: &str) -> bool {
@@ -164,7 +169,7 @@ impl<'a> ClusterSource<'a> {
         if let Err(failure) = fetch_patiently(self.client, call::ListObjectRecords, &query) {
             return ReadError::Unreachable(failure.to_string());
         }
-        self.has_met_loss.store(true, Ordering::Relaxed);
+        self.has_seen_lost_object.store(true, Ordering::Relaxed);
         ReadError::Failed(reason)
     }
 }
@@ -210,7 +215,8 @@ impl Source for ClusterSource<'_> {
     }
 }
 
-/// Lists the keys with a prefix, page by page. The versions of one key may span several pages.
+/// Lists the object keys with a prefix, page by page. The versions of one key may span several
+/// pages.
 struct VersionPages<'a> {
     client: &'a Client,
     bucket: &'a BucketRecord,
@@ -332,7 +338,8 @@ impl ObjectReader for ClusterReader<'_> {
         bucket: &BucketRecord,
         key: &str,
     ) -> Result<Vec<ObjectRecord>, String> {
-        // If the key exists, it is the first one that has itself as a prefix.
+        // The listing uses the key as its prefix. If the key exists, it sorts before all longer
+        // keys, and so comes first.
         let first = VersionPages::new(self.source.client, bucket, key).read_key()?;
         Ok(first.filter(|versions| versions[0].key == key).unwrap_or_default())
     }
@@ -386,8 +393,9 @@ impl ObjectReader for ClusterReader<'_> {
             };
             // An attempt that has delivered some bytes begins the count anew.
             attempts = if offset > before { 1 } else { attempts + 1 };
-            let has_met_loss = self.source.has_met_loss.load(Ordering::Relaxed);
-            let attempts_max = if has_met_loss { ATTEMPTS_AFTER_LOSS } else { ATTEMPTS_MAX };
+            let has_seen_lost_object = self.source.has_seen_lost_object.load(Ordering::Relaxed);
+            let attempts_max =
+                if has_seen_lost_object { ATTEMPTS_AFTER_LOSS } else { ATTEMPTS_MAX };
             match (attempts, error) {
                 // The first retry needs no pause: the server may only have closed an idle
                 // connection.
@@ -422,7 +430,7 @@ mod tests {
         let page = r#"{"clusterId":"c","time":"","buckets":[],"doubts":["clock-jump"]}"#;
         let client = connect_to(vec![UNAVAILABLE, response_with_body(page)]);
         let store = fetch_buckets(&client).unwrap();
-        assert_eq!(list_doubts(&client, &store), ["clock-jump"]);
+        assert_eq!(list_loss_or_clock_codes(&client, &store), ["clock-jump"]);
     }
 
     #[test]

@@ -10,9 +10,10 @@ use mews_base::shell::quote;
 use super::args::BackupArgs;
 use crate::{admin::value::format_count, page::Page};
 
-/// The answers that the cluster has in its `reports` from `mews fix`, followed by those on the
-/// command line. With `--every`, only the first run obeys `--confirm-deletion`: later runs would
-/// confirm deletions that the owner has never seen.
+/// The owner's answers about large deletions. First come the answers from `mews fix`, which the
+/// cluster has stored in its `reports` about this backup. Then come the answers on the command
+/// line. With `--every`, only the first run obeys `--confirm-deletion`: later runs would confirm
+/// deletions that the owner has never seen.
 pub fn list_answers(args: &BackupArgs, reports: &[BackupResp], is_first_run: bool) -> Vec<Answer> {
     let reported = reports.iter().flat_map(|report| &report.answers);
     let mut answers: Vec<_> = reported.cloned().map(Answer::Reported).collect();

@@ -39,8 +39,8 @@ pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
         "bytes": bytes,
         "copied": copied,
         "copiedBytes": copied_bytes,
-        "retired": report.retired,
-        "retained": report.retained,
+        "retired": report.newly_gone,
+        "retained": report.left_in_place,
         "repaired": report.repaired,
         "keep": span::format_duration(report.keep),
         "expired": {
@@ -81,7 +81,8 @@ pub fn build_request(
     let had_deletions = earlier.is_some_and(|earlier| !earlier.deletions.is_empty());
     // `None` leaves the cluster's list of deletions as it is.
     let deletions = match result {
-        // Nodes of 0.4.0 refuse even an empty list, so it is only sent to clear an earlier one.
+        // Nodes of 0.4.0 refuse even an empty list, so an empty list is only sent to clear the
+        // deletions of an earlier report.
         Ok(report) if report.deletions.is_empty() && !had_deletions => None,
         Ok(report) if report.abort.is_none() => Some(list_reported_deletions(report, dir)),
         // A run that has ended early may not have looked for deletions.
@@ -104,8 +105,9 @@ fn shorten_failure(text: &str) -> String {
     text[..text.floor_char_boundary(ReportBackupRequest::FAILURE_MAX)].to_owned()
 }
 
-/// As many open deletions as a report may have. Later reports bring the others, once these are
-/// answered. Each names the folder of the backup, if `mews status` can print that in a command.
+/// The large deletions that await the owner's answer, as many as the cluster accepts in one report.
+/// Once the owner has answered those, later reports bring the rest. Each deletion includes the path
+/// of the backup, if `mews status` can safely print that path in a command.
 fn list_reported_deletions(report: &RunReport, dir: &Path) -> Vec<api::BackupDeletion> {
     let is_printable = |dir: &String| {
         dir.len() <= ReportBackupRequest::NAME_MAX
@@ -131,8 +133,8 @@ pub fn send_report(client: &Client, request: ReportBackupRequest, is_new: bool) 
     }
 }
 
-/// Posts a report. A cluster with nodes of 0.4.0 refuses a list of deletions. It then gets the
-/// first deletion as the failure of the run, so that its status still shows a warning.
+/// Posts a report. A cluster with nodes of 0.4.0 refuses a list of deletions. Such a cluster then
+/// gets the first deletion as the failure of the run, so that its status still shows a warning.
 fn post_report(client: &Client, mut request: ReportBackupRequest) -> Result<(), Failure> {
     match client.post(call::ReportBackup, &request) {
         Err(Failure::Api { status: 400, .. }) if request.deletions.is_some() => {

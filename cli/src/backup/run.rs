@@ -2,8 +2,8 @@
 //!
 //! A *run* is one update of the backup's folder. The cluster remembers a *report* of each backup,
 //! under a name such as `laptop:/mnt/usb/mews`. The report has the outcome of the last run, and the
-//! owner's answers from `mews fix`. It also proves that this folder had a backup. So if the folder
-//! is empty now, its disk is probably not mounted, and the run is refused.
+//! owner's answers from `mews fix`. The report also proves that this folder had a backup. So if the
+//! folder is empty now, its disk is probably not mounted, and the run is refused.
 
 use std::{
     path::Path,
@@ -43,8 +43,9 @@ const SELECTION_SEPARATOR: &str = " for ";
 
 /// Whether this command has already recorded a run in the folder.
 ///
-/// Only the first run obeys `--new`, `--adopt` and `--confirm-deletion`. The user has given them
-/// for the state of that moment. Weeks later, they would accept a wrong disk or another deletion.
+/// Only the first run obeys `--new`, `--adopt` and `--confirm-deletion`. The user has given these
+/// flags for the state of that moment. With `--every`, a run weeks later would otherwise accept a
+/// wrong disk, or confirm another deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Turn {
     First,
@@ -124,7 +125,9 @@ impl<'a> Backup<'a> {
     /// Fetches the cluster's reports about this folder: for all buckets, and for each selection.
     ///
     /// During an upgrade from a release without reports, the call fails. A backup matters most
-    /// then, so the run goes on, unless it needs the reports to judge an empty folder.
+    /// then, so the run goes on without the reports. The exception is a folder without a backup:
+    /// only the reports can tell whether that folder is new, or its disk is not mounted.
+    /// `may_begin_anew` (`--new`) settles that question.
     fn fetch_reports(&self, may_begin_anew: bool) -> Result<Vec<api::BackupResp>, Failure> {
         let mut reports = match cluster::fetch_list(&self.client, call::ListBackups, &[]) {
             Ok(reports) => reports,
@@ -191,7 +194,7 @@ impl<'a> Backup<'a> {
         } else if keys.is_none() && folder.has_keys().map_err(Failure::failed)? {
             keys = self.refresh_keys(&mut omissions);
         }
-        let doubts = cluster::list_doubts(client, &store);
+        let problem_codes = cluster::list_loss_or_clock_codes(client, &store);
         let mut clocks = vec![wall_clock()];
         clocks.extend(date::parse_iso8601(store.time.as_bytes()));
         let source = ClusterSource::new(client, &args.exclude);
@@ -208,8 +211,8 @@ impl<'a> Backup<'a> {
             repairs: args.repair,
             decrypts: args.yes,
             omissions,
-            doubt: cluster::describe_doubts(&doubts),
-            coverage: cluster::judge_coverage(&doubts),
+            doubt: cluster::describe_problem_codes(&problem_codes),
+            coverage: cluster::judge_coverage(&problem_codes),
             answers,
         };
         let operator = TerminalOperator { dir, status: StatusLine::new(), begun: Instant::now() };
@@ -230,8 +233,8 @@ impl<'a> Backup<'a> {
         }
     }
 
-    /// Fetches the access keys for a backup that has keys from an earlier `--keys`. With outdated
-    /// keys, a restore would bring back secrets that the owner has replaced.
+    /// Fetches the access keys for a backup that has stored them since an earlier `--keys`. With
+    /// outdated access keys, a restore would bring back secrets that the owner has replaced.
     fn refresh_keys(&self, omissions: &mut Vec<String>) -> Option<Vec<KeyRecord>> {
         match cluster::fetch_keys(&self.client) {
             Ok(keys) => return Some(keys),
@@ -259,7 +262,8 @@ fn build_default_name(dir: &Path) -> Result<String, Failure> {
     Ok(format!("{}:{}", system.nodename().to_string_lossy(), path.display()))
 }
 
-/// Shows the progress of a run at the terminal, and asks its question there.
+/// Shows the progress of a run at the terminal, and asks there whether encrypted objects may be
+/// stored decrypted.
 struct TerminalOperator<'a> {
     dir: &'a Path,
     status: StatusLine,

@@ -1,4 +1,4 @@
-//! `mews import garage`: reads the keys and buckets of Garage, or of another Mews cluster.
+//! `mews import garage`: reads the access keys and buckets of Garage, or of another Mews cluster.
 //!
 //! Both have the same Admin API, and the same permissions: read, write and owner. But some of these
 //! permissions allow more in Mews than in Garage. For such a key, this module adds statements to
@@ -38,8 +38,8 @@ use crate::{
 /// The only settings that Garage has.
 const GARAGE_KINDS: [SettingKind; 3] = [CORS, LIFECYCLE, WEBSITE];
 
-/// In Garage, only a key that may read can do these. In Mews, a key that may only write can do
-/// some, too.
+/// In Garage, these actions need the permission to read. In Mews, the permission to write is enough
+/// for some of them.
 const READ_ACTIONS: [&str; 6] = [
     "s3:GetBucketAcl",
     "s3:GetBucketLocation",
@@ -59,7 +59,8 @@ const OWNER_ACTIONS: [&str; 6] = [
     "s3:PutBucketWebsite",
 ];
 
-/// Reads all keys, and the selected buckets. A key or bucket that cannot be read costs only itself.
+/// Reads all access keys, and the selected buckets. An access key or a bucket that cannot be read
+/// is reported and skipped.
 pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
     let options = args.to_options();
     let token = args.token.or_else(|| read_env("GARAGE_ADMIN_TOKEN")).ok_or_else(|| {
@@ -124,8 +125,8 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
     let is_garage = is_garage(info);
     let kinds: &[SettingKind] = if is_garage { &GARAGE_KINDS } else { &KINDS };
     // The settings are read through the S3 API, which shows them only to an owner of the bucket.
-    match bucket.access.as_ref().and_then(ObjectSource::as_store).cloned() {
-        Some(access) if bucket.has_owner_access => read_from_source(bucket, &access, kinds)?,
+    match bucket.object_source.as_ref().and_then(ObjectSource::as_store).cloned() {
+        Some(s3_bucket) if bucket.has_owner_access => read_from_source(bucket, &s3_bucket, kinds)?,
         Some(_) | None => note_unread_settings(bucket, info, kinds),
     }
     // Garage has no tags, locks or ACLs. Mews has them, and tells of tags and locks in each HEAD
@@ -139,7 +140,7 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
     } else if !bucket.knows_restrictions() {
         bucket.notes.omit("nobody gets access, because its policy is unknown");
         bucket.close_public_access();
-        bucket.withhold_grants(|_| true);
+        bucket.withhold_all_grants();
     }
     Ok(())
 }
@@ -148,7 +149,8 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
 /// answer `info`. There is no note if that answer proves that the bucket has no other settings.
 fn note_unread_settings(bucket: &mut InventoryBucket, info: &Value, kinds: &[SettingKind]) {
     bucket.unknown_settings.extend(kinds.iter().filter(|kind| **kind != WEBSITE));
-    // Older releases of Garage lack these fields, which proves nothing.
+    // Older releases of Garage do not send these fields. So only a field that is present and empty
+    // proves that the bucket has no such rules.
     let is_unset = |field| info.get(field).is_some_and(|rules| as_list(rules).is_empty());
     let has_no_rules = is_garage(info) && is_unset("corsRules") && is_unset("lifecycleRules");
     let has_redirects = !as_list(&info["websiteConfig"]["routingRules"]).is_empty();
@@ -161,9 +163,10 @@ fn note_unread_settings(bucket: &mut InventoryBucket, info: &Value, kinds: &[Set
 }
 
 /// Adds policy statements for the two kinds of keys that would have more access in Mews than in
-/// Garage. A key that may only write could list uploads, so it gets a `Deny`. An owner that may not
-/// both read and write could allow itself that by a policy, so it gets single actions instead of
-/// the ownership.
+/// Garage. A key that may only write could list uploads, so it gets a `Deny`. In Mews, an owner may
+/// set the policy, and so could give itself the permissions that it lacks. So an owner that may not
+/// both read and write loses the ownership, and gets an `Allow` for the actions of a Garage owner
+/// instead.
 fn limit_partial_grants(bucket: &mut InventoryBucket) {
     let Some(name) = bucket.list_policy_names().into_iter().next() else { return };
     let resources = [format!("{ARN_PREFIX}{name}"), format!("{ARN_PREFIX}{name}/*")];

@@ -1,8 +1,8 @@
 //! Imitates behaviour that MinIO has for the whole server, by settings of each imported bucket.
 //!
-//! MinIO lets browsers of all origins use every bucket, and can encrypt all uploads. No setting of
-//! a bucket shows either. Without this module, web applications would stop working after the
-//! import, and new objects would be stored unencrypted.
+//! MinIO lets browsers of all origins use every bucket, and can encrypt all uploads. Neither
+//! behaviour appears in the settings of a bucket. Without this module, web applications would stop
+//! working after the import, and new objects would be stored unencrypted.
 
 use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-/// The patterns for "any origin". `*` alone would not do: browsers send no credentials to it, but
-/// they do to MinIO. The first two patterns allow credentials.
+/// The patterns for "any origin". `*` alone would not do, because a rule with that origin does not
+/// let browsers send credentials, whereas MinIO does. The first two patterns allow credentials.
 const ALL_ORIGINS: &str = "https://*,http://*,*";
 
 /// The response headers that scripts may read. MinIO exposes all, but a CORS rule must name each
@@ -30,14 +30,14 @@ const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Enc
 /// Gives a bucket a CORS rule and a default encryption like those of the server, unless the bucket
 /// has its own. `info` is MinIO's description of the server, as for `mc admin info`; null if it is
 /// unknown.
-pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Value) {
+pub fn apply_defaults(bucket: &mut InventoryBucket, s3_bucket: &S3Bucket, info: &Value) {
     let variables = &info["servers"][0]["minio_env_vars"];
     let [lacks_cors, lacks_encryption] = [CORS, ENCRYPTION].map(|kind| {
         bucket.find_setting(kind).is_none() && !bucket.unknown_settings.contains(&kind)
     });
     if lacks_cors {
         let mut notes = Notes::default();
-        if let Err(reason) = add_cors_rule(bucket, access, variables) {
+        if let Err(reason) = add_cors_rule(bucket, s3_bucket, variables) {
             let note = format!("{reason}. If browsers use the bucket, add a CORS rule");
             // Without `info`, the origins are expected to be unknown, so that is no failure.
             if info.is_null() { notes.hint(note) } else { notes.omit(note) }
@@ -59,7 +59,7 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Va
 /// environment.
 fn add_cors_rule(
     bucket: &mut InventoryBucket,
-    access: &S3Bucket,
+    s3_bucket: &S3Bucket,
     variables: &Value,
 ) -> Result<(), String> {
     // MinIO's configuration cannot be read, because it is sent encrypted. But if a preflight
@@ -67,7 +67,7 @@ fn add_cors_rule(
     let preflight = S3Request::bucket("OPTIONS")
         .header("origin", "other://any-origin.invalid")
         .header("access-control-request-method", "PUT");
-    let response = smol::block_on(S3Connection::new(&access.store).send(access, &preflight))?;
+    let response = smol::block_on(S3Connection::new(&s3_bucket.store).send(s3_bucket, &preflight))?;
     let origins = match response.header("access-control-allow-origin") {
         Some("*" | "other://any-origin.invalid") => ALL_ORIGINS,
         Some(_) | None => variables["MINIO_API_CORS_ALLOW_ORIGIN"]

@@ -1,7 +1,7 @@
 //! `mews import`: moves access keys, buckets and objects from another store into the cluster.
 //!
 //! This module has one reader for each kind of store. A reader only describes its store as an
-//! *inventory* of keys and buckets. The module `transfer` plans and performs the rest.
+//! *inventory* of access keys and buckets. The module `transfer` plans and performs the rest.
 
 mod args;
 mod garage;
@@ -30,7 +30,8 @@ pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
         Some(endpoint) => endpoint.clone(),
         None => client.find_s3_endpoint()?,
     };
-    // This has no access key yet. The transfer adds one for each bucket that it opens.
+    // `cluster` is only an address, without an access key. The transfer adds an access key for each
+    // bucket that it opens.
     let cluster = S3Store::resolve(&endpoint, DEFAULT_REGION)?;
     let source = match args.source {
         Source::Garage(args) => garage::read_source(args)?,

@@ -49,28 +49,28 @@ pub fn read_source(args: S3) -> Result<Inventory, Failure> {
 
 /// Reads the settings of one bucket, from the bucket's own region. `None` if the bucket does not
 /// exist.
-fn read_bucket(key: &Credentials, access: S3Bucket) -> Result<Option<InventoryBucket>, String> {
-    let name = access.name.clone();
+fn read_bucket(key: &Credentials, s3_bucket: S3Bucket) -> Result<Option<InventoryBucket>, String> {
+    let name = s3_bucket.name.clone();
     let probe = "list-type=2&max-keys=1";
-    let store = key.follow_region(access, probe).map_err(|failure| failure.to_string())?;
-    let access = store.bucket(&name);
-    let listed = send_get(&access, probe)?;
+    let store = key.follow_region(s3_bucket, probe).map_err(|failure| failure.to_string())?;
+    let s3_bucket = store.bucket(&name);
+    let listed = send_get(&s3_bucket, probe)?;
     if listed.code() == "NoSuchBucket" {
         return Ok(None);
     } else if !listed.is_success() {
         return Err(format!("cannot list it: {}", listed.error_text()));
     }
     let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
-    read_from_source(&mut bucket, &access, &KINDS)?;
+    read_from_source(&mut bucket, &s3_bucket, &KINDS)?;
     if listed.header("server") == Some("MinIO") {
-        apply_defaults(&mut bucket, &access, &serde_json::Value::Null);
+        apply_defaults(&mut bucket, &s3_bucket, &serde_json::Value::Null);
     }
     // A setting that could not be read may be what keeps the public out.
     if !bucket.knows_restrictions() {
         bucket.close_public_access();
     }
     remove_partly_public_website(&mut bucket);
-    bucket.access = Some(ObjectSource::Store(access.into()));
+    bucket.object_source = Some(ObjectSource::Store(s3_bucket.into()));
     bucket.has_owner_access = true;
     Ok(Some(bucket))
 }

@@ -75,7 +75,7 @@ impl Credentials {
     }
 }
 
-/// The region that a store names in an error response, in a header or in the body.
+/// The region that a store demands in an error response, in a header or in the body.
 fn find_demanded_region(response: &HttpResponse) -> Option<String> {
     if response.is_success() {
         return None;
@@ -110,8 +110,8 @@ pub fn send_get(bucket: &S3Bucket, query: &str) -> Result<HttpResponse, String> 
 pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
     let failed = |reason| Failure::Failed(format!("{}: cannot list buckets: {reason}", store.url));
     let mut names = Vec::new();
-    // The query of each page so far. All are kept, to detect a store that sends its pages in a
-    // circle.
+    // The query of each page so far. All queries are kept, to detect a store that sends its pages
+    // in a circle.
     let mut queries = vec![String::new()];
     while let Some(query) = queries.last() {
         let answer = send_get(&store.bucket(""), query).and_then(HttpResponse::require_success);

@@ -60,7 +60,7 @@ fn empty_cluster_gets_all_garage_keys_and_buckets() {
     let mut expected = expected.to_vec();
     expected.sort_unstable();
     assert_eq!(said, expected);
-    let readable = source.buckets.iter().map(|bucket| bucket.access.is_some());
+    let readable = source.buckets.iter().map(|bucket| bucket.object_source.is_some());
     assert!(readable.eq([true, true, true, true, false]), "nobody may read the last one");
     let websites = source.buckets.iter().filter(|bucket| !bucket.settings.is_empty());
     assert!(websites.map(InventoryBucket::name).eq(["data3"]));

@@ -32,22 +32,22 @@ pub const DEFAULT_CONNECTIONS: usize = 16;
     error_code(2, "Usage error, or a missing confirmation.")
 )]
 pub struct RestoreArgs {
-    /// the folder of the backup, or an ordinary folder
+    /// the folder of the backup, or an ordinary folder whose files to upload
     #[argh(positional)]
     pub dir: PathBuf,
     /// bucket to restore; can be repeated (default: all buckets)
     #[argh(option)]
     pub bucket: Vec<String>,
-    /// restore only the keys with this prefix, and no settings of an existing bucket
+    /// restore only the objects whose names begin with this prefix. An existing bucket keeps its settings
     #[argh(option)]
     pub prefix: Option<String>,
-    /// the number of a run, or the last run before a time such as 2026-12-24, 2026-12-24T18:00:00+01:00 or 2d (ago); a time without a zone is UTC (default: the last run)
+    /// the run of the backup to restore: its number, or a time such as 2026-12-24, 2026-12-24T18:00:00+01:00 or 2d (ago). A time selects the last run before it, and is in UTC unless it has a zone (default: the last run)
     #[argh(option, arg_name = "run")]
     pub at: Option<String>,
     /// restore one bucket under this name, without its permissions, public access, locks and lifecycle rules (default for an ordinary folder: its name)
     #[argh(option, arg_name = "bucket")]
     pub to: Option<String>,
-    /// restore the access keys. A cluster that has deleted a key refuses its ID
+    /// also restore the access keys with their secrets. An access key that was deleted in this cluster cannot come back
     #[argh(switch)]
     pub keys: bool,
     /// restore only the objects whose data the cluster has lost, from any run
@@ -62,7 +62,7 @@ pub struct RestoreArgs {
     /// show what a restore would do, without changing anything
     #[argh(switch)]
     pub diff: bool,
-    /// let the backup win over the cluster: replace newer objects, and different settings and permissions; allow more access than now, and keys that may be outdated. At a terminal, access gets a question of its own
+    /// let the backup win where the cluster differs: replace newer objects and changed settings. This also brings back withdrawn permissions and public access, and with --keys the access keys that were rotated or deleted later. At a terminal, you confirm such access separately
     #[argh(switch)]
     pub overwrite: bool,
     /// restore only objects, also with --overwrite: give no permission, public access or ACL, and change no setting of an existing bucket. Settings that an attacker may have changed are reported
@@ -89,8 +89,8 @@ impl RestoreArgs {
         Ok(())
     }
 
-    /// The options for the transfer. `--bucket` is not among them: it selects buckets by their names in
-    /// the backup, which is done before the transfer.
+    /// The options for the transfer. `--bucket` is not among these options, because it refers to
+    /// the names in the backup. The restore selects those buckets before the transfer begins.
     pub fn to_options(&self) -> TransferOptions {
         let mut exclude = self.exclude.clone();
         // With `--bucket old --to new`, the transfer knows the objects as `new/KEY`. A pattern for

@@ -1,4 +1,5 @@
-//! A backup as the source of a restore: describes the buckets and keys of one run as an inventory.
+//! A backup as the source of a restore: describes the buckets and access keys of one run as an
+//! *inventory*, the list that the restore then compares with the cluster.
 //!
 //! A *run* is one execution of `mews backup`. Its file has a *state* for each bucket: the settings
 //! and permissions, and the name of the bucket's folder in the backup.
@@ -13,7 +14,7 @@ use super::{
     args::RestoreArgs,
     keys::select_keys,
     placement::{FolderContents, FolderKind},
-    run::{SelectedRun, advise_runs, note_gaps, select_run},
+    run::{SelectedRun, advise_runs, note_omissions, select_run},
 };
 use crate::{
     admin::value::format_count,
@@ -41,9 +42,10 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
     let mut run_notes = Notes::default();
     let run = select_run(&folder, args.at.as_deref(), &mut run_notes)?;
     let states = select_states(&run.record, args)?;
-    // `--lost` takes contents from any run, so the flaws of this one do not matter to it.
+    // `--lost` takes contents from any run, so the damage and the omissions of the selected run do
+    // not matter.
     if !args.lost {
-        note_gaps(&folder, &states, &mut run_notes);
+        note_omissions(&folder, &states, &mut run_notes);
         inventory.notes = run_notes;
     }
     let number = run.record.number;
@@ -62,7 +64,8 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
     if args.bucket.is_empty() {
         note_expired_buckets(&run.record, args, &mut inventory.notes);
     }
-    // With these options, the buckets get no access at all, so none needs to be withheld from them.
+    // The later runs show which access the owner has withdrawn since this run. With `--to` and
+    // `--objects-only`, the buckets get no access anyway, so those runs are not read.
     let gives_no_access = args.to.is_some() || args.objects_only;
     let later_states =
         if gives_no_access { BTreeMap::new() } else { read_later_states(&folder, number)? };
@@ -73,8 +76,8 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
     })
 }
 
-/// Names the buckets that a run once had, but that have expired from it, unless the user has
-/// excluded them.
+/// Reports the buckets that a run once had, but whose objects of that time the backup has deleted
+/// as too old. Buckets that the user has excluded are not reported.
 fn note_expired_buckets(run: &RunRecord, args: &RestoreArgs, notes: &mut Notes) {
     for BucketState { folder, .. } in &run.expired_buckets {
         if !args.exclude.iter().any(|pattern| glob::matches(pattern, folder)) {
@@ -98,7 +101,7 @@ impl RunReader<'_> {
         let args = self.args;
         let files = Rc::new(self.locate_files(state));
         let mut bucket = convert_state(state);
-        bucket.access = Some(ObjectSource::Files(files.clone()));
+        bucket.object_source = Some(ObjectSource::Files(files.clone()));
         bucket.audience = Some(bucket.find_audience());
         // Without the bucket's settings, it is unknown whether the ACLs of its objects had any
         // effect.
@@ -134,7 +137,8 @@ impl RunReader<'_> {
         inventory.buckets.push(bucket);
     }
 
-    /// Where the objects of a bucket are to be read.
+    /// Describes where the restore reads the objects of a bucket: in which backup and run, and with
+    /// which prefix.
     fn locate_files(&self, state: &BucketState) -> FileBucket {
         let origin = FileOrigin::Backup {
             folder: self.folder.clone(),
@@ -188,8 +192,9 @@ impl RunReader<'_> {
     }
 }
 
-/// Whether the bucket gets any name in the cluster: a global alias, or a local alias of a key that
-/// is not withheld as outdated. `keys` are those of the restore.
+/// Whether the bucket gets any name in the cluster: a global alias, or a local alias of an access
+/// key that the cluster will have. `keys` are the access keys of the restore. One with a `doubt`
+/// may have been rotated since, and is not restored.
 fn has_usable_name(bucket: &InventoryBucket, keys: &[InventoryKey]) -> bool {
     let is_withheld = |id: &String| keys.iter().any(|key| key.id == *id && key.doubt.is_some());
     let gives_name = |grant: &Grant| !grant.aliases.is_empty() && !is_withheld(&grant.key);
@@ -321,11 +326,12 @@ fn rename_bucket(bucket: &mut InventoryBucket, name: &str) {
     }
 }
 
-/// Drops the grants of keys that neither the restore nor the cluster has, with a hint.
+/// Drops the permissions of the access keys that neither the restore nor the cluster has, and adds
+/// a hint about them.
 ///
-/// The plan gives permissions only to the restore's `keys`. So each valid key of the cluster that
-/// has a grant is added to those, as it is; the plan then finds nothing to change about the key
-/// itself.
+/// The plan gives permissions only to the access keys in `keys`. An access key that exists only in
+/// the cluster shall get its permissions, too, so it is added to `keys`. It is added exactly as the
+/// cluster has it, so the plan changes nothing else about it.
 fn resolve_grants(bucket: &mut InventoryBucket, keys: &mut Vec<InventoryKey>, target: &Inventory) {
     let mut lacking = 0;
     for grant in std::mem::take(&mut bucket.grants) {

@@ -1,8 +1,8 @@
 //! Chooses the access keys that `mews restore --keys` brings back.
 //!
 //! The owner may have replaced a secret because it had leaked, and an old run of the backup still
-//! has that secret. So a key is restored only if the backup's *last* run confirms it, or with
-//! `--overwrite`.
+//! has that secret. So an access key is restored only if the backup's *last* run has it with the
+//! same secret, or with `--overwrite`.
 
 use mews_backup::{Folder, KeyRecord};
 use mews_base::date;
@@ -16,8 +16,9 @@ use crate::{
     },
 };
 
-/// The access keys as of a run. A key that may be outdated gets a `doubt`, which keeps the plan
-/// from restoring it. `target` is the inventory of the cluster.
+/// The access keys as of a run. An access key that may have been rotated or deleted after that run
+/// gets a `doubt`, a text that says so. The plan does not restore such a key. `target` is the
+/// inventory of the cluster.
 pub fn select_keys(
     folder: &Folder,
     run: u64,
@@ -29,7 +30,8 @@ pub fn select_keys(
     if number == run {
         notes.hint(format!("access keys as of run {number}"));
     } else {
-        // They may be even older, because a run inherits the keys of an expired one.
+        // The access keys may be older than run `number`. When a run expires, the next run takes
+        // over its file of access keys, if it has none of its own.
         notes.hint(format!("access keys as of run {number} or earlier; later runs lack them"));
     }
     let last_run = folder.find_last_run().map_err(Failure::failed)?.unwrap_or(run);
@@ -42,7 +44,8 @@ pub fn select_keys(
     let mut selected = Vec::new();
     for record in keys {
         let is_confirmed = latest.iter().flatten().any(|latest| gives_same_access(latest, &record));
-        // Such a key needs no doubt, because a transfer never replaces a secret in the cluster.
+        // An access key that the cluster has already needs no doubt, because a restore never
+        // replaces a secret in the cluster.
         let is_in_cluster = target.keys.iter().any(|key| key.id == record.access_key_id);
         let mut key = convert_key(record);
         if !(is_confirmed || is_in_cluster || overwrites) {

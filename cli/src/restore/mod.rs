@@ -1,6 +1,6 @@
 //! `mews restore`: brings buckets and objects back from a backup, or uploads an ordinary folder.
 //!
-//! This module decides *what* is restored, and describes that as an *inventory* of keys and
+//! This module decides *what* is restored, and describes that as an *inventory* of access keys and
 //! buckets. The module `transfer` then compares the inventory with the cluster, and copies what is
 //! missing.
 //!
@@ -48,8 +48,8 @@ pub fn restore_lost_objects(client: Client, dir: PathBuf, yes: bool) -> Result<O
 /// `mews restore`.
 ///
 /// `--overwrite` also restores access that the owner has taken away since the backup, perhaps from
-/// a stolen key. So at a terminal, access gets a question of its own. If the answer is no, the
-/// restore is planned anew with `--objects-only`.
+/// a stolen key. So at a terminal, the user confirms such access separately, before the rest of the
+/// plan. If the answer is no, the restore is planned anew with `--objects-only`.
 pub fn run_restore(client: Client, mut args: RestoreArgs) -> Result<Output, Failure> {
     args.check_usage()?;
     let mut session = plan_restore(&client, &args)?;
@@ -81,7 +81,8 @@ fn confirm_access(question: AccessQuestion) -> bool {
     ask_yes_or_no("Restore this access, too? Otherwise, only the objects come back.")
 }
 
-/// Reads the folder and the cluster, and plans the changes to keys and buckets. Changes nothing.
+/// Reads the folder and the cluster, and plans the changes to access keys and buckets. Changes
+/// nothing.
 fn plan_restore<'a>(client: &'a Client, args: &RestoreArgs) -> Result<Session<'a>, Failure> {
     let cluster = client.open_store()?;
     let mut target = fetch_inventory(client, &cluster)?;

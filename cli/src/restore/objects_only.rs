@@ -1,8 +1,9 @@
 //! `mews restore --objects-only`: undoes an attack on objects, without giving anybody access.
 //!
-//! Such a restore changes no setting of an existing bucket. But the attacker may have added a policy
-//! or a lifecycle rule, which would expose or delete the restored objects again. So each such
-//! setting becomes an *omission*: a difference that is printed with `!`, and makes the exit code 1.
+//! Such a restore changes no setting of an existing bucket. But the attacker may have added a
+//! policy or a lifecycle rule, which would expose or delete the restored objects again. So each
+//! such setting becomes an *omission*: a difference that is printed with `!`, and makes the exit
+//! code 1.
 
 use crate::transfer::{
     model::{
@@ -41,7 +42,7 @@ pub fn withhold_access(bucket: &mut InventoryBucket) {
         }
     }
     let has_acls = bucket.features.has_acls;
-    bucket.withhold_grants(|_| true);
+    bucket.withhold_all_grants();
     bucket.close_public_access();
     // The ACLs are still compared, to find the objects that an attacker has made public.
     bucket.features.has_acls = has_acls;

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// What the folder of a restore has.
+/// The contents of the folder that the user restores: a backup, or an ordinary folder.
 pub struct FolderContents {
     pub kind: FolderKind,
     pub inventory: Inventory,
@@ -125,7 +125,8 @@ pub fn place_buckets(
             (Treatment::Create, Some(later)) if !args.overwrite => {
                 keep_withdrawals(&mut bucket, later)
             }
-            // The hints so far are about permissions and names, which this treatment leaves alone.
+            // The bucket's hints are about its permissions and aliases. `ObjectsOnly` changes
+            // neither, so the hints would mislead.
             (Treatment::ObjectsOnly, _) => bucket.notes.hints.clear(),
             (Treatment::Create | Treatment::Finish | Treatment::Compare, _) => {}
         }
@@ -146,7 +147,8 @@ pub fn place_buckets(
 }
 
 /// Finds the cluster's bucket that would receive `bucket`, reads its settings into `target`, and
-/// tells its state. An interrupted restore has left aliases as *marks* on its buckets.
+/// tells its state. A restore gives its new buckets temporary aliases, its *marks*. A bucket that
+/// still has a mark is the work of an interrupted restore.
 fn examine_target(
     bucket: &InventoryBucket,
     target: &mut Inventory,
@@ -158,8 +160,8 @@ fn examine_target(
     let is_store_empty = !target.buckets.iter().any(InventoryBucket::may_have_objects);
     let existing = &mut target.buckets[position];
     existing.settings = read_from_cluster(&cluster.bucket(&existing.id), Purpose::Restore)?;
-    // With the same ID, this is the very bucket that was backed up. It is empty because it was
-    // emptied.
+    // An empty store is not always a new one. If the bucket has the same ID as in the backup, this
+    // is the old store, and somebody has deleted its objects.
     let is_new_store = is_store_empty && existing.id != bucket.id;
     Ok(if existing.aliases.contains(&marks::build_access_mark(&bucket.name())) {
         TargetState::AwaitsAccess

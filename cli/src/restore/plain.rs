@@ -48,7 +48,7 @@ pub fn read_plain_folder(args: &RestoreArgs) -> Result<FolderContents, Failure> 
     let files = FileBucket { origin: FileOrigin::Plain(dir), prefix };
     inventory.buckets.push(InventoryBucket {
         aliases: vec![name],
-        access: Some(ObjectSource::Files(Rc::new(files))),
+        object_source: Some(ObjectSource::Files(Rc::new(files))),
         // The files must stay private, unless `--to` shows that they are meant for this very
         // bucket.
         audience: if args.to.is_some() { None } else { Some(Audience::default()) },
@@ -88,7 +88,7 @@ fn check_folder(args: &RestoreArgs) -> Result<PathBuf, Failure> {
     Ok(dir)
 }
 
-/// Refuses a folder that has a backup inside, as the top of a USB disk does. Also refuses one that
+/// Refuses a folder that contains a backup, as the top of a USB disk does. Also refuses one that
 /// has a subfolder with the name in `--bucket`: that looks like a backup which has lost its folder
 /// `.mews`.
 fn check_children(dir: &Path, args: &RestoreArgs) -> Result<(), Failure> {

@@ -121,20 +121,20 @@ pub fn select_run(
 }
 
 /// Notes what the runs that have copied these buckets had to leave out, such as the objects of a
-/// missing node. There is no note if each gap is a known version: the comparison of the objects
-/// then names those versions, as far as the user has selected them.
-pub fn note_gaps(folder: &Folder, states: &[&BucketState], notes: &mut Notes) {
+/// missing node. No note is needed if the backup knows exactly which versions a run has left out.
+/// The comparison of the objects then reports those versions, if the user has selected them.
+pub fn note_omissions(folder: &Folder, states: &[&BucketState], notes: &mut Notes) {
     let numbers: BTreeSet<u64> = states.iter().map(|state| state.copied_in_run).collect();
-    // If later runs have left a bucket out, the run that has copied it may have expired. It is
-    // skipped.
+    // If later runs have left a bucket out, the run that has copied the bucket may have expired.
+    // Such a run is skipped.
     for run in numbers.into_iter().filter_map(|number| folder.read_run_or_spare(number)) {
-        if folder.locates_all_gaps(&run).is_ok_and(|is_located| is_located) {
+        if folder.locates_all_omissions(&run).is_ok_and(|is_located| is_located) {
             continue;
         }
         let gaps = format_count(run.omissions, "gap", "gaps");
         notes.omit(format!("run {} is incomplete: it has {gaps}", run.number));
-        for gap in &run.gaps {
-            notes.omit(format!("run {}: {gap}", run.number));
+        for text in &run.omission_texts {
+            notes.omit(format!("run {}: {text}", run.number));
         }
     }
 }

@@ -52,9 +52,11 @@ pub fn build_question(session: &Session<'_>, surveys: &[Option<BucketSurvey>]) -
             }
         }
         if let Some(diff) = &survey.objects
-            && diff.tally.exposed.count > 0
+            && diff.tally.with_wider_access.count > 0
         {
-            question.given.push(format!("~ bucket {name}: make public {}", diff.tally.exposed));
+            question
+                .given
+                .push(format!("~ bucket {name}: make public {}", diff.tally.with_wider_access));
         }
         if let (Some(existing), Treatment::Compare) = (existing, backup.treatment) {
             for setting in list_risky_changes(existing, backup) {

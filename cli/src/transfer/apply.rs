@@ -7,8 +7,8 @@
 //! 4. For a restore, set the quotas. They come last, because a bucket may have exceeded its quota.
 //!
 //! A restore gives its new buckets two *marks*, aliases that tell a repeated restore what is left
-//! to do. One is removed after step 2, and the other after step 4. A bucket that fails costs only
-//! itself.
+//! to do. One is removed after step 2, and the other after step 4. If one bucket fails, the
+//! transfer goes on with the others.
 
 use std::cell::Cell;
 
@@ -21,7 +21,7 @@ use super::{
         settings::{write_deferred_settings, write_settings},
         walk::{BucketDiff, BucketWalk, WalkEnd},
     },
-    model::{inventory::Treatment, version::KeyPair},
+    model::{inventory::Treatment, version::KeyVersions},
     plan::{marks, settings::SettingsPlan},
     read::settings::read_from_cluster,
     report::Summary,
@@ -44,9 +44,9 @@ struct ReadyBucket {
     id: String,
     target: S3Bucket,
     settings: SettingsPlan,
-    /// The keys that need work, if the preview has found them all. Otherwise, all keys are
-    /// compared.
-    pending: Option<Vec<KeyPair>>,
+    /// The object keys that need work, if the preview has found them all. With `None`, all objects
+    /// are compared again.
+    pending: Option<Vec<KeyVersions>>,
 }
 
 /// Performs the four steps. `surveys` are the preview's findings for each bucket. `total` is the
@@ -116,8 +116,8 @@ fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_
             applier.apply_each([marks::add_mark(&name, mark)].iter());
         }
     }
-    // Only a restore from a backup has unfinished buckets, and there each new bucket is one of
-    // them.
+    // Only a restore from a backup marks its new buckets; an import and an upload do not. Such a
+    // restore is recognised by its buckets' treatment, which is "unfinished" for each new one.
     let marks_new_buckets = session.source.buckets.iter().any(|it| it.treatment.is_unfinished());
     for change in &session.plan.changes {
         if change.find_opened_bucket().is_some() || is_last_change(session, change) {
@@ -131,9 +131,9 @@ fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_
     }
 }
 
-/// Step 2, first half: writes the settings of the bucket with this ID. They are planned anew,
-/// because the preview may not have been allowed to read them. Fails if the bucket must not get
-/// objects.
+/// Step 2, first half: writes the settings of the bucket with this ID. The settings are planned
+/// anew, because the preview may not have been allowed to read those of the cluster. Fails if the
+/// bucket must not get objects.
 fn configure_bucket(
     session: &mut Session<'_>,
     position: usize,
@@ -153,8 +153,9 @@ fn configure_bucket(
     Ok(ReadyBucket { position, id, target, settings, pending })
 }
 
-/// Step 2, second half: gives a bucket its permissions and public access, unless it lacks a `Deny`
-/// that limits them at the source.
+/// Step 2, second half: gives a bucket its permissions and public access, unless the source's
+/// policy has a `Deny` that the cluster's bucket did not get. Without that `Deny`, the same
+/// permissions would allow more than at the source.
 fn give_access(
     session: &Session<'_>,
     bucket: &ReadyBucket,
@@ -198,7 +199,8 @@ fn fill_buckets(
     filled
 }
 
-/// Copies the objects of one bucket. `--lost` copies none here; it heals its objects afterwards.
+/// Copies the objects of one bucket. `mews restore --lost` copies no objects here. It uploads the
+/// lost data in a later step.
 fn copy_objects(
     session: &Session<'_>,
     bucket: &mut ReadyBucket,
@@ -216,6 +218,7 @@ fn copy_objects(
         options: &session.options,
         mode: SyncMode::Copy,
         progress,
+        // Only a preview remembers the keys that differ.
         cache_space: &Cell::new(0),
     };
     walk.walk_keys(bucket.pending.take())

@@ -25,7 +25,7 @@ use super::{
         inventory::Purpose,
         notes::Notes,
         source::ObjectSource,
-        version::{KeyPair, ListedVersion},
+        version::{KeyVersions, ListedVersion},
     },
     plan::settings::find_features,
     read::{folder::list_contents, settings::read_from_cluster},
@@ -52,7 +52,8 @@ type LostKeys = BTreeMap<String, Vec<Option<String>>>;
 pub struct LostObjects {
     /// By the position of the bucket in the inventory of the source.
     buckets: BTreeMap<usize, LostKeys>,
-    /// The number of these versions whose content the folder has.
+    /// The number of these versions whose content is in the backup or ordinary folder that is
+    /// restored.
     found: u64,
     /// The lost objects in buckets that the restore does not cover.
     elsewhere: KeySample,
@@ -64,8 +65,8 @@ pub struct LostObjects {
 
 impl LostObjects {
     /// Tells the user how to reach the lost objects beyond [`LOST_MAX`], if there are any. The
-    /// cluster always lists in the same order, so repeating the command helps only if this one
-    /// heals some.
+    /// cluster always lists in the same order, so repeating the command helps only if the present
+    /// command heals some objects, which then leave the list.
     fn advise_rest(&self) -> Option<String> {
         if !self.is_cut_off {
             return None;
@@ -81,7 +82,7 @@ impl LostObjects {
     }
 
     /// Notes what may stay lost. With `--lost`, the user has asked for exactly these objects, so
-    /// that makes the command fail. In an ordinary restore, it is only a hint.
+    /// such a note makes the command fail. In an ordinary restore, the note is only a hint.
     fn note_limits(&self, purpose: Purpose, notes: &mut Notes) {
         for doubt in &self.doubts {
             if purpose.only_heals() { notes.omit(doubt) } else { notes.hint(doubt) }
@@ -112,7 +113,7 @@ pub fn survey_losses(
     let mut diffs = surveys.iter().flatten().filter_map(|survey| survey.objects.as_ref());
     let is_needed = match purpose {
         Purpose::Import => false,
-        Purpose::Restore => diffs.any(|diff| diff.tally.has_met_copies),
+        Purpose::Restore => diffs.any(|diff| diff.tally.has_found_copies),
         Purpose::HealLost { .. } => true,
     };
     if !is_needed {
@@ -191,7 +192,7 @@ fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
 /// Whether `--prefix` and `--exclude` select a key of the source's bucket at `position`.
 fn is_selected(session: &Session<'_>, position: usize, key: &str) -> bool {
     let bucket = &session.source.buckets[position];
-    let prefix = bucket.access.as_ref().map_or("", ObjectSource::prefix);
+    let prefix = bucket.object_source.as_ref().map_or("", ObjectSource::prefix);
     key.starts_with(prefix) && !session.options.excludes(&format!("{}/{key}", bucket.name()))
 }
 
@@ -223,7 +224,7 @@ fn try_walk_lost(
     // Each key is paired with all its contents in the folder, and with the IDs of its lost
     // versions.
     let to_listed = |id: &Option<String>| ListedVersion { id: id.clone(), ..Default::default() };
-    let keys = lost.iter().map(|(key, ids)| KeyPair {
+    let keys = lost.iter().map(|(key, ids)| KeyVersions {
         key: key.clone(),
         source: contents.remove(key).unwrap_or_default(),
         target: ids.iter().map(to_listed).collect(),
@@ -233,6 +234,7 @@ fn try_walk_lost(
         options: &session.options,
         mode: SyncMode::Heal(step),
         progress: &Progress::new("lost: ", None),
+        // Only a preview remembers the keys that differ.
         cache_space: &Cell::new(0),
     };
     Ok(walk.walk_keys(Some(keys.collect())).tally)
@@ -244,8 +246,9 @@ pub fn heal_objects(session: &Session<'_>, lost: &LostObjects, summary: &mut Sum
     if lost.found == 0 {
         return;
     }
-    // A node keeps a block only while it knows of an object that uses it. A node that has lost this
-    // knowledge, too, would delete the refilled blocks again. This repair restores the knowledge.
+    // A node keeps a block only while it knows of an object that uses it. A node that has also lost
+    // its references to the blocks would delete the refilled blocks again. The repair `BlockRefs`
+    // rebuilds those references from the objects.
     launch_repair(session, api::RepairType::BlockRefs, summary);
     for (position, keys) in &lost.buckets {
         // A failure here is only a hint, because the next step may still heal the object.
@@ -263,7 +266,8 @@ pub fn heal_objects(session: &Session<'_>, lost: &LostObjects, summary: &mut Sum
     summary.healed = lost.found;
     let mut has_rewritten = false;
     for (position, mut keys) in still_lost.buckets {
-        // The user has confirmed only the keys of the first list.
+        // The user has confirmed only the objects that the preview has shown. An object that was
+        // lost since then is not rewritten.
         keys.retain(|key, _| {
             lost.buckets.get(&position).is_some_and(|first| first.contains_key(key))
         });

@@ -1,14 +1,14 @@
-//! Gives the cluster what a source has: access keys, buckets, settings and objects.
+//! Copies the access keys, buckets, settings and objects of a source into the cluster.
 //!
 //! This is the common part of `mews import`, whose source is another store, and `mews restore`,
-//! whose source is a folder. Each command describes its source as an *inventory* of keys and
+//! whose source is a folder. Each command describes its source as an *inventory* of access keys and
 //! buckets. A transfer then plans the changes, shows them, asks, and carries them out.
 //!
 //! **Invariant:** after exit code 0, each object is as at the source, and nobody may do more than
-//! there. Each difference that remains is an *omission*: the output names it, and the exit code is
-//! 1.
+//! there. Each difference that remains is an *omission*: the output reports it, and the exit code
+//! is 1.
 //!
-//! Imports run only downwards in this table:
+//! A module uses only the modules that are below it in this table:
 //!
 //! | module | job |
 //! |---|---|

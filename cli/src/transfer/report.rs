@@ -41,7 +41,7 @@ pub struct Preview {
     same: u64,
     /// The number of objects that only the cluster has.
     added: u64,
-    /// Names the buckets and objects that become public.
+    /// A phrase for each bucket that becomes public, and for the public objects of each bucket.
     published: Vec<String>,
     /// The number of objects whose lost data comes back.
     lost: u64,
@@ -112,7 +112,7 @@ impl Preview {
             self.add_work(name, format!("make it public: {}", gains.join("; ")));
             self.published.push(format!("the bucket {name}"));
         }
-        if let Some(objects) = tally.map(|it| &it.published).filter(|it| it.count > 0) {
+        if let Some(objects) = tally.map(|it| &it.public_afterwards).filter(|it| it.count > 0) {
             self.add_work(name, format!("make public {objects}"));
             self.published.push(format!("{} in {name}", format_plural(objects.count, "object")));
         }
@@ -181,7 +181,7 @@ impl Preview {
     }
 
     /// The output of `--diff`. Any difference makes the exit code 1, without an error message, as
-    /// with `diff`.
+    /// with the program `diff`.
     pub fn into_diff_output(self) -> Output {
         let verb = self.verb;
         let last = match (self.has_work, self.notes.omissions.is_empty()) {
@@ -191,8 +191,9 @@ impl Preview {
         };
         let differs = self.has_work || !self.notes.omissions.is_empty();
         let page = append_notes(self.page, &self.notes).line(last);
-        let failure = if differs { Some(String::new()) } else { None };
-        Output::with_page(self.json, page).with_failure(failure)
+        let failure =
+            if differs { Some("the cluster differs from the source".to_owned()) } else { None };
+        Output::with_page(self.json, page).with_failure(failure).without_reason()
     }
 
     /// The output of `--verify`. Unlike `--diff`, it also fails for objects that only the cluster

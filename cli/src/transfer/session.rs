@@ -1,7 +1,7 @@
 //! The state of one import or restore: the inventories of both sides, and the plan made from them.
 //!
-//! An *inventory* has the keys and buckets of a store. The *target* is the cluster. All steps refer
-//! to a bucket by its `position` in the inventory of the source.
+//! An *inventory* lists the access keys and buckets of a store. The *target* is the cluster. All
+//! steps refer to a bucket by its `position` in the inventory of the source.
 
 use mews_admin_api::call;
 
@@ -38,7 +38,7 @@ pub struct Session<'a> {
     pub(super) plan: TransferPlan,
     /// For a restore: how public the objects of each bucket may become. Empty for an import.
     pub(super) reviews: Vec<AccessReview>,
-    /// Whether the cluster has a key for SSE-S3.
+    /// Whether the cluster has an encryption key for SSE-S3.
     can_encrypt: bool,
     /// The access key with which an import reads and writes the cluster's buckets. It is created on
     /// demand, and only once the user has agreed to changes or has asked for `--verify`.
@@ -103,7 +103,8 @@ impl<'a> Session<'a> {
         let aliases = &self.find_target_bucket(position).unwrap_or(source).aliases;
         let is_valid = |name: &&String| mews_domain::bucket::name::check(name).is_ok();
         let global_alias = aliases.iter().find(is_valid).cloned();
-        // A key needs a name for a bucket. Without a global alias, it gets a local one.
+        // S3 requests address a bucket by a name. If the bucket has no global alias, the temporary
+        // access key gets a local alias for it.
         let local_alias = if global_alias.is_none() { Some(source.name_by_id()) } else { None };
         let key = match self.key.take() {
             Some(key) => key,
@@ -132,14 +133,14 @@ impl<'a> Session<'a> {
     ) -> Option<BucketPair> {
         let bucket = &self.source.buckets[position];
         let mut source_features = bucket.features;
-        // At the source, a `Deny` may override the public ACLs. Without it, they must not be
-        // copied.
+        // At the source, a `Deny` in the policy may override the public ACLs of objects. If the
+        // cluster's bucket lacks that `Deny`, the ACLs must not be copied.
         if target_features.lacks_denial {
             source_features.has_acls = false;
         }
         Some(BucketPair {
             name: bucket.name(),
-            source: bucket.access.clone()?,
+            source: bucket.object_source.clone()?,
             cluster: self.cluster.clone(),
             target,
             lists_versions: bucket.find_setting(VERSIONING).is_some(),
@@ -147,14 +148,14 @@ impl<'a> Session<'a> {
             target_features,
             is_unfinished: bucket.treatment.is_unfinished(),
             can_encrypt: self.can_encrypt,
-            access: self.reviews.get(position).cloned().unwrap_or_default(),
+            access_review: self.reviews.get(position).cloned().unwrap_or_default(),
         })
     }
 }
 
 /// Removes the buckets from `source` that the options do not select. With `--bucket`, it also
-/// removes the keys that have no access to a selected bucket, neither at the source nor in the
-/// cluster.
+/// removes the access keys that have no access to a selected bucket, neither at the source nor in
+/// the cluster.
 fn select_buckets(source: &mut Inventory, target: &Inventory, options: &TransferOptions) {
     source.buckets.retain(|bucket| options.selects_bucket(bucket));
     if !options.bucket.is_empty() {
@@ -165,8 +166,9 @@ fn select_buckets(source: &mut Inventory, target: &Inventory, options: &Transfer
     }
 }
 
-/// Whether the cluster may have a key for SSE-S3. The answer is no only if the status shows that
-/// all nodes lack one. A wrong yes is safe, because the cluster then refuses each encrypted copy.
+/// Whether the cluster may have an encryption key for SSE-S3. The answer is no only if the status
+/// shows that all nodes lack one. A wrong yes is safe, because the cluster then refuses each
+/// encrypted copy.
 fn has_encryption_key(client: &Client) -> bool {
     let status =
         client.call(call::GetClusterStatus, &[]).map(serde_json::Value::from).unwrap_or_default();
@@ -180,7 +182,7 @@ fn has_encryption_key(client: &Client) -> bool {
 /// Notes that a bucket's objects cannot be read, and drops a default encryption that the cluster
 /// cannot do.
 fn note_obstacles(bucket: &mut InventoryBucket, can_encrypt: bool) {
-    if bucket.access.is_none() && bucket.may_have_objects() {
+    if bucket.object_source.is_none() && bucket.may_have_objects() {
         bucket.notes.omit("no key may read its objects. Allow it to one, and repeat the command");
     }
     let encrypts = bucket.parse_setting::<Encryption>().is_some_and(|it| it.encrypts_uploads);

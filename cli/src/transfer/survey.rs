@@ -1,9 +1,9 @@
 //! Compares the settings and the objects of each bucket with the cluster, for the preview.
 //!
-//! Reading a bucket of the cluster needs an access key. An import creates a temporary one, but that
-//! is a change, which it must not make before the user has agreed. Until then, it borrows a key
-//! that the cluster has already. If no such key may read a bucket, the comparison waits for the
-//! transfer itself.
+//! Reading a bucket of the cluster needs an access key. An import creates a temporary access key,
+//! but it must not change the cluster before the user has agreed. Until then, the import borrows an
+//! access key that the cluster has already. If no such key may read a bucket, the comparison waits
+//! for the transfer itself.
 
 use std::cell::Cell;
 
@@ -29,7 +29,7 @@ pub struct BucketSurvey {
 /// How much of the cluster's bucket the preview can see.
 struct TargetView {
     /// S3 access to the bucket. `None` if the bucket is new, or if no key may read it.
-    access: Option<S3Bucket>,
+    s3_bucket: Option<S3Bucket>,
     /// The settings of the bucket. `None` if they could not be read.
     settings: Option<Vec<Setting>>,
 }
@@ -55,15 +55,15 @@ fn view_target(session: &mut Session<'_>, position: usize) -> Result<Option<Targ
         return Ok(None);
     }
     let Some(existing) = session.find_target_bucket(position).cloned() else {
-        return Ok(Some(TargetView { access: None, settings: Some(Vec::new()) }));
+        return Ok(Some(TargetView { s3_bucket: None, settings: Some(Vec::new()) }));
     };
     let purpose = session.source.purpose;
     let may_create_key = session.options.verify || (session.options.yes && !session.options.diff);
     // A restore needs no key, because it uses the admin token.
     let has_full_access = purpose.is_restore() || may_create_key;
-    let access = if has_full_access {
+    let s3_bucket = if has_full_access {
         match session.open_target(position, &existing.id) {
-            Ok(access) => Some(access),
+            Ok(s3_bucket) => Some(s3_bucket),
             // If the temporary key exists, only its permission for this one bucket has failed.
             Err(failure) if session.has_temporary_key() => {
                 session.plan.notes.omit(format!("bucket {}: {failure}", existing.name()));
@@ -72,16 +72,16 @@ fn view_target(session: &mut Session<'_>, position: usize) -> Result<Option<Targ
             Err(failure) => return Err(failure),
         }
     } else {
-        existing.access.as_ref().and_then(ObjectSource::as_store).cloned()
+        existing.object_source.as_ref().and_then(ObjectSource::as_store).cloned()
     };
     // An error is not reported here. The transfer reads the settings again, and reports it then.
-    let settings = match &access {
-        Some(access) if has_full_access || existing.has_owner_access => {
-            read_from_cluster(access, purpose).ok()
+    let settings = match &s3_bucket {
+        Some(s3_bucket) if has_full_access || existing.has_owner_access => {
+            read_from_cluster(s3_bucket, purpose).ok()
         }
         Some(_) | None => None,
     };
-    Ok(Some(TargetView { access, settings }))
+    Ok(Some(TargetView { s3_bucket, settings }))
 }
 
 /// Compares one bucket, as far as `view` allows. Fails only if a whole store has stopped answering.
@@ -98,8 +98,8 @@ fn survey_bucket(
         None => session.plan_settings(position, &[]).features,
     };
     let has_objects = session.find_target_bucket(position).is_some_and(|it| it.may_have_objects());
-    let can_compare = view.access.is_some() || !has_objects;
-    let objects = match session.pair_buckets(position, view.access, features) {
+    let can_compare = view.s3_bucket.is_some() || !has_objects;
+    let objects = match session.pair_buckets(position, view.s3_bucket, features) {
         // There are no objects to copy.
         None => Some(BucketDiff::default()),
         Some(_) if session.source.purpose.only_heals() => Some(BucketDiff::default()),

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use mews_admin_api::{api, call};
 
-use super::model::inventory::TEMPORARY_KEY_NAME;
+use super::model::{grant::Permissions, inventory::TEMPORARY_KEY_NAME};
 use crate::admin::{
     Client, Failure,
     change::{Change, ChangeApplier, KeyAccess},
     expire, key,
 };
 
-/// The key expires after this time, which so limits the duration of one import. A killed import
-/// cannot delete its key, but nobody knows that key's secret.
+/// The access key expires after this time, so no import can take longer. A killed import cannot
+/// delete its key, but nobody knows that key's secret.
 const TEMPORARY_KEY_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 
 pub struct TemporaryKey<'a> {
@@ -30,7 +30,8 @@ impl<'a> TemporaryKey<'a> {
                 client.call(call::DeleteKey, &[("id", &key.id)])?;
             }
         }
-        let expiration = expire::to_expiration(Some(TEMPORARY_KEY_LIFETIME), false)?;
+        let never_expires = false;
+        let expiration = expire::to_expiration(Some(TEMPORARY_KEY_LIFETIME), never_expires)?;
         let api::GetKeyInfoResponse { access_key_id: id, secret_access_key, .. } =
             key::create_key(client, TEMPORARY_KEY_NAME, expiration)?.parse()?;
         Ok(Self { client, id, secret: secret_access_key.unwrap_or_default() })
@@ -41,7 +42,8 @@ impl<'a> TemporaryKey<'a> {
     pub fn grant_access(&self, bucket: &str, local_alias: Option<&str>) -> Result<(), Failure> {
         let mut applier = ChangeApplier::new(self.client);
         let key = self.id.clone();
-        let access = KeyAccess { bucket: bucket.into(), key, permissions: [true; 3], prefix: None };
+        let permissions = Permissions::ALL.into();
+        let access = KeyAccess { bucket: bucket.into(), key, permissions, prefix: None };
         applier.apply_change(&Change::Allow(access.clone()))?;
         let Some(alias) = local_alias.map(str::to_owned) else { return Ok(()) };
         applier.apply_change(&Change::Alias { bucket: access.bucket, alias, key: Some(access.key) })

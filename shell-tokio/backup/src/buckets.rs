@@ -1,9 +1,15 @@
-//! Decides which buckets a run copies, and how often it lists each of them.
+//! Decides which buckets a *run*, one execution of the backup, copies, and how often it lists each
+//! of them. Each bucket has a folder of its own in the backup, and is identified by that folder's
+//! name.
 //!
 //! A listing is no snapshot. If a client renames `z` to `a` while the listing is at `m`, the
 //! listing has neither key, and the backup would take the object for deleted. So a run repeats its
 //! *pass* over a bucket until one pass finds no change. An object can also move to another bucket,
 //! so a change in one bucket makes the run pass over the earlier buckets again.
+//!
+//! The *coverage* says what the absence of a bucket or an object means. With `Whole`, a client has
+//! deleted it. With `AfterLoss`, the store reports lost data, and may have lost it. With `Partial`,
+//! the source is an export from only some nodes, so the absence means nothing.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +27,8 @@ use crate::{
     walk::{PassEnd, PassKind, walk_bucket},
 };
 
-/// After this many passes over a bucket that keeps changing, the run names the bucket and goes on.
+/// After this many passes over a bucket that keeps changing, the run gives up repeating. It warns
+/// about the bucket in its report, and goes on with the next bucket.
 const PASSES_MAX: u32 = 4;
 
 /// The settings that decide who has access to a bucket, by their query parameters in S3.
@@ -32,16 +39,19 @@ const ACCESS_SETTINGS: [&str; 5] =
 pub struct BucketPlan {
     /// All buckets that the backup has after the run, sorted by the names of their folders.
     pub states: Vec<BucketState>,
-    /// The folders of the buckets that the run copies. The others stay as an earlier run left them.
+    /// The folders of the buckets that the run copies. The other buckets stay as an earlier run has
+    /// left them.
     pub selected: BTreeSet<String>,
-    /// If the store reports lost data: the folders of the copied buckets whose vanished keys stay.
-    pub retaining: BTreeSet<String>,
-    /// If the store reports lost data: the number of objects in buckets that have vanished, and
-    /// stay.
-    pub retained_objects: u64,
+    /// If the store reports lost data: the folders of the copied buckets in which an object stays
+    /// in the backup, although the store no longer lists it.
+    pub keeping_vanished_keys: BTreeSet<String>,
+    /// If the store reports lost data: the number of objects in the buckets that the store no
+    /// longer lists, and that stay in the backup.
+    pub objects_left_in_place: u64,
 }
 
-/// Gives each selected bucket of the store a folder, and decides which other buckets stay.
+/// Gives each selected bucket of the store a folder, and decides which other buckets of the
+/// previous run stay in the backup.
 ///
 /// `selection` has the names from `--bucket`; an empty one selects all. `previous` has the buckets
 /// of the previous run.
@@ -69,19 +79,24 @@ pub fn plan_buckets(
     }
     let mut selected = BTreeSet::new();
     for state in &mut states {
-        // While an alias moves between two buckets, both may have it. The second is named by its
-        // ID.
+        // While an alias moves between two buckets, both buckets may have the alias. The second
+        // bucket then gets a folder name that is made of its ID.
         if selected.contains(&state.folder) {
             let nameless = BucketRecord { global_aliases: Vec::new(), ..state.bucket.clone() };
             state.folder = name_bucket(&nameless, &[]);
         }
         selected.insert(state.folder.clone());
     }
-    let mut plan = BucketPlan { states, selected, retaining: BTreeSet::new(), retained_objects: 0 };
+    let mut plan = BucketPlan {
+        states,
+        selected,
+        keeping_vanished_keys: BTreeSet::new(),
+        objects_left_in_place: 0,
+    };
     for old in previous {
         if let Some(new) = plan.states.iter().find(|state| state.folder == old.folder) {
             if coverage == Coverage::AfterLoss && is_equally_public(&old.bucket, &new.bucket) {
-                plan.retaining.insert(old.folder);
+                plan.keeping_vanished_keys.insert(old.folder);
             }
         } else if coverage == Coverage::Partial || !selection.is_empty() {
             // Only a run over the whole store may conclude that a bucket was deleted.
@@ -91,7 +106,7 @@ pub fn plan_buckets(
             && !buckets.iter().any(|it| it.id == old.bucket.id)
         {
             // The bucket was neither excluded nor renamed, so the store may have lost it.
-            plan.retained_objects += old.objects.unwrap_or(0);
+            plan.objects_left_in_place += old.objects.unwrap_or(0);
             plan.states.push(old);
         }
     }
@@ -101,9 +116,9 @@ pub fn plan_buckets(
 
 /// Whether two states of a bucket have the same public prefixes and [`ACCESS_SETTINGS`].
 ///
-/// Only then may a vanished key stay in the new run. Say that the owner has deleted a private
-/// object, and then published the bucket. If the run still had the object, a restore would take it
-/// for a public one.
+/// Only then may the new run keep an object that the store no longer lists. Say that the owner has
+/// deleted a private object, and then published the bucket. If the run still had the object, a
+/// restore would take it for a public one.
 fn is_equally_public(one: &BucketRecord, other: &BucketRecord) -> bool {
     let is_equal = |name: &&str| one.settings.get(*name) == other.settings.get(*name);
     one.public_prefixes == other.public_prefixes && ACCESS_SETTINGS.iter().all(is_equal)
@@ -113,9 +128,9 @@ fn is_equally_public(one: &BucketRecord, other: &BucketRecord) -> bool {
 struct FinishedBucket<'a> {
     state: &'a mut BucketState,
     /// The number of its versions that the report counts as deleted or changed.
-    retired: u64,
+    newly_gone: u64,
     /// The number of its keys that the report counts as left in place.
-    retained: u64,
+    left_in_place: u64,
 }
 
 /// Copies the `selected` buckets, and records their sizes in `states`. Then marks the objects of
@@ -137,19 +152,21 @@ pub fn copy_buckets(
         }
         end_bucket(run, &state.folder, copied.map(drop), report)?;
         if report.omissions.count == before.omissions && !report.changing.contains(&state.folder) {
-            let retired = report.retired - before.retired;
-            let retained = report.retained - before.retained;
-            finished.push(FinishedBucket { state, retired, retained });
+            let newly_gone = report.newly_gone - before.newly_gone;
+            let left_in_place = report.left_in_place - before.left_in_place;
+            finished.push(FinishedBucket { state, newly_gone, left_in_place });
         }
     }
-    // An object that has left the changed bucket may have moved into one of these.
-    for FinishedBucket { state, retired, retained } in finished.into_iter().take(finished_too_early)
+    // An object that has left the changed bucket may have moved into a bucket that was finished
+    // earlier, so those buckets get another pass.
+    for FinishedBucket { state, newly_gone, left_in_place } in
+        finished.into_iter().take(finished_too_early)
     {
         // The new pass counts the whole bucket again.
         report.progress.objects -= state.objects.take().unwrap_or(0);
         report.progress.bytes -= state.bytes;
-        report.retired -= retired;
-        report.retained -= retained;
+        report.newly_gone -= newly_gone;
+        report.left_in_place -= left_in_place;
         let copied = copy_bucket(run, state, PassKind::Repeated, report);
         end_bucket(run, &state.folder, copied.map(drop), report)?;
     }
@@ -158,8 +175,8 @@ pub fn copy_buckets(
     }
     for folder in catalog::list_buckets(run.folder)? {
         if !states.iter().any(|state| state.folder == folder) {
-            let retired = retire_bucket(run, &folder, report);
-            end_bucket(run, &folder, retired, report)?;
+            let result = mark_bucket_deleted(run, &folder, report);
+            end_bucket(run, &folder, result, report)?;
         }
     }
     Ok(())
@@ -187,12 +204,14 @@ fn copy_bucket(
             PassEnd::Changed => end = PassEnd::Changed,
         }
         if run.coverage == Coverage::Partial {
-            // Such a source is the disks of stopped nodes, which no client changes.
+            // An export reads the disks of stopped nodes. No client changes those, so one pass is
+            // enough.
             break;
         } else if pass == PASSES_MAX {
             report.changing.push(state.folder.clone());
         } else {
-            // Deletes the temporary files of this pass, which would block their names in the next.
+            // Deletes the temporary files of this pass, which would otherwise keep the next pass
+            // from using the same file names.
             run.folder.recover()?;
         }
         kind = PassKind::Repeated;
@@ -204,7 +223,7 @@ fn copy_bucket(
 
 /// Handles a bucket that the store no longer has, like a bucket with an empty listing. Its contents
 /// stay in the backup until they expire.
-fn retire_bucket(
+fn mark_bucket_deleted(
     run: &RunContext<'_>,
     folder: &str,
     report: &mut RunReport,

@@ -27,7 +27,7 @@ pub type KeyChanges = BTreeMap<String, Vec<Entry>>;
 
 pub struct Catalog<'a> {
     folder: &'a Folder,
-    /// The folder of the segments, relative to the backup.
+    /// The directory that contains the segment files, relative to the backup.
     dir: String,
     /// The number of each segment, by its first key. A segment covers all keys before the first key
     /// of the next one. The first segment also covers all smaller keys.
@@ -118,9 +118,9 @@ impl<'a> Catalog<'a> {
         self.segments.values().chain(&self.unreadable).map(|number| self.segment_file(*number))
     }
 
-    /// Whether any key has a deleted, replaced or versioned entry. A search for the names of these
-    /// two fields is much faster than parsing the catalog. It may give a false yes, but never a
-    /// false no.
+    /// Whether any key has a deleted, replaced or versioned entry. The function searches the text
+    /// for the JSON fields `goneInRun` and `versionId`, which is much faster than parsing the
+    /// catalog. The search may give a false yes, but never a false no.
     pub(crate) fn may_have_old_versions(&self) -> Result<bool, BackupError> {
         for file in self.list_files() {
             let text = self.folder.root.read_file(&file)?.unwrap_or_default();
@@ -151,8 +151,9 @@ impl<'a> Catalog<'a> {
         self.segments.range::<str, _>(before).next_back().or(self.segments.first_key_value())
     }
 
-    /// Whether the catalog has fewer lines for a run than the number of versions that the run has
-    /// `recorded`. Only this reveals a segment that has disappeared. A damaged line counts as
+    /// Whether the catalog has fewer than `recorded` lines for a *run*, one execution of the
+    /// backup. `recorded` is the number of versions that the run has counted in the bucket. Only
+    /// this comparison reveals that the file of a segment has disappeared. A damaged line counts as
     /// present, because each reader of its segment reports it.
     pub fn lacks_lines(&self, run: u64, recorded: u64) -> Result<bool, BackupError> {
         let mut reader = self.read_keys("");
@@ -165,7 +166,8 @@ impl<'a> Catalog<'a> {
 
     /// Opens a reader for the keys that begin with `prefix`.
     pub fn read_keys(&self, prefix: &str) -> CatalogReader<'a> {
-        // An unreadable segment may have had such keys, so the reader must count its damaged lines.
+        // An unreadable segment may have contained keys with the prefix, so the reader must count
+        // its damaged lines.
         let mut numbers = self.unreadable.clone();
         let start = self.find_segment(prefix).map(|(first_key, _)| first_key);
         for (first_key, number) in &self.segments {
@@ -293,8 +295,8 @@ impl CatalogReader<'_> {
         Ok(self.entries.front().map(|entry| entry.object.key.as_str()))
     }
 
-    /// All entries of the next key. Those of one run are in the order of its versions, the oldest
-    /// first. Returns `None` at the end.
+    /// All entries of the next key. The entries that belong to one run of the backup are in the
+    /// order of the key's versions, the oldest first. Returns `None` at the end.
     pub fn next_key(&mut self) -> Result<Option<Vec<Entry>>, BackupError> {
         self.peek_key()?;
         let Some(first) = self.entries.front() else { return Ok(None) };

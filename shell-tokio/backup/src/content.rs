@@ -15,8 +15,8 @@ use mews_domain::digest::{self, Hasher};
 
 use crate::format::Entry;
 
-/// What a verification needs to know beside the store's record of the object. The catalog stores
-/// it.
+/// The facts that a verification needs beside the store's record of the object. The backup stores
+/// these facts in its index of versions.
 #[derive(Clone, Debug, Default)]
 pub struct ContentFacts {
     /// The lengths of the parts of a multipart upload; empty for other objects.

@@ -19,8 +19,9 @@ use crate::{
     source::{Coverage, Source},
 };
 
-/// After an idle time, the transfer may exceed its rate to make up for at most this much of that
-/// time. Without a limit, a long listing would be followed by a long burst.
+/// After an idle time, the transfer may exceed its rate limit in order to catch up. At most this
+/// much idle time is made up for. Without such a bound, a long listing would be followed by a long
+/// burst.
 const IDLE_CREDIT: Duration = Duration::from_millis(100);
 
 /// The person or program that has started a run.
@@ -42,17 +43,18 @@ pub struct RunContext<'a> {
     pub threads: usize,
     /// Whether to read all files of the backup, and copy damaged ones again (`--repair`).
     pub repairs: bool,
+    /// Whether an object that the source does not list counts as deleted.
     pub coverage: Coverage,
-    /// The folders of the buckets in which a key stays in the backup although the store no longer
-    /// lists it, because the store may have lost it.
-    pub retaining: BTreeSet<String>,
+    /// The folders of the buckets in which an object stays in the backup although the store no
+    /// longer lists it. The store reports lost data, so it may have lost that object.
+    pub keeping_vanished_keys: BTreeSet<String>,
     /// Whether objects with SSE-S3 may be stored decrypted. Empty until the operator has answered.
     pub decrypts: OnceCell<bool>,
 }
 
 impl RunContext<'_> {
-    /// Whether the run may store decrypted objects. Asks the operator, if one of these versions is
-    /// the first that needs the answer.
+    /// Whether the run may store decrypted objects. Asks the operator if one of the `versions` has
+    /// SSE-S3, and the question was not asked before.
     pub fn allows_decryption(&self, versions: &[ObjectRecord]) -> bool {
         let has_sse_s3 =
             |version: &ObjectRecord| version.encryption.as_deref() == Some(ObjectRecord::SSE_S3);

@@ -54,7 +54,8 @@ impl Root {
         BackupError::Io { action, path: self.join(relative), error: error.into() }
     }
 
-    /// Calls `work` with the absolute path. If that fails, the error names the action and the path.
+    /// Calls `work` with the absolute path. If `work` fails, the error message includes the action
+    /// and the path.
     pub fn attempt<T>(
         &self,
         action: &'static str,
@@ -146,7 +147,7 @@ impl Root {
         if let Some(folder) = &self.whole_disk {
             return self.attempt("sync", "", |_| system::sync_file_system(folder));
         }
-        // Any folder above a path may be new, so all of them need a sync.
+        // Any folder above a path may be new, so each of those folders needs a sync.
         let mut folders = BTreeSet::from([""]);
         for path in paths {
             folders.extend(path.match_indices('/').map(|(slash, _)| &path[..slash]));
@@ -234,8 +235,8 @@ mod system {
 
     pub fn sync_file_system(dir: &File) -> io::Result<()> {
         rustix::fs::syncfs(dir)?;
-        // `syncfs` may report success on a file system that has shut down after errors. This call
-        // does not.
+        // `syncfs` may report success on a file system that has shut down after errors. An `fsync`
+        // of the folder fails there, so it reveals that case.
         dir.sync_all()
     }
 }
@@ -244,7 +245,7 @@ mod system {
 mod system {
     use std::{fs::File, io, path::Path};
 
-    /// Only Linux has `syncfs`, so this only checks that the folder can be opened.
+    /// Only Linux has `syncfs`, so this function only checks that the folder can be opened.
     pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
         File::open(dir).map(|_| None)
     }

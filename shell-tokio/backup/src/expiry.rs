@@ -1,4 +1,5 @@
-//! Deletes the runs that are older than `--keep`, and the contents that only these runs had.
+//! Deletes the *runs*, the earlier executions of the backup, that are older than `--keep`. Also
+//! deletes the contents of the objects that existed only in those runs.
 //!
 //! No other module deletes the content of an object, and the backup may have the last copy. So
 //! nothing expires in these cases:
@@ -6,11 +7,14 @@
 //! * The source is only a part of the store, may have lost data, or may have a wrong clock.
 //! * A catalog, the index of a bucket's versions, cannot be read. It may hide a large deletion.
 //!
-//! If most of a bucket has vanished, that bucket waits until the owner agrees. The old runs stay
-//! for it, but the other buckets still expire from them.
+//! If most of a bucket has vanished, the backup asks the owner whether that was meant. Until the
+//! owner answers, the bucket has an *open question*, and none of its objects expire. The old runs
+//! must then stay, but only for that bucket. The old objects of all other buckets are still
+//! deleted, and each old run lists those buckets as expired.
 //!
-//! The runs are updated first, then the contents are deleted, then the lines of the catalog. So no
-//! run offers an object that is gone, and the next run finishes an interrupted expiry.
+//! The order is: update or delete the files of the runs, delete the contents, and delete their
+//! lines in the catalog. So no run offers an object that is gone, and the next run finishes an
+//! interrupted expiry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +38,7 @@ use crate::{
     source::Coverage,
 };
 
-/// Up to which run each bucket expires. The default keeps everything.
+/// The oldest run whose objects must stay, for each bucket. The default value keeps everything.
 #[derive(Default)]
 struct Cutoffs {
     /// The oldest run that `--keep` demands.
@@ -57,6 +61,7 @@ impl Cutoffs {
 
 /// Everything that decides how far the buckets may expire.
 struct ExpiryFacts {
+    /// Whether the source is the whole store, and without a reported loss.
     coverage: Coverage,
     /// Whether the store reports lost data or a wrong clock.
     is_store_doubtful: bool,
@@ -179,7 +184,7 @@ fn list_partly_expired_runs(
             }
         }
         if run.omissions == 0 {
-            run.gaps.clear();
+            run.omission_texts.clear();
         }
         run.buckets = kept;
         run.expired_buckets.extend(expired);
@@ -188,8 +193,8 @@ fn list_partly_expired_runs(
     Ok(runs)
 }
 
-/// Deletes the versions of a bucket that were gone by the run `oldest_kept`. The folder of its
-/// catalog is removed once nothing is left in it.
+/// Deletes the versions of a bucket that the store had lost or deleted by the time of the run
+/// `oldest_kept`. The folder of its catalog is removed once nothing is left in it.
 fn expire_bucket(
     folder: &Folder,
     bucket: &str,
@@ -215,14 +220,14 @@ fn expire_segment(
         // line.
         text.push(b'\n');
     }
-    if is_sound_and_current(&text) {
+    if can_skip_segment(&text) {
         return Ok(());
     }
     let Segment { entries, damaged } = Segment::parse(&text);
     let is_expired = |entry: &Entry| entry.gone_in_run.is_some_and(|gone| gone <= oldest_kept);
     let (expired, kept): (Vec<_>, Vec<_>) = entries.into_iter().partition(is_expired);
     if !damaged.is_empty() {
-        // No content is deleted here, because a damaged line may refer to any of them.
+        // No content is deleted here, because a damaged line may refer to any of the files.
         save_damaged_lines(folder, file, &damaged, report)?;
     } else if expired.is_empty() {
         return Ok(());
@@ -239,9 +244,9 @@ fn expire_segment(
     folder.root.replace_file(file, &new_text, Access::Usual)
 }
 
-/// Whether a segment has no deleted version and no damaged line. That is true for most segments,
-/// and this check is much faster than parsing them.
-fn is_sound_and_current(segment: &[u8]) -> bool {
+/// Whether a segment needs no rewriting: it lists no deleted version, and each line has the right
+/// checksum. That is true for most segments, and this check is much faster than parsing them.
+fn can_skip_segment(segment: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(segment) else { return false };
     !text.contains("\"goneInRun\"") && catalog::split_lines(segment).all(format::is_sealed)
 }

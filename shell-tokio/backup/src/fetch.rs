@@ -1,10 +1,15 @@
-//! Fetches the contents of one key that the backup lacks. Each thread of a run does that.
+//! Fetches the contents that the backup lacks for one object key. Several threads do this at the
+//! same time, each for another key.
 //!
 //! The *catalog* is the backup's index; it has an *entry* for each version. A content is fetched
 //! only if the backup has no intact file with the same bytes, so new tags cost no transfer. A
 //! fetched content is *staged*: it is verified, and waits in a temporary file until a commit
-//! renames it. A version that cannot be read costs only itself: its entry in the catalog records
-//! the reason, and the next run tries again.
+//! renames it. A version that cannot be read does not stop the run: its entry in the catalog
+//! records the reason, and the next run tries again.
+//!
+//! A new key arrives here with a *reservation*: an empty temporary file that has the key's future
+//! file name. While that file exists, no other key can choose the same name, as `README` would
+//! beside `readme` on exFAT.
 
 use std::{
     fs::{File, Metadata},
@@ -77,7 +82,7 @@ impl From<ReadError> for StageError {
 pub struct KeyFetcher<'a> {
     pub root: &'a Root,
     /// The name of the bucket's folder.
-    pub folder: &'a str,
+    pub bucket_folder: &'a str,
     pub bucket: &'a BucketRecord,
     pub reader: Box<dyn ObjectReader + 'a>,
     pub transfer: &'a Transfer,
@@ -97,8 +102,8 @@ impl KeyFetcher<'_> {
             let mut entries = merge_listing(&task.old, &task.listed, self.run);
             let is_listing_valid = self.stage_contents(&task, &mut entries, &mut contents)?;
             if is_listing_valid || source_changes == SOURCE_CHANGES_MAX {
-                let Self { root, folder, run, .. } = *self;
-                return KeyPlacer { root, folder, run, task: &task }
+                let Self { root, bucket_folder, run, .. } = *self;
+                return KeyPlacer { root, bucket_folder, run, task: &task }
                     .place_entries(entries, contents);
             }
             source_changes += 1;
@@ -107,14 +112,14 @@ impl KeyFetcher<'_> {
         }
     }
 
-    /// The contents for which these entries of the catalog name a file.
+    /// The contents that have a file in the backup, according to these entries of the catalog.
     fn list_stored_contents(&self, entries: &[Entry]) -> Contents {
         let mut contents = Contents::new();
         for entry in entries {
             let Some(file) = entry.content_file() else { continue };
             let stored = Some(file.to_owned());
             let content = Content { stored, facts: ContentFacts::of(entry), ..Content::default() };
-            contents.insert(identify_content(self.folder, &entry.object), content);
+            contents.insert(identify_content(self.bucket_folder, &entry.object), content);
         }
         contents
     }
@@ -128,8 +133,8 @@ impl KeyFetcher<'_> {
         contents: &mut Contents,
     ) -> Result<bool, BackupError> {
         let mut is_listing_valid = true;
-        // The newest version comes first. If older ones share its file, the file gets the newest
-        // time.
+        // The newest version comes first. Older versions with the same bytes share its file, so
+        // that file gets the time of the newest version.
         let newest_first = entries.iter_mut().filter(|entry| entry.is_present()).rev();
         for (position, entry) in newest_first.enumerate() {
             if !has_content(&entry.object) {
@@ -156,7 +161,7 @@ impl KeyFetcher<'_> {
         is_current: bool,
         contents: &mut Contents,
     ) -> Result<(), StageError> {
-        let id = identify_content(self.folder, &entry.object);
+        let id = identify_content(self.bucket_folder, &entry.object);
         let staged = choose_staging_file(task, &id, is_current, contents);
         let content = contents.entry(id).or_default();
         let is_intact = content.is_intact
@@ -170,7 +175,7 @@ impl KeyFetcher<'_> {
         Ok(())
     }
 
-    /// Whether the file that the catalog names for a content is intact.
+    /// Whether the backup's existing file for a content is intact.
     ///
     /// Usually, the right size is enough, and for the current version also the right time.
     /// Otherwise the file is read. If only its time was wrong, as after `touch`, the time is
@@ -220,7 +225,8 @@ impl KeyFetcher<'_> {
         facts.crc64nvme = match self.download_content(object, &facts, &file, staged) {
             Ok(new_checksum) => new_checksum,
             Err(error) => {
-                // The file is emptied and not deleted, because it may reserve the name of the key.
+                // The partial content is dropped, but the file stays. It may be the key's
+                // reservation, and deleting it would let another key take the same file name.
                 file.set_len(0).map_err(write_error)?;
                 return Err(error);
             }
@@ -261,8 +267,8 @@ impl KeyFetcher<'_> {
     }
 }
 
-/// The temporary file for the content with this ID. If an empty file reserves the key's new name,
-/// the current version is written into that file, which saves creating another one.
+/// The temporary file for the content with this ID. If the key has a reservation, the current
+/// version is written into that empty file, which saves creating another file.
 fn choose_staging_file(task: &KeyTask, id: &str, is_current: bool, contents: &Contents) -> String {
     if let Some(place) = &task.place
         && task.is_reserved
@@ -287,8 +293,8 @@ fn check_encryption(object: &ObjectRecord, decrypts: bool) -> Result<(), StageEr
     }
 }
 
-/// An object that exceeds the file system's limit, such as 4 GiB on FAT, costs only itself. Any
-/// other failed write ends the work on the bucket.
+/// An object that exceeds the file system's limit, such as 4 GiB on FAT, is skipped, and the run
+/// goes on. Any other failed write ends the work on the bucket.
 fn classify_write_error(root: &Root, staged: &str, error: io::Error) -> StageError {
     if error.kind() == ErrorKind::FileTooLarge {
         StageError::Skipped(MissingReason::TooLarge)

@@ -1,4 +1,7 @@
-//! Searches the catalogs of a backup for all versions of some keys, also deleted ones.
+//! Searches a backup for all versions of some object keys, also for deleted versions.
+//!
+//! Each bucket has a *catalog*, an index with a line for each version. A *run* is one execution of
+//! the backup.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -45,9 +48,10 @@ pub fn find_versions(
     let last = folder.read_last_run()?;
     for state in &last.buckets {
         let Some(recorded) = state.objects else { continue };
-        // A catalog that cannot be read is reported by its search, below.
+        // A catalog that cannot be read is reported by the second loop, which searches it.
         let catalog = Catalog::open(folder, &state.folder);
-        if let Ok(true) = catalog.and_then(|catalog| catalog.lacks_lines(last.number, recorded)) {
+        let lacks_lines = catalog.and_then(|catalog| catalog.lacks_lines(last.number, recorded));
+        if lacks_lines.unwrap_or(false) {
             damage.add(format!("bucket {}: its catalog lacks objects", state.folder));
         }
     }

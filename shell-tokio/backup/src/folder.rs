@@ -3,9 +3,9 @@
 //! Opening decides whether the folder may be used. A run must not fill the system's disk because a
 //! USB disk is not mounted, mix two stores in one backup, or work beside another run.
 //!
-//! The *identity* is the file `backup.json`, which names the store. Each *run*, one execution of
-//! the backup, has a numbered file with the settings of the buckets, and may have one with access
-//! keys.
+//! The *identity* is the file `backup.json`, which has the ID of the store, and the options that
+//! the backup remembers. Each *run*, one execution of the backup, has a numbered file with the
+//! settings of the buckets, and may have one with access keys.
 
 use std::{
     collections::BTreeMap,
@@ -53,7 +53,7 @@ pub struct Folder {
     /// Only for a reader: the renames that an interrupted run has committed, but not performed. The
     /// map leads from the path in the catalog to the path where the file still is.
     pub(crate) pending: BTreeMap<String, String>,
-    /// Whether `backup.json` was damaged, and was replaced by the copy that each run's file has.
+    /// Whether `backup.json` was damaged, and was replaced by the copy in the file of the last run.
     pub(crate) is_identity_replaced: bool,
     _lock: Option<File>,
 }
@@ -148,7 +148,8 @@ impl Folder {
         Ok(())
     }
 
-    /// The absolute path of a file that the catalog names, even if its rename is still pending.
+    /// The absolute path at which a file of the backup can be read. If an interrupted run has not
+    /// renamed the file into place yet, this is the file's old path.
     pub fn locate_file(&self, file: &str) -> PathBuf {
         self.root.join(self.pending.get(file).map_or(file, String::as_str))
     }
@@ -178,7 +179,7 @@ impl Folder {
     }
 
     /// Fails if the second copy of the last run is damaged. A missing or outdated copy is no
-    /// damage: an interrupted run or release 0.4.0 leaves it so.
+    /// damage, because an interrupted run leaves an outdated copy, and release 0.4.0 writes none.
     pub(crate) fn check_spare_run(&self) -> Result<(), BackupError> {
         let Some(line) = self.root.read_file(SPARE_RUN_FILE)? else { return Ok(()) };
         match format::parse_line::<RunRecord>(&line) {
@@ -187,7 +188,8 @@ impl Folder {
         }
     }
 
-    /// Reads a file that must have the run with this number, and no path that leaves the backup.
+    /// Reads the file of a run. The file counts as damaged if it describes another run than
+    /// `number`, or if the folder of a bucket would be outside the backup.
     fn read_run_file(&self, file: &str, number: u64) -> Result<RunRecord, BackupError> {
         let is_valid = |run: &RunRecord| {
             let mut folders = run.buckets.iter().map(|state| state.folder.as_str());
@@ -300,7 +302,8 @@ fn create_folder(dir: &Path) -> Result<(), BackupError> {
     if let Some(mount_point) = fstab::find_missing_mount(&absolute) {
         return Err(BackupError::NotMounted { dir: dir.to_owned(), mount_point });
     }
-    // Only the owner may enter the folder, because it will have all private objects of the store.
+    // Only the owner may enter the folder, because it will contain all private objects of the
+    // store.
     match DirBuilder::new().mode(0o700).create(dir) {
         Ok(()) => return Root::open(absolute.parent().unwrap_or(dir))?.sync_folder(""),
         Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => {}

@@ -73,7 +73,7 @@ pub struct Consent {
 pub struct RunRecord {
     pub number: u64,
     pub started: String,
-    /// `None` if the run was interrupted. The keys that it did not reach are as in the previous
+    /// `None` if the run was interrupted. The objects that it did not reach are as in the previous
     /// run.
     pub finished: Option<String>,
     /// The end of the run by the slowest clock; `started` and `finished` are by the fastest one. A
@@ -84,14 +84,15 @@ pub struct RunRecord {
     /// Whether the store reported lost data during the run, so that objects may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub after_loss: bool,
-    /// The number of objects, buckets and other items that the run could not copy.
+    /// The number of *omissions*: objects, buckets and other items that the run could not copy.
     pub omissions: u64,
-    /// Descriptions of the first omissions.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub gaps: Vec<String>,
+    /// A line of text for each of the first omissions. In the file, this field is called `gaps`.
+    #[serde(rename = "gaps", default, skip_serializing_if = "Vec::is_empty")]
+    pub omission_texts: Vec<String>,
     pub buckets: Vec<BucketState>,
-    /// The buckets that this run had, but whose objects have expired. The run itself is only kept
-    /// for a question about another bucket.
+    /// The buckets that this run had, but whose objects have expired. The run itself is kept only
+    /// because another bucket has lost most of its objects, and the owner has not said yet whether
+    /// that was meant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expired_buckets: Vec<BucketState>,
     /// A copy of `backup.json`, which replaces that file if it is damaged.
@@ -153,8 +154,9 @@ pub struct Entry {
     /// The first run that has found this version deleted or changed. `None` while the store has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gone_in_run: Option<u64>,
-    /// The path of the content, relative to the backup. Entries of one key share a file if their
-    /// bytes are equal. For a folder marker, this is the folder, with a final slash.
+    /// The path of the content, relative to the backup. Entries of one object key share a file if
+    /// their bytes are equal. For an empty object such as `photos/`, which stands for a folder,
+    /// this is that folder, with a final slash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
     /// The lengths of the parts, if the version was a multipart upload. Its ETag depends on them.
@@ -174,19 +176,19 @@ pub struct Entry {
 pub enum MissingReason {
     /// The backup once had the file, but the file has disappeared.
     LostFile,
-    /// The version has SSE-C, so only its client can read it.
+    /// The version has SSE-C, so it can only be read with the encryption key of its client.
     ClientKey,
     /// The version has SSE-S3, and the operator has not agreed to a decrypted copy.
     NotDecrypted,
-    /// The backup's file system cannot have so large a file.
+    /// The file would exceed the size limit of the backup's file system.
     TooLarge,
     /// No run could copy the content, for this other reason.
     NotCopied(String),
 }
 
 impl MissingReason {
-    /// The text in messages and in the catalog. Existing backups have these texts, and a reason is
-    /// recognised by its text, so they must not change.
+    /// The text in messages and in the catalog. Existing backups have these texts, and a stored
+    /// reason is recognised by its text. So the texts must not change.
     fn as_text(&self) -> &str {
         match self {
             Self::LostFile => "its file is gone from the backup, and the store no longer has it",

@@ -1,4 +1,5 @@
-//! Commits many renames as one transaction, so that files and catalog always agree.
+//! Commits many renames as one transaction, so that the files of the objects always agree with the
+//! *catalog*, the backup's index of them.
 //!
 //! To replace `photos/cat.jpg`, a run first *stages* the new content and the new catalog file: it
 //! writes them to a temporary folder. Then it writes the journal, a file that lists three renames:
@@ -32,13 +33,14 @@ pub type Rename = (String, String);
 /// in `enter`. So after a crash, the files themselves show which renames are done.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Journal {
-    /// Renames that move an old file out of the way. One is done if its destination exists.
+    /// Renames that move an old file out of the way. Such a rename is done if its destination
+    /// exists.
     pub leave: Vec<Rename>,
-    /// Renames that put a file into its place. They follow those in `leave`, whose sources they may
-    /// replace. One is done if its source is gone.
+    /// Renames that put a file into its place. They come after the renames in `leave`, and may use
+    /// a path that those have freed. Such a rename is done if its source is gone.
     pub enter: Vec<Rename>,
-    /// Folders that may be empty after the renames. Each is removed with its empty parents. The
-    /// value is the parent at which that removal stops.
+    /// Folders that may be empty after the renames. Each is removed with its empty parents. For
+    /// each such folder, the map has the parent folder at which the removal stops.
     pub vacated: BTreeMap<String, String>,
 }
 
@@ -65,7 +67,8 @@ impl Journal {
         self.replay(root)
     }
 
-    /// Performs the renames that are not done yet, and deletes the journal. It may be repeated.
+    /// Performs the renames that are not done yet, and deletes the journal. Repeating the call
+    /// after a crash is safe.
     pub fn replay(&self, root: &Root) -> Result<(), BackupError> {
         for (from, to) in &self.leave {
             if root.examine(to)?.is_none() {

@@ -1,8 +1,10 @@
 //! Summarises the *kept runs*, the earlier executions of the backup that have not expired, bucket
 //! by bucket.
 //!
-//! Usually, each kept run has all its buckets. But while the owner has not answered a question
-//! about one bucket, old runs stay for that bucket alone, and the other buckets expire from them.
+//! Usually, each kept run can restore all its buckets. But if most of one bucket has vanished, the
+//! backup asks the owner whether that was meant, and keeps the old runs until the answer comes.
+//! Those runs stay for that one bucket. The old objects of the other buckets are deleted as usual,
+//! and each old run lists those buckets as *expired*.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ pub struct LifecyclePeriod {
 pub struct KeptRuns {
     /// The number of the oldest run that has a file; 0 if there is none.
     first: u64,
-    /// The newest kept run from which a bucket has expired.
+    /// For each bucket, the newest kept run that lists the bucket as expired.
     last_expired: BTreeMap<String, u64>,
     lifecycles: BTreeMap<String, Vec<LifecyclePeriod>>,
     /// When each run has ended, by its number. If the end is unknown, the start stands in for it.

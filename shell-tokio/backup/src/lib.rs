@@ -12,8 +12,8 @@
 //! | copying a bucket | `buckets`, `walk`, `fetch`, `placement`, `merge`, `names`, `context` |
 //! | the folder | `kept`, `catalog`, `folder`, `journal`, `durable`, `format` |
 //!
-//! **Invariant:** the catalog names only verified, durable files, even after an interrupted run.
-//! The module `journal` ensures this.
+//! **Invariant:** the catalog refers only to verified, durable files, even after an interrupted
+//! run. The module `journal` ensures this.
 //!
 //! **Invariant:** only the module `expiry` deletes contents, and only contents that no kept run
 //! refers to.

@@ -51,10 +51,14 @@ pub fn list_present_versions(entries: &[Entry]) -> impl Iterator<Item = &ObjectR
     entries.iter().filter(|entry| entry.is_present()).map(|entry| &entry.object)
 }
 
-/// Completes the listing of a source that may lack versions, so that nothing is retired by mistake.
+/// Completes the listing of a source that may lack versions, such as an export from only some
+/// nodes, so that nothing is retired by mistake.
 ///
-/// The result has the listed versions, and those of the backup that the listing lacks. If both have
-/// a version ID, as with an overwritten key without versioning, the later write wins.
+/// The result has the listed versions, and also the versions in the backup that the listing lacks.
+///
+/// The listing and the backup may have two different versions with the same ID. That happens in a
+/// bucket without versioning, where each write of a key has the same ID. The result then has only
+/// the version that was written later.
 pub fn unite_versions(old: &[Entry], listed: Vec<ObjectRecord>) -> Vec<ObjectRecord> {
     let mut versions: Vec<ObjectRecord> = list_present_versions(old).cloned().collect();
     let ids = versions.iter().map(|version| version.version_id.clone());

@@ -5,8 +5,9 @@
 //! on exFAT. Such a part gets a *substitute* with a hash, such as `readme~711a6108`.
 //!
 //! Only the file system knows which names it refuses, and which it takes for equal. So each name is
-//! first created as an empty file or folder in the *mirror*, a temporary tree on the same disk.
-//! That tests the name, and reserves it until the real file is committed.
+//! first created as an empty file or folder in the *mirror*, a temporary tree on the same disk. The
+//! creation tests the name. The empty file also *reserves* the name: no other key can create it
+//! again, until the real file is in place.
 
 use std::{
     fs::{self, File},
@@ -49,8 +50,9 @@ const DOTLESS_ATTEMPT: u32 = 3;
 
 /// Chooses the name of a bucket's folder. `previous` has the buckets of the previous run.
 ///
-/// The name is a global alias. Among several, the one that is a folder already wins, so that a new
-/// alias does not copy the bucket again. Without a global alias, the name is `LOCAL_ALIAS~ID`.
+/// The name is a global alias. Among several aliases, the one that had a folder in the previous run
+/// wins. Otherwise, a new alias would make the run copy the whole bucket again. Without a global
+/// alias, the name is `LOCAL_ALIAS~ID`.
 pub fn name_bucket(bucket: &BucketRecord, previous: &[BucketState]) -> String {
     let is_valid = |alias: &&String| mews_domain::bucket::name::check(alias).is_ok();
     let is_folder = |alias: &&String| previous.iter().any(|state| state.folder == **alias);
@@ -70,8 +72,8 @@ pub fn fit_bucket_name(root: &Root, name: String, previous: &[BucketState]) -> S
     if previous.iter().any(|state| state.folder == substitute) {
         return substitute;
     }
-    // The folder of the bucket's catalog serves as the test. If it stays empty, the expiry of a run
-    // removes it.
+    // The folder of the bucket's catalog serves as the test. If that folder stays empty, a later
+    // run removes it.
     match fs::create_dir_all(root.join(&format!("{CATALOG_DIR}/{name}"))) {
         Err(error) if is_refusal(&error) && error.kind() != ErrorKind::AlreadyExists => substitute,
         // Any other error occurs again, and is reported, when the bucket is copied.
@@ -149,7 +151,8 @@ pub struct PathChooser<'a> {
     /// The name of the bucket's folder.
     bucket: &'a str,
     run: u64,
-    /// The disk of the backup. A folder on another device is a mount point, and is not used.
+    /// The device number of the backup's disk. A folder on another device is a mount point, and is
+    /// not used.
     device: u64,
     /// The number of unknown files that were moved out of the place of an object.
     pub set_aside: u64,
@@ -201,11 +204,15 @@ impl<'a> PathChooser<'a> {
         Ok(is_free)
     }
 
-    /// Frees the path `BUCKET/KEY` for a key that has no file there according to the catalog.
+    /// Frees the path `BUCKET/KEY` for a key that has no file there according to the backup's
+    /// index.
     ///
-    /// A file at this path may be left from a damaged line of the catalog. If it stayed, people
-    /// would take it for the current version. So it moves to `.mews/found`, unless it may belong to
-    /// another key: as that key's substitute, or under a name that the file system takes for equal.
+    /// A file at this path may remain from an object whose line in the backup's index was damaged.
+    /// If the file stayed, people would take it for the current version. So the file moves to
+    /// `.mews/found`.
+    ///
+    /// The file stays if it may belong to another key. That is possible if its name looks like a
+    /// substitute, or if the file system takes some different names for equal.
     fn set_aside_unknown_file(&mut self, path: &str) -> Result<(), BackupError> {
         // An error means that the file system refuses the name, so no such file exists.
         let is_taken =

@@ -7,6 +7,8 @@
 //! New contents are *staged* already: they wait in temporary files. The caller commits the renames
 //! through a journal: first those in `leave`, which make room, then those in `enter`. Each *entry*,
 //! the line of a version in the backup's catalog, gets the final path of its content.
+//!
+//! A *folder marker* is an empty object whose key ends with a slash. In the tree, it is a folder.
 
 use std::collections::HashMap;
 
@@ -30,7 +32,8 @@ pub struct KeyTask {
     /// The path in the tree for the current version; with a final slash for a folder marker. `None`
     /// if the key is deleted, or ends with a delete marker.
     pub place: Option<String>,
-    /// Whether `place` is new for this key, so that an empty temporary file reserves its name.
+    /// Whether `place` is new for this key. An empty temporary file with the same name then
+    /// *reserves* that path, so that no other key of this run chooses it, too.
     pub is_reserved: bool,
     /// Whether objects with SSE-S3 may be stored decrypted.
     pub decrypts: bool,
@@ -55,12 +58,12 @@ pub struct KeyOutcome {
 /// Where the bytes of one content are before the commit. Versions with equal bytes share a content.
 #[derive(Default)]
 pub struct Content {
-    /// The file that the catalog names. It may be missing or damaged.
+    /// The file that has the content according to the catalog. That file may be missing or damaged.
     pub stored: Option<String>,
     /// The temporary file, if this run has fetched the content.
     pub staged: Option<String>,
     pub facts: ContentFacts,
-    /// Whether this run has found one of the two files to be right.
+    /// Whether this run has found `stored` or `staged` to have the right bytes.
     pub is_intact: bool,
 }
 
@@ -71,7 +74,7 @@ pub type Contents = HashMap<String, Content>;
 pub struct KeyPlacer<'a> {
     pub root: &'a Root,
     /// The name of the bucket's folder.
-    pub folder: &'a str,
+    pub bucket_folder: &'a str,
     /// The number of this run.
     pub run: u64,
     pub task: &'a KeyTask,
@@ -92,7 +95,7 @@ impl KeyPlacer<'_> {
                 self.place_marker(entry, &mut outcome);
                 continue;
             }
-            let id = identify_content(self.folder, &entry.object);
+            let id = identify_content(self.bucket_folder, &entry.object);
             // Only the first entry with this content moves the file.
             if let Some(content) = contents.remove(&id) {
                 let file = self.choose_file(&id, &content);
@@ -110,12 +113,12 @@ impl KeyPlacer<'_> {
 
     /// The file for a content: the key's place in the tree, if the content is intact and current.
     ///
-    /// The place was chosen for the first listing. If a folder marker has become an object with
-    /// content since, the place is a folder. The content then waits in `.mews/versions` for the
-    /// next run.
+    /// The place was chosen when the key was first listed. If the key was a folder marker then, and
+    /// a client has given it a content since, the place is a folder and cannot hold that content.
+    /// The content then waits in `.mews/versions` for the next run.
     fn choose_file(&self, id: &str, content: &Content) -> String {
         let is_current = self.task.listed.last().is_some_and(|current| {
-            has_content(current) && identify_content(self.folder, current) == id
+            has_content(current) && identify_content(self.bucket_folder, current) == id
         });
         match &self.task.place {
             Some(place) if is_current && content.is_intact && !place.ends_with('/') => {
@@ -126,10 +129,12 @@ impl KeyPlacer<'_> {
     }
 
     /// Handles a delete marker or a folder marker. Neither has a file, but the entry of a current
-    /// folder marker names its folder.
+    /// folder marker records the path of its folder.
     fn place_marker(&self, entry: &mut Entry, outcome: &mut KeyOutcome) {
-        // A run may pass over a bucket several times. Only its first change of a key counts
-        // markers.
+        // A marker has no content to transfer, but the report counts a new marker as a copied
+        // object. A run may list a bucket several times, and so may handle this key again. If an
+        // old entry is from this very run, the key's markers were counted then, and must not count
+        // twice.
         let is_counted = self.task.old.iter().any(|old| old.first_run == self.run);
         if entry.first_run == self.run && !is_counted {
             outcome.copied += 1;
@@ -193,14 +198,15 @@ impl KeyPlacer<'_> {
         }
         let Journal { leave, enter, .. } = &mut outcome.renames;
         if content.staged.is_some() || has_moved {
-            // Another file has the content. The old one goes to the temporary files, to be deleted.
-            let id = identify_content(self.folder, object);
+            // A newly fetched file, or `file` itself, has the content already. So the old file is
+            // not needed. It moves among the temporary files, which are deleted after the commit.
+            let id = identify_content(self.bucket_folder, object);
             leave.push((old.to_owned(), format!("{STAGING_DIR}/{id}.damaged")));
         } else if is_in_tree(file) {
             enter.push((old.to_owned(), file.to_owned()));
         } else {
-            // A rename in `leave` counts as done if its destination exists, so no wrong file may be
-            // there.
+            // A rename in `leave` counts as done if its destination exists, so a leftover file at
+            // the destination must be removed first.
             self.root.remove_file(file)?;
             leave.push((old.to_owned(), file.to_owned()));
         }
@@ -218,7 +224,8 @@ fn record_file(entry: &mut Entry, file: &str, content: &Content) {
     }
 }
 
-/// Notes in an entry that the backup has no file for it. If it had one, that file is lost.
+/// Notes in an entry that the backup has no file for it. If the entry had a file before, that file
+/// is recorded as lost.
 fn record_absence(entry: &mut Entry) {
     let had_file = entry.file.take().is_some();
     if had_file && entry.missing.is_none() {

@@ -1,4 +1,5 @@
-//! Answers questions about a run from the catalogs, when the run's own file cannot.
+//! Finds out facts about a *run*, one execution of the backup, from the *catalogs*, the indexes of
+//! the buckets' versions. That is needed where the run's own file is damaged, or lacks the detail.
 //!
 //! The file of a run has the settings of the buckets, and counts the *omissions*: things that the
 //! run could not copy. The catalog of each bucket says independently which versions belong to which
@@ -21,7 +22,8 @@ const OBJECT_LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</
      </ObjectLockConfiguration>";
 
 impl Folder {
-    /// The number of the last run. If the files of all runs are lost, `backup.json` still has it.
+    /// The number of the last run. If the files of all runs are lost, `backup.json` still has that
+    /// number.
     pub fn find_last_run(&self) -> Result<Option<u64>, BackupError> {
         let last_begun = self.identity.as_ref().map(|identity| identity.last_run);
         Ok(self.list_runs()?.pop().or(last_begun.filter(|number| *number > 0)))
@@ -31,7 +33,8 @@ impl Folder {
     /// run, but no permissions, and only the settings without which the versions cannot be
     /// restored.
     pub fn rebuild_run(&self, number: u64) -> Result<RunRecord, BackupError> {
-        // The catalogs lack the IDs of the buckets. Those come from the nearest sound run.
+        // The catalogs lack the IDs of the buckets. The IDs come from the nearest run whose file is
+        // sound.
         let mut others = self.list_runs()?;
         others.sort_by_key(|other| other.abs_diff(number));
         let nearest = others.into_iter().find_map(|other| self.read_run(other).ok());
@@ -70,7 +73,7 @@ impl Folder {
     /// Whether each omission of a run can be traced to a certain version or bucket. A restore of
     /// other objects is then complete. Otherwise, as after an export without some nodes, any object
     /// may be missing.
-    pub fn locates_all_gaps(&self, run: &RunRecord) -> Result<bool, BackupError> {
+    pub fn locates_all_omissions(&self, run: &RunRecord) -> Result<bool, BackupError> {
         let mut located = 0;
         for state in &run.buckets {
             if located >= run.omissions {
@@ -114,8 +117,9 @@ impl Folder {
     }
 }
 
-/// Whether a run has reported this version as an omission. A lost file is also reported by the run
-/// that finds its version deleted.
+/// Whether a run has reported this version as an omission. If the backup has lost the version's
+/// file, the run that finds the version deleted reports it, too, because it can no longer be copied
+/// again.
 fn is_omission_of_run(entry: &Entry, run: u64) -> bool {
     match entry.missing {
         Some(MissingReason::LostFile) => entry.is_in_run(run) || entry.gone_in_run == Some(run),
@@ -157,7 +161,7 @@ mod tests {
         run.buckets[0].objects = Some(1);
         for (omissions, is_located) in [(0, true), (1, true), (2, false)] {
             run.omissions = omissions;
-            assert_eq!(folder.locates_all_gaps(&run).unwrap(), is_located);
+            assert_eq!(folder.locates_all_omissions(&run).unwrap(), is_located);
         }
     }
 }

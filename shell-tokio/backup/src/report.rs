@@ -88,8 +88,8 @@ pub struct Expired {
 pub(crate) struct Checkpoint {
     pub objects: u64,
     pub bytes: u64,
-    pub retired: u64,
-    pub retained: u64,
+    pub newly_gone: u64,
+    pub left_in_place: u64,
     pub omissions: u64,
     pub lasting_omissions: u64,
 }
@@ -100,27 +100,28 @@ pub struct RunReport {
     pub run: u64,
     pub progress: RunProgress,
     /// The number of versions that were deleted or changed in the store since the last run.
-    pub retired: u64,
+    pub newly_gone: u64,
     /// The number of files that were missing or damaged in the backup, and were copied again.
     pub repaired: u64,
     /// The number of unknown files that were moved away, because an object needed their path.
     pub set_aside: u64,
     /// Whether the run was for some buckets only (`--bucket`).
     pub is_selective: bool,
-    /// Whether the source was the whole store, and whether that has reported lost data.
+    /// Whether the source was the whole store or only a part, and whether the store has reported
+    /// lost data.
     pub coverage: Coverage,
     /// How long deleted objects stay in the backup.
     pub keep: Duration,
     pub expired: Expired,
-    /// Why nothing was allowed to expire, such as a wrong clock.
+    /// Why no old run and no deleted object was allowed to expire, such as a wrong clock.
     pub doubt: Option<String>,
     /// Large deletions. Their objects stay in the backup until the owner agrees.
     pub deletions: Vec<BackupDeletion>,
     /// The buckets that clients still changed while the run listed them for the last time.
     pub changing: Vec<String>,
-    /// The number of keys that the backup has kept as they were, although the source lacks some of
-    /// their versions. That happens only with a source that may be incomplete.
-    pub retained: u64,
+    /// The number of objects that the source no longer lists, but that the backup does not take for
+    /// deleted. That happens only after a reported loss, or in an export from some nodes.
+    pub left_in_place: u64,
     /// Remarks that do not make the run fail.
     pub notes: Vec<String>,
     pub omissions: Findings,
@@ -136,8 +137,8 @@ impl RunReport {
         Checkpoint {
             objects: self.progress.objects,
             bytes: self.progress.bytes,
-            retired: self.retired,
-            retained: self.retained,
+            newly_gone: self.newly_gone,
+            left_in_place: self.left_in_place,
             omissions: self.omissions.count,
             lasting_omissions: self.lasting_omissions,
         }
@@ -147,14 +148,14 @@ impl RunReport {
     pub(crate) fn return_to(&mut self, checkpoint: Checkpoint) {
         self.progress.objects = checkpoint.objects;
         self.progress.bytes = checkpoint.bytes;
-        self.retired = checkpoint.retired;
-        self.retained = checkpoint.retained;
+        self.newly_gone = checkpoint.newly_gone;
+        self.left_in_place = checkpoint.left_in_place;
         self.omissions.truncate(checkpoint.omissions);
         self.lasting_omissions = checkpoint.lasting_omissions;
     }
 
-    /// Counts the entries that one key has in the catalog after this run, and names the versions
-    /// whose content the backup lacks.
+    /// Counts the entries that one key has in the catalog after this run, and adds an omission for
+    /// each version whose content the backup lacks.
     pub(crate) fn count_entries(&mut self, bucket: &str, entries: &[Entry]) {
         for entry in entries {
             let is_newly_gone = entry.gone_in_run == Some(self.run) && entry.first_run < self.run;
@@ -162,10 +163,11 @@ impl RunReport {
                 self.progress.objects += 1;
                 self.progress.bytes += entry.object.size;
             } else if is_newly_gone {
-                self.retired += 1;
+                self.newly_gone += 1;
             }
             let Some(reason) = &entry.missing else { continue };
-            // A deleted version is an omission only once, and only if the backup has lost its file.
+            // A version that the store has deleted is an omission only if the backup has lost its
+            // file, and only in the run that notices the deletion.
             if entry.is_present() || (is_newly_gone && *reason == MissingReason::LostFile) {
                 self.omissions.add(format!("{}: {reason}", format_version(bucket, &entry.object)));
                 if reason.is_lasting() {
@@ -191,8 +193,8 @@ impl RunReport {
         }
     }
 
-    /// Whether the run is incomplete only for reasons that a repetition cannot cure: objects that no
-    /// run can copy, or a loss that the store reports until its owner has dealt with it.
+    /// Whether the run is incomplete only for reasons that a repetition cannot cure: objects that
+    /// no run can copy, or a loss that the store reports until its owner has dealt with it.
     pub fn is_retry_useless(&self) -> bool {
         self.abort.is_none()
             && self.describe_failure().is_some()
@@ -224,15 +226,15 @@ impl RunReport {
                  meanwhile may be missing until the next run."
             )
         }));
-        if self.retained > 0 {
-            let retained = format_objects(self.retained);
+        if self.left_in_place > 0 {
+            let left_in_place = format_objects(self.left_in_place);
             lines.push(if self.coverage == Coverage::AfterLoss {
                 format!(
-                    "Gone from the store, which reports lost data, and left in place: {retained}. \
+                    "Gone from the store, which reports lost data, and left in place: {left_in_place}. \
                      `mews restore` brings them back."
                 )
             } else {
-                format!("Missing or older in these sources, and left as before: {retained}.")
+                format!("Missing or older in these sources, and left as before: {left_in_place}.")
             });
         }
         lines.extend(self.doubt.iter().map(|reason| format!("Nothing has expired: {reason}.")));
@@ -255,11 +257,13 @@ impl RunReport {
                 "Unknown files in the place of objects, moved to {FOUND_DIR}/{run}: {set_aside}."
             ));
         }
-        if self.retired > 0 {
-            let retired = format_objects(self.retired);
+        if self.newly_gone > 0 {
+            let newly_gone = format_objects(self.newly_gone);
             let keep = format_keep(self.keep);
             let keep = if self.deletions.is_empty() { keep } else { format!("at least {keep}") };
-            lines.push(format!("Deleted or changed in the store, and kept for {keep}: {retired}."));
+            lines.push(format!(
+                "Deleted or changed in the store, and kept for {keep}: {newly_gone}."
+            ));
         }
         lines.push(self.format_result());
         lines

@@ -66,8 +66,9 @@ impl Retention<'_> {
     }
 }
 
-/// The longest pause that counts. The third longest pause is taken as the backup's schedule, and a
-/// pause may exceed the schedule by half. So weekly runs give a limit of ten and a half days.
+/// The longest pause that counts. One or two long pauses may be jumps of a clock, so the third
+/// longest pause is taken as the backup's schedule, and a pause may exceed the schedule by half. So
+/// weekly runs give a limit of ten and a half days.
 fn find_pause_limit(pauses: &[Duration]) -> Duration {
     let mut sorted = pauses.to_vec();
     sorted.sort_unstable();

@@ -26,8 +26,9 @@ use crate::{
     source::{Coverage, Source},
 };
 
-/// The file of a run counts all omissions, but describes only this many.
-const RECORDED_GAPS_MAX: usize = 100;
+/// The file of a run counts all *omissions*, the items that the run could not copy, but describes
+/// only this many.
+const DESCRIBED_OMISSIONS_MAX: usize = 100;
 
 pub struct RunOptions {
     /// All buckets of the store.
@@ -53,8 +54,10 @@ pub struct RunOptions {
     pub decrypts: bool,
     /// What the caller already knows to be missing, such as access keys that it could not read.
     pub omissions: Vec<String>,
-    /// Why the source may have lost data, or have a wrong clock. If it is set, nothing expires.
+    /// The problem because of which the source may have lost data, or may have a wrong clock. With
+    /// such a problem, nothing expires.
     pub doubt: Option<String>,
+    /// Whether an object that the source does not list counts as deleted.
     pub coverage: Coverage,
     /// The owner's answers to questions about large deletions.
     pub answers: Vec<Answer>,
@@ -73,16 +76,17 @@ pub fn run_backup(
     let coverage = options.coverage;
     let mut identity = folder.identity.clone().ok_or(BackupError::ReadOnly)?;
     let previous = folder.read_last_run()?.buckets;
-    let BucketPlan { mut states, selected, retaining, retained_objects } = plan_buckets(
-        &folder.root,
-        source,
-        &options.buckets,
-        &options.selection,
-        coverage,
-        previous,
-    )?;
+    let BucketPlan { mut states, selected, keeping_vanished_keys, objects_left_in_place } =
+        plan_buckets(
+            &folder.root,
+            source,
+            &options.buckets,
+            &options.selection,
+            coverage,
+            previous,
+        )?;
     let mut report = begin_run(folder, &mut identity, &options, &states)?;
-    report.retained = retained_objects;
+    report.left_in_place = objects_left_in_place;
 
     let earliest = options.clocks.iter().min().copied().unwrap_or_default();
     expiry::expire_runs(folder, &identity, earliest, &mut report)?;
@@ -115,7 +119,7 @@ pub fn run_backup(
         threads: options.threads,
         repairs: options.repairs,
         coverage,
-        retaining,
+        keeping_vanished_keys,
         decrypts: if identity.decrypts { OnceCell::from(true) } else { OnceCell::new() },
     };
     let copied = copy_buckets(&mut run, &mut record.buckets, &selected, &mut report);
@@ -183,5 +187,6 @@ fn end_run(
 /// Copies what the run has left out so far from its report into its file, for later restores.
 fn record_omissions(record: &mut RunRecord, report: &RunReport) {
     record.omissions = report.omissions.count;
-    record.gaps = report.omissions.texts.iter().take(RECORDED_GAPS_MAX).cloned().collect();
+    record.omission_texts =
+        report.omissions.texts.iter().take(DESCRIBED_OMISSIONS_MAX).cloned().collect();
 }

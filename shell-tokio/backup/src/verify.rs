@@ -57,13 +57,14 @@ pub fn verify_backup(
         }
     }
     let last = folder.read_last_run()?;
-    repeat_gaps(&last, &mut report.omissions);
-    repeat_earlier_gaps(folder, &last, &mut report.omissions);
+    add_recorded_omissions(&last, &mut report.omissions);
+    add_earlier_omissions(folder, &last, &mut report.omissions);
     Ok(report)
 }
 
 /// Verifies the files of one bucket, and that its catalog has as many versions as each run has
-/// `recorded`. `oldest` is the oldest run from which the bucket has not expired.
+/// `recorded`. `oldest` is the oldest run for which the backup still keeps the objects of this
+/// bucket.
 fn verify_bucket(
     folder: &Folder,
     bucket: &str,
@@ -99,12 +100,12 @@ fn verify_bucket(
     Ok(())
 }
 
-/// Adds the omissions that the file of a run describes, unless the catalogs have revealed them
-/// already.
-fn repeat_gaps(run: &RunRecord, omissions: &mut Findings) {
-    for gap in &run.gaps {
-        if !omissions.texts.contains(gap) {
-            omissions.add(gap.clone());
+/// Adds the omissions that the file of a run describes, unless the check of the catalogs has added
+/// the same omissions already.
+fn add_recorded_omissions(run: &RunRecord, omissions: &mut Findings) {
+    for text in &run.omission_texts {
+        if !omissions.texts.contains(text) {
+            omissions.add(text.clone());
         }
     }
     // Release 0.4.0 has recorded the number of omissions, but no descriptions.
@@ -116,15 +117,15 @@ fn repeat_gaps(run: &RunRecord, omissions: &mut Findings) {
 
 /// Adds the omissions of earlier runs that still matter. If the last run was only for some buckets,
 /// each other bucket is as incomplete as the earlier run that has copied it.
-fn repeat_earlier_gaps(folder: &Folder, last: &RunRecord, omissions: &mut Findings) {
+fn add_earlier_omissions(folder: &Folder, last: &RunRecord, omissions: &mut Findings) {
     let mut numbers: BTreeSet<_> = last.buckets.iter().map(|state| state.copied_in_run).collect();
     numbers.remove(&last.number);
     // Errors are ignored here, because `verify_runs` and `verify_bucket` have reported them.
     for run in numbers.into_iter().filter_map(|number| folder.read_run(number).ok()) {
-        if !folder.locates_all_gaps(&run).unwrap_or(false) {
+        if !folder.locates_all_omissions(&run).unwrap_or(false) {
             let number = run.number;
             omissions.add(format!("run {number} is incomplete; repeat it for all buckets"));
-            repeat_gaps(&run, omissions);
+            add_recorded_omissions(&run, omissions);
         }
     }
 }
@@ -168,7 +169,8 @@ fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCou
     Ok(counts)
 }
 
-/// Reads the files of all versions of one key, and names the versions that have no content.
+/// Reads the files of all versions of one key, and reports the versions whose content the backup
+/// lacks.
 fn verify_key(
     folder: &Folder,
     bucket: &str,

@@ -8,6 +8,9 @@
 //! The *catalog* is the backup's index; it has an *entry* for each version, also for deleted ones.
 //! The *tree* is the ordinary folders of the backup, which have the current versions. A *folder
 //! marker* is an empty object whose key ends with a slash; in the tree, it is a folder.
+//!
+//! When a key gets a new path in the tree, an empty temporary file of that name *reserves* the path
+//! until the commit. So two keys never choose names that the file system takes for equal.
 
 use std::{
     fs::Metadata,
@@ -38,8 +41,8 @@ use crate::{
     source::{Coverage, KeyListing},
 };
 
-/// A batch is committed once it has this many entries. As many may wait for the copying threads, so
-/// that these have work during a commit.
+/// A batch is committed once it has this many entries. The queue of the copying threads may hold
+/// the same number of entries, so that the threads have work during a commit.
 const BATCH_ENTRIES: usize = if cfg!(test) { 8 } else { 2000 };
 
 /// A batch is also committed after this time. A killed run loses only the copies since that commit.
@@ -54,8 +57,8 @@ const RESERVE_LEN: usize = if cfg!(test) { 1 << 10 } else { 4 << 20 };
 /// Whether this run has passed over the bucket before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PassKind {
-    /// Also checks the files of unchanged keys, and tries again to copy what earlier runs could
-    /// not.
+    /// Besides copying changes, this pass checks the files of unchanged keys. It also tries again
+    /// to copy the versions that earlier runs could not read.
     First,
     /// Only looks for keys that have changed since the previous pass.
     Repeated,
@@ -74,10 +77,12 @@ pub enum PassEnd {
 /// Travels with a task to a copying thread and back, so that the result can be committed.
 struct Ticket {
     key: String,
-    /// The number of old entries and listed versions, as a measure of the task's memory.
+    /// The number of old entries and listed versions, as a measure of the memory that the task
+    /// needs.
     entries: usize,
-    /// The deepest folder above the key that must stay even if it becomes empty: the folder of a
-    /// folder marker, or else that of the bucket.
+    /// If the key's file goes away, the folders above it are removed while they are empty. That
+    /// removal stops at this folder: the nearest one that has a folder marker, or else the bucket's
+    /// folder.
     kept_folder: String,
 }
 
@@ -91,7 +96,8 @@ enum KeyPlan {
     Fetch {
         /// The path in the tree for the current version. `None` if the key has no current object.
         place: Option<String>,
-        /// Whether the key has no file at that path yet, so that the name had to be reserved.
+        /// Whether the key has no file at `place` yet, so that an empty temporary file reserves
+        /// that path.
         is_reserved: bool,
     },
 }
@@ -109,7 +115,7 @@ struct BucketWalk<'a> {
     run: &'a RunContext<'a>,
     report: &'a mut RunReport,
     /// The name of the bucket's folder.
-    name: &'a str,
+    bucket_folder: &'a str,
     bucket: &'a BucketRecord,
     kind: PassKind,
     catalog: Catalog<'a>,
@@ -149,7 +155,7 @@ pub fn walk_bucket(
             scope.spawn(move || {
                 let fetcher = KeyFetcher {
                     root,
-                    folder: name,
+                    bucket_folder: name,
                     bucket: &state.bucket,
                     reader: source.open_reader(),
                     transfer,
@@ -162,7 +168,7 @@ pub fn walk_bucket(
         let mut walk = BucketWalk {
             run,
             report,
-            name,
+            bucket_folder: name,
             bucket: &state.bucket,
             kind,
             catalog: Catalog::open(run.folder, name)?,
@@ -210,6 +216,7 @@ impl BucketWalk<'_> {
     fn run_pass(&mut self, listing: KeyListing<'_>) -> Result<PassEnd, BackupError> {
         let is_complete = self.compare_keys(listing)?;
         self.report.set_aside += self.paths.set_aside;
+        // No task may stay queued, so this call waits for all copying threads.
         self.collect_results(0)?;
         self.run.folder.root.remove_file(RESERVE_FILE)?;
         self.commit_batch()?;
@@ -232,7 +239,7 @@ impl BucketWalk<'_> {
             let listed = match listed.and_then(|listed| check_order(listed, &previous_key)) {
                 Ok(listed) => listed,
                 Err(reason) => {
-                    let name = self.name;
+                    let name = self.bucket_folder;
                     self.report.omissions.add(format!("bucket {name}: cannot list it: {reason}"));
                     return Ok(false);
                 }
@@ -261,30 +268,33 @@ impl BucketWalk<'_> {
         old: Vec<Entry>,
         listed: Vec<ObjectRecord>,
     ) -> Result<(), BackupError> {
-        let listed = self.add_retained_versions(&old, listed);
+        let listed = self.add_unlisted_versions(&old, listed);
         let Some(object) = listed.first().or(old.first().map(|entry| &entry.object)) else {
             return Ok(());
         };
         let key = object.key.clone();
         match self.plan_key(&key, &old, &listed) {
-            Ok(KeyPlan::Skip) => self.report.count_entries(self.name, &old),
+            Ok(KeyPlan::Skip) => self.report.count_entries(self.bucket_folder, &old),
             Ok(KeyPlan::Fetch { place, is_reserved }) => {
-                self.has_changes |= !has_versions(&old, &listed);
+                self.has_changes |= !matches_catalog(&old, &listed);
                 let decrypts = self.run.allows_decryption(&listed);
                 self.queue_task(KeyTask { key, old, listed, place, is_reserved, decrypts })?;
             }
             Err(error) if error.is_local() => {
-                self.report.omissions.add(format!("{}/{key}: {error}", self.name));
-                self.report.count_entries(self.name, &old);
+                self.report.omissions.add(format!("{}/{key}: {error}", self.bucket_folder));
+                self.report.count_entries(self.bucket_folder, &old);
             }
             Err(error) => return Err(error),
         }
         self.collect_results(BATCH_ENTRIES)
     }
 
-    /// The versions that a key shall have in the backup. If the source may lack versions, the
-    /// backup retains its own ones in addition to the listed ones.
-    fn add_retained_versions(
+    /// The versions that a key shall have in the backup. Usually, these are the `listed` versions.
+    ///
+    /// An export from only some nodes (`Partial`) and a store that reports lost data (`AfterLoss`)
+    /// may fail to list versions that nobody has deleted. Such versions are added from `old`, the
+    /// key's entries in the catalog.
+    fn add_unlisted_versions(
         &mut self,
         old: &[Entry],
         listed: Vec<ObjectRecord>,
@@ -297,7 +307,7 @@ impl BucketWalk<'_> {
             Coverage::Whole | Coverage::AfterLoss | Coverage::Partial => return listed,
         };
         if wanted != listed {
-            self.report.retained += 1;
+            self.report.left_in_place += 1;
         }
         wanted
     }
@@ -306,7 +316,7 @@ impl BucketWalk<'_> {
     /// has the key's entries in the catalog.
     fn may_be_lost(&self, old: &[Entry]) -> bool {
         let Some(entry) = old.first() else { return false };
-        self.run.retaining.contains(self.name)
+        self.run.keeping_vanished_keys.contains(self.bucket_folder)
             && !self.run.source.excludes_key(self.bucket, &entry.object.key)
     }
 
@@ -342,7 +352,7 @@ impl BucketWalk<'_> {
             _ => false,
         };
 
-        if has_versions(old, listed) {
+        if matches_catalog(old, listed) {
             if self.kind == PassKind::Repeated {
                 return Ok(KeyPlan::Skip);
             }
@@ -358,8 +368,11 @@ impl BucketWalk<'_> {
     }
 
     /// Chooses the path in the tree for the current version of a key. `existing` is the path that
-    /// the key has there already, with its metadata. A key keeps the path `BUCKET/KEY`. With any
-    /// other path, it tries again to get that one.
+    /// the key has in the tree already, with the metadata of that file.
+    ///
+    /// The preferred path is `BUCKET/KEY`, and a key that has this path keeps it. A key may have
+    /// another path because the preferred one was taken. The preferred path is then tried again, in
+    /// case it has become free.
     fn choose_place(
         &mut self,
         current: &ObjectRecord,
@@ -400,15 +413,16 @@ impl BucketWalk<'_> {
         Ok(true)
     }
 
-    /// Hands a key to the copying threads. Before the first one, it reserves disk space for a
-    /// commit.
+    /// Hands a key to the copying threads. Before the first key of a pass, the function writes a
+    /// filler file. If the disk becomes full, deleting that file makes room for the last commit.
     fn queue_task(&mut self, task: KeyTask) -> Result<(), BackupError> {
         if !self.has_reserve {
             self.has_reserve = true;
             self.run.folder.root.create_folders(STAGING_DIR)?;
             self.run.folder.root.stage_file(RESERVE_FILE, &vec![0xff; RESERVE_LEN])?;
         }
-        let kept_folder = self.markers.last().map_or(self.name, |(_, path)| path).to_owned();
+        let kept_folder =
+            self.markers.last().map_or(self.bucket_folder, |(_, path)| path).to_owned();
         let entries = task.old.len() + task.listed.len();
         self.queued_entries += entries;
         let ticket = Ticket { key: task.key.clone(), entries, kept_folder };
@@ -422,8 +436,8 @@ impl BucketWalk<'_> {
             self.show_progress_if_due();
             let is_commit_due = self.batch.entries >= BATCH_ENTRIES
                 || self.last_commit.elapsed() >= COMMIT_INTERVAL;
-            // An abort may mean a full disk. Then the commit must wait until the reserve is
-            // deleted.
+            // An abort may mean a full disk. Then the commit must wait until the filler file
+            // `RESERVE_FILE` is deleted.
             if is_commit_due && !self.run.transfer.is_aborted() {
                 self.commit_batch()?;
             }
@@ -432,7 +446,8 @@ impl BucketWalk<'_> {
             match self.results.recv_timeout(timeout) {
                 Ok((ticket, result)) => {
                     self.queued_entries -= ticket.entries;
-                    // An error is in `transfer.abort`, too. `run_pass` returns it from there.
+                    // An error can be ignored here. The thread has also stored it in
+                    // `transfer.abort`, from where `run_pass` returns it.
                     if let Ok(outcome) = result {
                         self.add_outcome(ticket, outcome);
                     }
@@ -456,7 +471,7 @@ impl BucketWalk<'_> {
     /// Counts the result for one key in the report, and adds it to the next commit.
     fn add_outcome(&mut self, ticket: Ticket, outcome: KeyOutcome) {
         let KeyOutcome { entries, is_changed, renames, vacated, copied, repaired } = outcome;
-        self.report.count_entries(self.name, &entries);
+        self.report.count_entries(self.bucket_folder, &entries);
         self.report.progress.copied += copied;
         self.report.repaired += repaired;
         self.has_changes |= is_changed;
@@ -496,7 +511,8 @@ fn check_order(
     }
 }
 
-/// Whether the catalog says that the store has exactly these versions of a key.
-fn has_versions(entries: &[Entry], listed: &[ObjectRecord]) -> bool {
+/// Whether the `listed` versions of a key are exactly those that its `entries` in the catalog
+/// record as present.
+fn matches_catalog(entries: &[Entry], listed: &[ObjectRecord]) -> bool {
     list_present_versions(entries).eq(listed)
 }

@@ -4,9 +4,9 @@
 //! The users come from MinIO's *IAM export*, as for `mc admin cluster iam export`: a ZIP archive of
 //! JSON files that has all secrets. Each user and each service account becomes an access key.
 //!
-//! MinIO attaches policies to users, whereas Mews attaches them to buckets. So a key that may do
-//! everything in a bucket gets all permissions there, and any other key gets statements in its
-//! policy.
+//! MinIO attaches policies to users, whereas Mews attaches them to buckets. So an access key that
+//! may do everything in a bucket gets all permissions there. Any other access key gets statements
+//! in the bucket's policy.
 
 mod actions;
 mod policy;
@@ -78,8 +78,8 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
             inventory.notes.omit(format!("{what}: {error}{advice}"));
         }
     }
-    // The export lacks the root user. If the import uses any other key, the export has brought it
-    // already.
+    // The IAM export has all users except root. So if the import's own access key is missing from
+    // the inventory, it is usually that of root, which only `--import-key` imports.
     if !inventory.keys.iter().any(|each| each.id == key.id) {
         if args.import_key {
             add_own_key(&mut inventory, &key);
@@ -118,15 +118,15 @@ fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
 /// Reads the settings of one bucket. `info` is the description of the server. MinIO has no real
 /// ACLs.
 fn read_bucket(store: &S3Store, name: &str, info: &Value) -> Result<InventoryBucket, String> {
-    let access = store.bucket(name);
+    let s3_bucket = store.bucket(name);
     let mut bucket = InventoryBucket { aliases: vec![name.to_owned()], ..Default::default() };
     let kinds: Vec<_> = KINDS.into_iter().filter(|kind| *kind != ACL).collect();
-    read_from_source(&mut bucket, &access, &kinds)?;
-    apply_defaults(&mut bucket, &access, info);
+    read_from_source(&mut bucket, &s3_bucket, &kinds)?;
+    apply_defaults(&mut bucket, &s3_bucket, info);
     // MinIO tells the number of an object's tags in each HEAD response, so no further request is
     // needed.
     bucket.features.hides_tags = false;
-    bucket.access = Some(ObjectSource::Store(access.into()));
+    bucket.object_source = Some(ObjectSource::Store(s3_bucket.into()));
     bucket.has_owner_access = true;
     bucket.ignore_public_acls();
     convert_bucket_policy(&mut bucket);
@@ -147,7 +147,8 @@ fn convert_bucket_policy(bucket: &mut InventoryBucket) {
         list_values(&policy["Statement"]).iter().filter(is_for_all).cloned().collect();
     let mut notes = Notes::default();
     let policy = SourcePolicy::parse(&[&policy], Sender::Anonymous, &mut notes);
-    let rights = translate_policies(&[policy], &bucket.name(), true);
+    let is_anonymous = true;
+    let rights = translate_policies(&[policy], &bucket.name(), is_anonymous);
     if !rights.is_exact {
         notes.omit("anonymous clients may list fewer versions than at the source");
     }
@@ -177,7 +178,7 @@ fn parse_json(text: &[u8]) -> Result<Value, MinioError> {
     serde_json::from_slice(text).map_err(|error| MinioError::Other(error.to_string()))
 }
 
-/// Sends a GET to MinIO's admin API. That is signed like a request for an object in the bucket
+/// Sends a GET to MinIO's admin API. Such a request is signed like one for an object in the bucket
 /// `minio`.
 fn call_admin_api(store: &S3Store, path: &str, query: &str) -> Result<Vec<u8>, MinioError> {
     let path = format!("admin/v3/{path}");
@@ -221,8 +222,8 @@ impl IamExport {
     }
 
     /// Adds all users and service accounts as keys, with their access to the inventory's buckets.
-    /// `admin` is the ID of the key that has made the export. `buckets` names all buckets of MinIO,
-    /// also unselected ones.
+    /// `admin` is the ID of the key that has made the export. `buckets` has the names of all
+    /// buckets of MinIO, also of those that are not imported.
     pub fn add_to_inventory(&self, inventory: &mut Inventory, admin: &str, buckets: &[String]) {
         inventory.is_complete = true;
         for (name, user) in object_fields(self.file("users.json")) {
@@ -339,7 +340,7 @@ impl IamExport {
 }
 
 /// Adds a key to the inventory, and gives it access to each bucket as far as all `policies` allow
-/// that. `buckets` names all buckets of MinIO.
+/// that. `buckets` has the names of all buckets of MinIO.
 fn add_key(
     inventory: &mut Inventory,
     mut key: InventoryKey,
@@ -354,7 +355,8 @@ fn add_key(
         key.notes.omit("it may not create buckets, because it would own them without its limits");
     }
     for bucket in &mut inventory.buckets {
-        let rights = translate_policies(policies, &bucket.name(), false);
+        let is_anonymous = false;
+        let rights = translate_policies(policies, &bucket.name(), is_anonymous);
         if !rights.is_exact {
             let id = &key.id;
             bucket

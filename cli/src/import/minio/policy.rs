@@ -70,8 +70,9 @@ impl SourcePolicy {
         rules
     }
 
-    /// Whether the policy allows everything in any bucket beyond the existing `buckets`. Only such
-    /// a key may create buckets in Mews, because there a key owns the buckets that it creates.
+    /// Whether the policy allows everything in any bucket beyond the existing `buckets`. Only an
+    /// access key with such a policy may create buckets in Mews. There, the creator owns the new
+    /// bucket, and so would escape any limit of its policy.
     pub fn owns_new_buckets(&self, buckets: &[String]) -> bool {
         let allows_everything = |statement: &SourceStatement| {
             let PatternList { patterns, is_negated } = &statement.resources;
@@ -131,7 +132,8 @@ pub fn translate_policies(
             policies.iter().map(|it| it.select_rules(action.name, bucket, resource).simplify());
         let rules =
             of_each.reduce(|one, other| one.intersect(other, &mut is_exact)).unwrap_or_default();
-        // Several actions of MinIO can lead to one of Mews. Then any of them is enough.
+        // Several actions of MinIO can lead to one of Mews. A request is then allowed if any of
+        // those MinIO actions allows it.
         for counterpart in action.counterparts {
             let before = by_action.remove(counterpart).unwrap_or_default();
             by_action.insert(counterpart, before.unite(rules.clone(), &mut is_exact));

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// A set of objects in a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyPatterns {
-    /// Patterns for keys, with `*` and `?`.
+    /// Patterns for object keys, with `*` and `?`.
     pub patterns: BTreeSet<String>,
     /// Whether the set has the objects that match none of the patterns, as with `NotResource`.
     pub is_negated: bool,

@@ -273,8 +273,9 @@ fn convert_condition(condition: &Value, sender: Sender<'_>) -> Option<Map<String
             match outcome {
                 Some(true) => {}
                 Some(false) => return None,
-                // Mews knows no key with this name, so it refuses the condition, and the message
-                // names both.
+                // The test cannot be evaluated here. It is kept under an invented condition key,
+                // such as "aws:username with NumericEquals". Mews refuses that unknown key later,
+                // and its error message then shows the user both the key and the operator.
                 None => remaining[&operator][format!("{key} with {operator}")] = json!(values),
             }
         }

@@ -10,8 +10,8 @@ use crate::transfer::{
 };
 
 /// Finds out whether the file of an ordinary folder has the content of `copy`, a version in the
-/// cluster. If so, it sets `file.equal_etag`. Other kinds of versions have an ETag, and are left
-/// alone.
+/// cluster. If so, the function sets `file.equal_etag`. It does nothing for a version from a backup
+/// or a store, because such a version has an ETag to compare.
 ///
 /// Nothing is downloaded. The function computes the ETag that the file would have with the same
 /// parts.

@@ -86,7 +86,8 @@ impl<'a> Copier<'a> {
         Self { pair, source, target, copy_reader: None, progress, counted_bytes: 0, ignores_etags }
     }
 
-    /// The bucket of the cluster. Only a preview works without one, and it sends no such requests.
+    /// The bucket of the cluster. Only a preview may lack that bucket, and such a preview never
+    /// calls this function.
     pub fn require_target(&self) -> Result<&'a S3Bucket, CopyError> {
         let missing = || CopyError::Permanent("the cluster lacks its bucket".to_owned());
         self.pair.target.as_ref().ok_or_else(missing)
@@ -101,7 +102,7 @@ impl<'a> Copier<'a> {
 
     /// Finds out why the cluster has refused a conditional write. If the key now has the copy, an
     /// earlier attempt has succeeded, and only its answer was lost. Otherwise, a client has written
-    /// it.
+    /// the key meanwhile.
     pub async fn resolve_conflict(&mut self, task: CopyTask<'_>) -> Result<StoredCopy, CopyError> {
         let existing = self.target.send(task.target, &S3Request::object("HEAD", task.key)).await?;
         let (_, origin) = task.origin_header();
@@ -114,17 +115,17 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Sends `request` to the cluster. Its body is the `len` bytes that the source has begun to
-    /// send. Returns the cluster's answer, and with `hashes` also the MD5 sum of the body, in
+    /// Sends `request` to the cluster. The body is the `len` bytes that the source has begun to
+    /// send. Returns the cluster's answer, and with `computes_md5` also the MD5 sum of the body, in
     /// hexadecimal.
     pub async fn stream_body(
         &mut self,
         to: &S3Bucket,
         request: S3Request<'_>,
         len: u64,
-        hashes: bool,
+        computes_md5: bool,
     ) -> Result<(HttpResponse, Option<String>), CopyError> {
-        let mut hasher = if hashes { Some(Hasher::new(Algorithm::Md5)) } else { None };
+        let mut hasher = if computes_md5 { Some(Hasher::new(Algorithm::Md5)) } else { None };
         self.target.begin_request(to, &request.streamed_body(len)).await?;
         let mut sent = Ok(());
         while let Some(piece) = self.source.read_chunk().await? {

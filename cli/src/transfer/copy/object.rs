@@ -29,8 +29,10 @@ use crate::{
     },
 };
 
-/// The length of the placeholder retention in [`copy_version`]. The cluster refuses a retention
-/// that has ended already, so an hour leaves room for a difference between the clocks.
+/// The length of the *placeholder retention*: a short lock that keeps a copy from getting the
+/// bucket's default retention, and that [`copy_version`] removes right after the upload. The
+/// cluster refuses a retention that has ended already, so an hour leaves room for a difference
+/// between the clocks.
 const PLACEHOLDER_RETENTION_MS: u64 = 3_600_000;
 
 /// Makes a version the current one of its key in the cluster. `replaces` is the ETag of the object
@@ -82,8 +84,9 @@ fn build_headers(
     }
     let mut stored = Vec::new();
     match &version.listed.file {
-        // A restored object gets exactly the fields that it had, so it is not marked as a copy.
-        Some(file) if file.is_backed_up => stored = list_stored_headers(file),
+        // A restored object gets exactly the fields that it had, so it does not get the header that
+        // marks the copies of an import.
+        Some(file) if file.is_from_backup => stored = list_stored_headers(file),
         Some(_) | None => {
             texts.extend(version.headers.clone());
             texts.push((IMPORT_HEADER.to_owned(), format_origin(key, &version.listed.etag)));
@@ -146,9 +149,9 @@ async fn copy_whole(copier: &mut Copier<'_>, task: CopyTask<'_>) -> Result<Store
     put = put.headers(find_whole_checksum(&source_head)).headers([task.write_condition()]);
 
     let md5 = if copier.ignores_etags { None } else { find_md5(version) };
-    // A backup may have an object with a multipart ETag, but without parts. The cluster is told
-    // that ETag.
-    let restores_etag = version.is_backed_up() && md5.is_none();
+    // `CopyObject` gives an object the multipart ETag of its original, but no parts. No upload
+    // could reproduce that ETag, so a restore sends it to the cluster in a header.
+    let restores_etag = version.is_from_backup() && md5.is_none();
     if let Some(md5) = &md5 {
         put = put.header("content-md5", STANDARD.encode(md5));
     } else if restores_etag {

@@ -22,16 +22,16 @@ pub struct BucketPair {
     pub lists_versions: bool,
     pub source_features: ObjectFeatures,
     pub target_features: TargetFeatures,
-    /// Whether this restore or an interrupted one has created the bucket, and so has written its
-    /// versions.
+    /// Whether this restore or an interrupted one has created the bucket, so that the versions in
+    /// it come from the restore, and not from clients.
     pub is_unfinished: bool,
-    /// Whether the cluster has a key for SSE-S3.
+    /// Whether the cluster has an encryption key for SSE-S3.
     pub can_encrypt: bool,
     /// How public a restore may make the objects.
-    pub access: AccessReview,
+    pub access_review: AccessReview,
 }
 
-/// What is done with each key.
+/// What is done with each object key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncMode {
     /// Count what would be copied, and change nothing.

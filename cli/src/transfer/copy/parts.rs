@@ -133,8 +133,8 @@ async fn copy_with_layout(
 }
 
 /// Uploads the content of a version from a folder, and then aborts the upload, so no object
-/// appears. The cluster names its blocks of data by their hash. So this brings back the blocks of
-/// an existing version with the same content, if the cluster has lost them.
+/// appears. The cluster identifies its blocks of data by their hash. So the upload brings back the
+/// blocks of an existing version with the same content, if the cluster has lost them.
 pub async fn store_blocks(copier: &mut Copier<'_>, task: CopyTask<'_>) -> Result<(), CopyError> {
     let listed = &task.version.listed;
     // The blocks are only the same if the parts are.
@@ -204,7 +204,7 @@ impl<'a> Upload<'a> {
         // ETag can be made of the sums of the encrypted parts.
         let must_match = matches!(self.layout, PartLayout::SourceParts(_))
             && !copier.ignores_etags
-            && (version.encryption.is_none() || version.is_backed_up());
+            && (version.encryption.is_none() || version.is_from_backup());
         if must_match && digest::multipart_etag(&sums) != version.listed.etag {
             return Err(CopyError::etag_mismatch(version));
         }
@@ -228,13 +228,14 @@ impl<'a> Upload<'a> {
         let len = check_read(&response)?;
         // Some stores answer with an empty body for a part that they lack. A backup's empty part is
         // real.
-        let is_missing = len == 0 && !version.is_backed_up();
+        let is_missing = len == 0 && !version.is_from_backup();
         if is_missing || expected_len.is_some_and(|expected| expected != len) {
             return Ok(None);
         }
         let query = format!("partNumber={number}&{}", self.query);
         let put = S3Request::object("PUT", self.task.key).query(query);
-        let (response, sum) = copier.stream_body(self.task.target, put, len, true).await?;
+        let computes_md5 = true;
+        let (response, sum) = copier.stream_body(self.task.target, put, len, computes_md5).await?;
         if !response.is_success() {
             return Err(CopyError::from_response("cannot store it", &response));
         }

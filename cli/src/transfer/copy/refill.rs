@@ -1,11 +1,12 @@
-//! Gives the lost versions of one key their data back, from a folder.
+//! Gives the lost versions of one object key their data back, from a backup or an ordinary folder.
 //!
 //! A *lost* version is still listed in the cluster, but some blocks of its data are gone. Blocks
-//! are named by their hash. So uploading the same content again, and aborting that upload, heals
-//! the version in place: even an old or locked one, which keeps its ID and time.
+//! are identified by their hash. So uploading the same content again, and aborting that upload,
+//! heals the version in place: even an old or locked one, which keeps its ID and time.
 //!
-//! That does not work for an encrypted version, or if the list of its blocks is lost, too. A
-//! current version is then *rewritten*: it is replaced by a new version with the same content.
+//! Healing in place does not work for an encrypted version, or if the list of its blocks is lost,
+//! too. A current version is then *rewritten*: it is replaced by a new version with the same
+//! content.
 
 use super::{
     content::compare_plain_file, copier::CopyTask, object::copy_version, pair::HealStep, parts,
@@ -14,7 +15,7 @@ use super::{
 use crate::{
     client::{S3Bucket, S3Request},
     transfer::{
-        model::version::{KeyPair, ListedVersion, ObjectFeatures, VersionInfo},
+        model::version::{KeyVersions, ListedVersion, ObjectFeatures, VersionInfo},
         read::{
             error::CopyError,
             inspect::{Inspection, Inspector, select_version},
@@ -22,6 +23,9 @@ use crate::{
         },
     },
 };
+
+/// The argument of `look_up_key` that lists older versions and delete markers, too.
+const WITH_ALL_VERSIONS: bool = true;
 
 /// The result of a step for one lost version.
 enum Healing {
@@ -35,20 +39,20 @@ enum Healing {
 /// current one.
 pub async fn heal_key(
     worker: &mut KeyWorker<'_>,
-    listed: &KeyPair,
+    listed: &KeyVersions,
     step: HealStep,
 ) -> Result<(), CopyError> {
     let pair = worker.pair;
     let key = &listed.key;
     let Some(target) = &pair.target else { return Ok(()) };
-    let versions = look_up_key(&mut worker.copier.target, target, key, true).await?;
+    let versions = look_up_key(&mut worker.copier.target, target, key, WITH_ALL_VERSIONS).await?;
     for id in listed.target.iter().map(|lost| &lost.id) {
         let lost = versions.iter().rfind(|version| id.is_none() || version.id == *id);
         // A client may have deleted the version since the cluster has reported it.
         let Some(lost) = lost.filter(|lost| !lost.is_marker) else { continue };
         let Some(content) = find_content(worker, key, &listed.source, lost).await? else {
             if step == HealStep::Find {
-                worker.omit_object("lost, and this folder lacks the content", key);
+                worker.record_difference("lost, and this folder lacks the content", key);
             }
             continue;
         };
@@ -68,7 +72,9 @@ pub async fn heal_key(
         };
         match healing {
             Healing::Healed => worker.record_finding(|tally| tally.healed.add(key)),
-            Healing::StillLost(reason) => worker.omit_object(format!("still lost: {reason}"), key),
+            Healing::StillLost(reason) => {
+                worker.record_difference(format!("still lost: {reason}"), key)
+            }
         }
     }
     Ok(())
@@ -152,7 +158,7 @@ async fn delete_replaced_version(
     key: &str,
     lost: &ListedVersion,
 ) -> Result<Healing, CopyError> {
-    let versions = look_up_key(&mut worker.copier.target, bucket, key, true).await?;
+    let versions = look_up_key(&mut worker.copier.target, bucket, key, WITH_ALL_VERSIONS).await?;
     if !versions.last().is_some_and(|current| current.id != lost.id && current.size == lost.size) {
         return Err(CopyError::TargetChanged);
     }

@@ -1,8 +1,9 @@
 //! Writes the planned settings of a bucket to the cluster.
 //!
-//! The cluster may still refuse a setting. That usually costs only the setting. But without its
-//! versioning, object lock or public access block, a bucket would lose versions, leave them
-//! unprotected or publish them. Such a bucket must get no objects.
+//! The cluster may still refuse a setting. Usually, the refusal is reported, and the transfer goes
+//! on without that setting. But without its versioning, object lock or public access block, a
+//! bucket would lose versions, leave them unprotected or publish them. Such a bucket must get no
+//! objects.
 
 use crate::{
     client::{S3Bucket, S3Connection, S3Request},
@@ -20,7 +21,9 @@ use crate::{
 pub fn write_settings(plan: &mut SettingsPlan, target: &S3Bucket) -> Result<(), String> {
     let mut connection = S3Connection::new(&target.store);
     for (kind, document) in std::mem::take(&mut plan.writes) {
-        // The cluster may have just refused a policy with a `Deny`.
+        // An earlier round of this loop may have failed to write a policy with a `Deny`. A public
+        // ACL or a website would then publish the objects which that `Deny` protects, so both are
+        // skipped.
         if plan.features.would_bypass_denial(kind) {
             continue;
         }
@@ -32,10 +35,15 @@ pub fn write_settings(plan: &mut SettingsPlan, target: &S3Bucket) -> Result<(), 
         }
         plan.notes.omit(refusal);
         let (POLICY, Some(policy)) = (kind, &document) else { continue };
-        // A cluster refuses conditions on the client's address unless it has `trusted_proxies`.
+        // The policy was refused, perhaps for a condition on the client's IP address or on TLS.
+        // Behind a reverse proxy, a node cannot judge these, so it accepts such conditions only if
+        // its option `trusted_proxies` says which proxies exist. The second attempt therefore uses
+        // a stricter policy without those conditions.
         let stricter = remove_connection_conditions(policy);
         if stricter.is_some_and(|stricter| write(Some(&stricter)).is_ok()) {
-            plan.notes.omit("policy: imported without the access that depends on this");
+            plan.notes.omit(
+                "policy: imported without the access that depends on the client's address or TLS",
+            );
         } else if has_deny(policy) {
             plan.notes.omit("no key gets permissions, because a Deny is not in force");
             plan.features.lacks_denial = true;

@@ -1,4 +1,5 @@
-//! Makes one key in the cluster equal to the source, or in a preview counts what that would take.
+//! Makes the versions of one object key in the cluster equal to those at the source. In a preview,
+//! it only counts the work that this would take.
 //!
 //! The `worker` has the connections, and the *tally* that counts what was found and done.
 //!
@@ -15,7 +16,7 @@ use super::{
     worker::KeyWorker,
 };
 use crate::transfer::{
-    model::version::{KeyPair, ListedVersion, ObjectFeatures, VersionInfo},
+    model::version::{KeyVersions, ListedVersion, ObjectFeatures, VersionInfo},
     plan::{
         attributes::{AttributePlan, plan_updates},
         versions::{Conflict, VersionMatch, find_conflict, match_versions},
@@ -35,7 +36,7 @@ const CLOCK_SLACK_MS: u64 = 2000;
 const SOURCE_CHANGES_MAX: u32 = 5;
 
 /// Handles one key, whose versions in both listings are given.
-pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), CopyError> {
+pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<(), CopyError> {
     let pair = worker.pair;
     if is_equal_in_listings(worker, listed) {
         worker.count_equal_version();
@@ -63,10 +64,10 @@ pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<()
     Err(CopyError::SourceChanged)
 }
 
-/// Whether the listings alone prove that a key is up to date, which saves two requests. That needs
-/// a source without tags, locks and ACLs: there, each change of an object gives it a new ETag or
-/// time.
-fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyPair) -> bool {
+/// Whether the listings alone prove that a key is up to date, which saves two requests. Such a
+/// proof needs a source without tags, locks and ACLs. Only in such a source, each change of an
+/// object gives it a new ETag or time.
+fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyVersions) -> bool {
     let ([source], [target]) = (&listed.source[..], &listed.target[..]) else { return false };
     worker.mode != SyncMode::Verify
         && !worker.pair.source_features.has_attributes
@@ -83,7 +84,7 @@ async fn look_up_source(
 }
 
 /// One attempt at the three steps of this module.
-async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), CopyError> {
+async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<(), CopyError> {
     let key = &listed.key;
     let Some(mut source) = inspect_source(worker, listed).await? else { return Ok(()) };
     let target = inspect_target(worker, listed).await?;
@@ -95,7 +96,7 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), Co
     let missing = &source[found.first_missing..];
     let needs_versioning = missing.len() > 1 || missing.iter().any(|it| it.listed.is_marker);
     if needs_versioning && !worker.pair.target_features.keeps_versions {
-        worker.omit_object("without older versions, because versioning is not enabled", key);
+        worker.record_difference("without older versions, because versioning is not enabled", key);
         let current = source.pop().filter(|current| !current.listed.is_marker);
         source = Vec::from_iter(current);
         found = match_versions(&source, &target);
@@ -104,10 +105,10 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), Co
         remove_new_acls(&mut source, &target, &found);
     }
     for loss in source.iter().flat_map(|version| &version.losses) {
-        worker.omit_object(loss, key);
+        worker.record_difference(loss, key);
     }
     for (original, copy) in &found.matched {
-        worker.tally.borrow_mut().has_met_copies = true;
+        worker.tally.borrow_mut().has_found_copies = true;
         sync_copy(worker, key, &source[*original], &target[*copy]).await?;
     }
 
@@ -119,8 +120,8 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), Co
     Ok(())
 }
 
-/// Makes each version of the source private, unless its copy in the target has the same ACL already.
-/// So no object gains access, and a copy with any other ACL counts as different.
+/// Makes each version of the source private, unless its copy in the target has the same ACL
+/// already. So no object gains access, and a copy with any other ACL counts as different.
 fn remove_new_acls(source: &mut [VersionInfo], target: &[VersionInfo], found: &VersionMatch) {
     let copies: BTreeMap<usize, usize> = found.matched.iter().copied().collect();
     for (position, version) in source.iter_mut().enumerate() {
@@ -147,14 +148,15 @@ fn admit_missing_versions(
         match conflict {
             Conflict::NewerInCluster => worker.record_finding(|tally| tally.newer.add(key)),
             Conflict::LacksOlderVersions => {
-                worker.omit_object("without older versions; --overwrite appends them all", key);
+                worker
+                    .record_difference("without older versions; --overwrite appends them all", key);
             }
         }
         return false;
     }
     let missing = &source[found.first_missing..];
-    if missing.iter().any(|version| worker.pair.access.withholds_version(key, version)) {
-        worker.omit_object(
+    if missing.iter().any(|version| worker.pair.access_review.withholds_version(key, version)) {
+        worker.record_difference(
             "not copied, because it would become public; see --to and --overwrite",
             key,
         );
@@ -200,7 +202,7 @@ async fn append_versions(
             tally.copied.add(key);
             tally.bytes += version.listed.size;
         });
-        count_publication(worker, key, &version);
+        count_public_version(worker, key, &version);
     }
     Ok(())
 }
@@ -223,28 +225,33 @@ fn remove_forbidden_acl(
     });
     let reason = if worker.pair.target_features.refuses_acls {
         "without its ACL, which the bucket's settings refuse"
-    } else if worker.pair.access.withholds_acls && !is_shared_already {
+    } else if worker.pair.access_review.withholds_acls && !is_shared_already {
         "without its public ACL; see --overwrite"
     } else {
         return;
     };
     version.attributes.acl = None;
-    worker.omit_object(reason, key);
+    worker.record_difference(reason, key);
 }
 
-/// Counts a restored version if the public has access to it, so that the preview can name it.
-fn count_publication(worker: &mut KeyWorker<'_>, key: &str, version: &VersionInfo) {
-    if worker.pair.access.publishes_version(key, version) {
-        worker.record_finding(|tally| tally.published.add(key));
-        if worker.pair.access.exposes_version(key, version) {
-            worker.record_finding(|tally| tally.exposed.add(key));
+/// Counts a restored version if the public has access to it afterwards, so that the preview can
+/// list the version.
+///
+/// A second count has only the versions whose access the restore widens: those with a public ACL,
+/// and those that were less public in the backup. A page that returns into its own website is
+/// public afterwards, but is not in the second count.
+fn count_public_version(worker: &mut KeyWorker<'_>, key: &str, version: &VersionInfo) {
+    if worker.pair.access_review.is_public_afterwards(key, version) {
+        worker.record_finding(|tally| tally.public_afterwards.add(key));
+        if worker.pair.access_review.widens_access(key, version) {
+            worker.record_finding(|tally| tally.with_wider_access.add(key));
         }
     }
 }
 
 /// Counts the versions that only the cluster has. A transfer never deletes them. `appends` tells
-/// whether the key gets a new version; without versioning, that replaces the current one, which
-/// then does not count.
+/// whether the key gets a new version; without versioning, the new version replaces the current
+/// one, so the current one is not counted.
 fn count_extra_versions(
     worker: &mut KeyWorker<'_>,
     key: &str,
@@ -269,10 +276,10 @@ fn count_extra_versions(
 }
 
 /// Reads the source's versions of a key, and leaves out those that cannot be copied. Returns `None`
-/// if the current version is among these, because an older one must not take its place.
+/// if the current version cannot be copied, because an older one must not take its place.
 async fn inspect_source(
     worker: &mut KeyWorker<'_>,
-    listed: &KeyPair,
+    listed: &KeyVersions,
 ) -> Result<Option<Vec<VersionInfo>>, CopyError> {
     let pair = worker.pair;
     let key = &listed.key;
@@ -298,7 +305,7 @@ async fn inspect_source(
             }
             Inspection::Unreadable(reason) => reason,
         };
-        worker.omit_object(format!("not copied: {obstacle}"), key);
+        worker.record_difference(format!("not copied: {obstacle}"), key);
         if number == listed.source.len() {
             return Ok(None);
         }
@@ -306,12 +313,13 @@ async fn inspect_source(
     Ok(Some(versions))
 }
 
-/// Why the cluster cannot store a version. `can_encrypt` tells whether it has a key for SSE-S3.
+/// Why the cluster cannot store a version. `can_encrypt` tells whether the cluster has an
+/// encryption key for SSE-S3.
 fn find_obstacle(version: &VersionInfo, can_encrypt: bool) -> Option<String> {
     if version.encryption.is_some() && !can_encrypt {
         Some("encrypted, but the cluster has no encryption_key".to_owned())
-    } else if version.is_backed_up() {
-        // Mews has stored this metadata before.
+    } else if version.is_from_backup() {
+        // The version comes from a Mews store, so its metadata is within the limits of Mews.
         None
     } else {
         version.find_obstacle()
@@ -334,7 +342,7 @@ fn remove_unsupported_lock(mut version: VersionInfo, has_object_lock: bool) -> V
 /// with.
 async fn inspect_target(
     worker: &mut KeyWorker<'_>,
-    listed: &KeyPair,
+    listed: &KeyVersions,
 ) -> Result<Vec<VersionInfo>, CopyError> {
     let pair = worker.pair;
     let mut versions = Vec::new();
@@ -365,14 +373,19 @@ async fn sync_copy(
     copy: &VersionInfo,
 ) -> Result<(), CopyError> {
     let pair = worker.pair;
-    // An interrupted restore may have left a placeholder lock on a copy, which must be corrected.
-    // But an upload sets the ACL at once. So a copy with another ACL was changed by its owner, and
-    // is left alone.
+    // A restore uploads an unlocked version with a short lock, so that the version escapes the
+    // bucket's default retention, and then removes that lock. An interrupted restore may have left
+    // the short lock behind. So in a bucket that a restore has not finished, the attributes are
+    // corrected even without `--overwrite`. The exception is a copy with another ACL: the upload
+    // has set the right ACL at once, so the owner must have changed it since.
     let is_half_restored = pair.is_unfinished && source.attributes.acl == copy.attributes.acl;
     let overwrites = worker.options.overwrite || is_half_restored;
-    if source.is_backed_up() && !overwrites && source.attributes != copy.attributes {
+    if source.is_from_backup() && !overwrites && source.attributes != copy.attributes {
         // A backup shows the past, so the attributes in the cluster are the later decision.
-        worker.omit_object("with other tags, locks or ACL in the cluster; see --overwrite", key);
+        worker.record_difference(
+            "with other tags, locks or ACL in the cluster; see --overwrite",
+            key,
+        );
         return Ok(());
     }
     let mut plan = AttributePlan::default();
@@ -381,7 +394,7 @@ async fn sync_copy(
     }
     if plan.stays_different {
         let reason = "with more tags or locks in the cluster, or another ACL; see --overwrite";
-        worker.omit_object(reason, key);
+        worker.record_difference(reason, key);
     }
     if worker.mode == SyncMode::Copy {
         for update in &plan.updates {
@@ -390,11 +403,11 @@ async fn sync_copy(
     }
     let updates_acl = plan.updates.iter().any(|update| update.parameter == "acl");
     if updates_acl && source.attributes.acl.is_some() {
-        count_publication(worker, key, source);
+        count_public_version(worker, key, source);
     }
     let reads_content = worker.mode == SyncMode::Verify && !source.listed.is_marker;
     if reads_content && !has_equal_content(&mut worker.copier, key, source, copy).await? {
-        worker.omit_object("with another content in the cluster", key);
+        worker.record_difference("with another content in the cluster", key);
     } else if !plan.updates.is_empty() {
         worker.record_finding(|tally| tally.updated.add(key));
     } else if !plan.stays_different {

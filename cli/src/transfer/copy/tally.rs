@@ -53,15 +53,15 @@ pub struct Tally {
     /// The objects that the cluster has already, and that only get other tags, locks or ACLs.
     pub updated: KeySample,
     /// The copied and updated objects to which the public has access afterwards.
-    pub published: KeySample,
-    /// The published objects that get a public ACL, or become more public than they were in the
-    /// backup.
-    pub exposed: KeySample,
+    pub public_afterwards: KeySample,
+    /// The part of `public_afterwards` for which the restore widens access: objects that get a
+    /// public ACL, or become more public than they were in the backup.
+    pub with_wider_access: KeySample,
     /// The objects whose data the cluster had lost, and gets back.
     pub healed: KeySample,
     /// Whether the cluster already has any version of the source. Only then does a restore ask the
     /// cluster for lost data, because an object with lost data looks equal in a comparison.
-    pub has_met_copies: bool,
+    pub has_found_copies: bool,
     /// The objects that stay, because a client has written them in the cluster later than the
     /// source has.
     pub newer: KeySample,
@@ -75,8 +75,8 @@ pub struct Tally {
     pub orphaned: KeySample,
     /// Copies whose ETag differs from that of the source.
     pub new_etags: KeySample,
-    /// The objects that stay different from the source, by the reason. No reason contains a key, so
-    /// the map stays small.
+    /// The objects that stay different from the source, by the reason. No reason contains an object
+    /// key, so the map stays small.
     pub omitted: BTreeMap<String, KeySample>,
     pub failed: u64,
     /// The descriptions of the first failures. `failed` counts all.

@@ -1,8 +1,8 @@
-//! Works through all keys of one bucket, several at a time.
+//! Works through all object keys of one bucket, several at a time.
 //!
 //! One task reads the listings, and feeds the keys to the *workers*, which are tasks on the same
-//! thread. A key that fails costs only itself. The walk gives up only if a bucket no longer
-//! answers.
+//! thread. If one key fails, the walk reports it and goes on. The walk gives up only if a bucket no
+//! longer answers.
 //!
 //! A transfer walks each bucket twice: for the preview, and then to copy. The preview remembers the
 //! keys that differ, so that the second walk need not compare everything again.
@@ -23,18 +23,19 @@ use super::{
 use crate::{
     client::{S3Bucket, S3Connection, S3Request},
     transfer::{
-        model::{options::TransferOptions, version::KeyPair},
+        model::{options::TransferOptions, version::KeyVersions},
         read::{comparison::Comparison, error::CopyError, listing::is_store_down},
     },
 };
 
-/// How many differing versions the previews of all buckets may remember together. That takes 120 MB
-/// with the longest keys, and usually a tenth. A bucket whose differences do not fit is compared
-/// again.
+/// How many differing versions the previews of all buckets may remember together. So many versions
+/// take 120 MB of memory with the longest keys, and usually a tenth of that. A bucket whose
+/// differences do not fit is compared again.
 pub const CACHED_VERSIONS_MAX: usize = 100_000;
 
-/// A remembered version from a folder counts as this many from a store, because it has all its
-/// metadata.
+/// For [`CACHED_VERSIONS_MAX`], a version from a backup or an ordinary folder counts this many
+/// times. It carries all its metadata, so it takes more memory than a version from a store's
+/// listing.
 const FILE_VERSION_WEIGHT: usize = 10;
 
 /// How a walk has ended.
@@ -55,7 +56,7 @@ pub enum WalkEnd {
 pub struct BucketDiff {
     pub tally: Tally,
     /// After a preview: all keys that need work or a note. `None` if that list would be incomplete.
-    pub pending: Option<Vec<KeyPair>>,
+    pub pending: Option<Vec<KeyVersions>>,
     pub end: WalkEnd,
 }
 
@@ -72,7 +73,7 @@ pub struct BucketWalk<'a> {
 #[derive(Default)]
 struct WalkState {
     tally: RefCell<Tally>,
-    pending: RefCell<Option<Vec<KeyPair>>>,
+    pending: RefCell<Option<Vec<KeyVersions>>>,
     /// Anything but `Complete` stops all workers.
     end: Cell<WalkEnd>,
 }
@@ -80,7 +81,7 @@ struct WalkState {
 impl BucketWalk<'_> {
     /// Handles the given keys, or without them all keys of both sides. It shows its progress
     /// meanwhile.
-    pub fn walk_keys(&self, keys: Option<Vec<KeyPair>>) -> BucketDiff {
+    pub fn walk_keys(&self, keys: Option<Vec<KeyVersions>>) -> BucketDiff {
         let state = WalkState::default();
         if self.mode == SyncMode::Preview {
             state.pending.replace(Some(Vec::new()));
@@ -97,8 +98,10 @@ impl BucketWalk<'_> {
         }
         if let Err(reason) = listed {
             diff.tally.record_failure(format!("bucket {}: {reason}", self.pair.name));
-            // A store may list the rest next time. A damaged folder never will, so its walk counts
-            // as complete. Otherwise, its bucket would stay unfinished for ever.
+            // The listing has failed. Another store may list the remaining keys when the command is
+            // repeated, so its walk counts as aborted. A damaged backup never will, so its walk
+            // counts as complete. Otherwise, the restore would never give the bucket its last
+            // settings.
             if self.pair.source.as_store().is_some() {
                 diff.end = diff.end.max(WalkEnd::Aborted);
             }
@@ -107,7 +110,7 @@ impl BucketWalk<'_> {
     }
 
     /// Runs the listing and the workers until all have ended. Returns the error of the listing.
-    fn run_tasks(&self, keys: Option<Vec<KeyPair>>, state: &WalkState) -> Result<(), String> {
+    fn run_tasks(&self, keys: Option<Vec<KeyVersions>>, state: &WalkState) -> Result<(), String> {
         // The queue holds one key for each worker, so that the workers have work while a page is
         // listed.
         let (sender, receiver) = channel::bounded(self.options.connections);
@@ -131,8 +134,8 @@ impl BucketWalk<'_> {
     /// counted.
     async fn queue_keys(
         &self,
-        keys: Option<Vec<KeyPair>>,
-        sender: channel::Sender<KeyPair>,
+        keys: Option<Vec<KeyVersions>>,
+        sender: channel::Sender<KeyVersions>,
         state: &WalkState,
     ) -> Result<(), String> {
         let BucketPair { name, source, target, lists_versions, .. } = self.pair;
@@ -141,7 +144,7 @@ impl BucketWalk<'_> {
         loop {
             let next = match &mut keys {
                 Some(keys) => keys.next(),
-                None => comparison.next_pair().await?,
+                None => comparison.next_key_versions().await?,
             };
             let Some(listed) = next else { return Ok(()) };
             if self.options.excludes(&format!("{name}/{}", listed.key)) {
@@ -154,7 +157,7 @@ impl BucketWalk<'_> {
     }
 
     /// Handles keys from the queue, until the queue ends or the walk gives up.
-    async fn run_worker(&self, keys: channel::Receiver<KeyPair>, state: &WalkState) {
+    async fn run_worker(&self, keys: channel::Receiver<KeyVersions>, state: &WalkState) {
         let Self { pair, options, mode, progress, .. } = *self;
         let copier = Copier::new(pair, progress, options.ignore_etags);
         let mut worker =
@@ -207,7 +210,7 @@ impl BucketWalk<'_> {
 
     /// Remembers a differing key for the second walk. If memory runs out, the whole list is
     /// dropped.
-    fn remember_key(&self, listed: KeyPair, state: &WalkState) {
+    fn remember_key(&self, listed: KeyVersions, state: &WalkState) {
         let weight = if self.pair.source.as_store().is_some() { 1 } else { FILE_VERSION_WEIGHT };
         let size = weight * listed.source.len() + listed.target.len();
         let mut pending = state.pending.borrow_mut();

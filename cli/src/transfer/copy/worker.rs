@@ -1,4 +1,4 @@
-//! The state of one of the tasks that work through the keys of a bucket at the same time.
+//! The state of one of the tasks that work through the object keys of a bucket at the same time.
 
 use std::cell::RefCell;
 
@@ -28,8 +28,9 @@ impl KeyWorker<'_> {
         count(&mut self.tally.borrow_mut());
     }
 
-    /// Counts a key that stays different from the source, for this reason.
-    pub fn omit_object(&mut self, reason: impl Into<String>, key: &str) {
+    /// Records that an object stays different from the source, for this reason. The object may be
+    /// left out, or be copied without some property. Either makes the exit code 1.
+    pub fn record_difference(&mut self, reason: impl Into<String>, key: &str) {
         self.record_finding(|tally| tally.omit(reason, key));
     }
 

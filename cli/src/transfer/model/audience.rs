@@ -1,8 +1,8 @@
 //! Works out what the public may do in a bucket, and compares two such *audiences*.
 //!
-//! A restore needs that to keep private objects private. Say that `passport.jpg` was backed up
-//! while its bucket was private, and was deleted before the bucket became a website. Restoring that
-//! object into the bucket would publish it.
+//! A restore needs this comparison to keep private objects private. Say that `passport.jpg` was
+//! backed up while its bucket was private, and was deleted before the bucket became a website.
+//! Restoring that object into the bucket would publish it.
 //!
 //! The analysis errs towards "public": for example, each condition of a policy counts as met.
 
@@ -118,8 +118,9 @@ impl Audience {
             // The removed `Deny` may have protected this key from all earlier openings.
             return self.opens_key(key);
         }
-        // If everybody could read the object, no opening reveals more. An ACL or a statement may
-        // have allowed less, so it only covers the very same opening.
+        // A public prefix or a website has let everybody read the object, so no new opening reveals
+        // more. An ACL or a policy statement may have allowed less than reading. So such an old
+        // opening covers a new one only if the two are identical.
         let covers = |old: &Opening, new: &Opening| {
             matches!(old.way, Way::Prefix | Way::Website) || old.way == new.way
         };

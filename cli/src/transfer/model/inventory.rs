@@ -1,7 +1,8 @@
 //! An *inventory* describes the access keys and buckets of a store, without the objects.
 //!
-//! A transfer has two: one of the source, which is another store or a folder, and one of the
-//! cluster. Each kind of source builds its inventory, so the plan needs to know none of them.
+//! A transfer has two: one of the source, which is another store, a backup or an ordinary folder,
+//! and one of the cluster. Each kind of source builds its inventory, so the plan needs to know none
+//! of them.
 
 use std::rc::Rc;
 
@@ -52,8 +53,8 @@ impl Purpose {
 pub struct Inventory {
     pub keys: Vec<InventoryKey>,
     pub buckets: Vec<InventoryBucket>,
-    /// Whether the inventory has all keys, permissions and quotas. The S3 API alone shows none of
-    /// them, and what is merely unknown must not be revoked in the cluster.
+    /// Whether the inventory has all access keys, permissions and quotas. The S3 API alone shows
+    /// none of them, and what is merely unknown must not be revoked in the cluster.
     pub is_complete: bool,
     pub purpose: Purpose,
     pub notes: Notes,
@@ -71,7 +72,8 @@ pub struct InventoryKey {
     pub expiration: Option<String>,
     /// Why the store refuses all requests of this key, such as "it has expired".
     pub disabled_reason: Option<String>,
-    /// Why a key from a backup may have been replaced or deleted since. Such a key is not restored.
+    /// Why an access key from a backup may have been rotated or deleted since. Such an access key
+    /// is not restored.
     pub doubt: Option<String>,
     pub notes: Notes,
 }
@@ -97,8 +99,8 @@ pub enum Treatment {
     /// it, so it gets all settings, permissions and public access of the backup.
     Create,
     /// An interrupted restore has created the bucket, and has given it its permissions. The owner
-    /// may have withdrawn some since. So only the objects, and the settings that wait for them,
-    /// follow.
+    /// may have withdrawn some permissions since, so none is given again. The bucket only gets its
+    /// remaining objects, and the settings that must be written after the objects.
     Finish,
 }
 
@@ -130,15 +132,15 @@ pub struct InventoryBucket {
     /// CORS. Such a setting and its notes apply only if the cluster's bucket has no setting of that
     /// kind.
     pub default_settings: Vec<(SettingKind, Notes)>,
-    /// The IDs of the source's keys that could not be read. Their access in the cluster stays as it
-    /// is.
+    /// The IDs of the source's access keys that could not be read. Their permissions in the cluster
+    /// stay as they are.
     pub unreadable_keys: Rc<[String]>,
     pub features: ObjectFeatures,
     /// The number of objects, if the store tells it.
     pub objects: Option<u64>,
-    /// Where to read the objects. `None` if no key may read them.
-    pub access: Option<ObjectSource>,
-    /// Whether the key in `access` owns the bucket, and so may read its settings.
+    /// Where to read the objects. `None` if no access key may read them.
+    pub object_source: Option<ObjectSource>,
+    /// Whether the access key in `object_source` owns the bucket, and so may read its settings.
     pub has_owner_access: bool,
     pub treatment: Treatment,
     /// How public the objects were in the backup; a restore must not make them more public. `None`
@@ -172,9 +174,10 @@ impl InventoryBucket {
         if self.aliases.is_empty() { vec![self.name_by_id()] } else { self.aliases.clone() }
     }
 
-    /// Whether the objects come from a folder, so that the command is a restore.
+    /// Whether the objects come from a backup or an ordinary folder, so that the command is a
+    /// restore.
     pub fn is_from_files(&self) -> bool {
-        matches!(self.access, Some(ObjectSource::Files(_)))
+        matches!(self.object_source, Some(ObjectSource::Files(_)))
     }
 
     /// Whether the bucket has objects, or may have some because their number is unknown.
@@ -241,6 +244,11 @@ impl InventoryBucket {
             grant.permissions = Permissions::NONE;
             grant.prefixes = Vec::new();
         }
+    }
+
+    /// Removes the permissions of all access keys. Their local aliases stay.
+    pub fn withhold_all_grants(&mut self) {
+        self.withhold_grants(|_| true);
     }
 
     /// Makes the bucket ignore public ACLs. Garage and MinIO accept `public-read` on an upload, but

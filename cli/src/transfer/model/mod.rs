@@ -1,4 +1,5 @@
-//! The data that a transfer works on: keys, buckets, settings and versions. Nothing here does IO.
+//! The data that a transfer works on: access keys, buckets, settings and versions. Nothing here
+//! does IO.
 
 pub mod attributes;
 pub mod audience;

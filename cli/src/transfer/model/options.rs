@@ -11,7 +11,7 @@ pub struct TransferOptions {
     pub exclude: Vec<String>,
     /// The S3 endpoint of the cluster, if an import must not ask the Admin API for it.
     pub endpoint: Option<String>,
-    /// The number of keys that are copied at the same time.
+    /// The number of objects that are copied at the same time.
     pub connections: usize,
     /// Only show what would change.
     pub diff: bool,

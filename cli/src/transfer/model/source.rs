@@ -1,4 +1,5 @@
-//! The place from which the objects of a bucket come: another S3 store, or a folder.
+//! The place from which the objects of a bucket come: another S3 store, or files on a disk. The
+//! files are a backup, or an ordinary folder.
 
 use std::{path::PathBuf, rc::Rc};
 
@@ -21,7 +22,8 @@ impl ObjectSource {
         }
     }
 
-    /// Only the keys with this prefix are transferred. An import from a store takes all keys.
+    /// Only the object keys with this prefix are transferred. An import from a store takes all
+    /// objects.
     pub fn prefix(&self) -> &str {
         match self {
             Self::Store(_) => "",

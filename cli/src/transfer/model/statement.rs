@@ -34,7 +34,7 @@ pub fn is_for_everybody(statement: &Value) -> bool {
     principal == "*" || list_texts(&principal["AWS"]).iter().any(|name| name == "*")
 }
 
-/// Whether a policy names the access key with this ID, as a principal or in a condition.
+/// Whether a policy mentions the access key with this ID, as a principal or in a condition.
 pub fn names_key(document: &str, key: &str) -> bool {
     let suffix = format!(":user/{key}");
     parse_statements(document).iter().any(|statement| has_text_with_suffix(statement, &suffix))

@@ -1,7 +1,7 @@
 //! One version of an object, at the source or in the cluster, and when two versions count as equal.
 //!
-//! A copy gets a new version ID and a new time, so neither can tell whether the cluster has a
-//! version already. The size, the ETag and the metadata decide that.
+//! A copy gets a new version ID and a new time, so neither shows whether the cluster has a version
+//! already. The size, the ETag and the metadata are compared instead.
 
 use std::{collections::BTreeMap, path::PathBuf, rc::Rc};
 
@@ -38,7 +38,7 @@ pub struct ObjectFeatures {
     pub drops_locks: bool,
 }
 
-/// A version that comes from a folder.
+/// A version that comes from a file: in a backup, or in an ordinary folder that the user uploads.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SourceFile {
     /// The entry in the backup's catalog. For an ordinary folder, an entry is made up from the
@@ -46,8 +46,8 @@ pub struct SourceFile {
     pub entry: Entry,
     /// The file with the content. `None` for an empty folder, a delete marker or a missing content.
     pub path: Option<PathBuf>,
-    /// Whether the folder is a backup. The file of an ordinary folder has no ETag.
-    pub is_backed_up: bool,
+    /// Whether the file is in a backup. The file of an ordinary folder has no ETag.
+    pub is_from_backup: bool,
 }
 
 /// What a listing tells about a version or a delete marker.
@@ -61,13 +61,14 @@ pub struct ListedVersion {
     /// The ETag, without quotes.
     pub etag: String,
     pub modified: Timestamp,
-    /// The file of this version, if it comes from a folder.
+    /// The file of this version, if it comes from a backup or an ordinary folder.
     pub file: Option<Rc<SourceFile>>,
 }
 
-/// The versions of one key at the source and in the cluster, each the oldest first.
+/// The versions of one object key at the source, and in the cluster (`target`). Both lists begin
+/// with the oldest version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyPair {
+pub struct KeyVersions {
     pub key: String,
     pub source: Vec<ListedVersion>,
     pub target: Vec<ListedVersion>,
@@ -132,13 +133,13 @@ impl VersionInfo {
     }
 
     /// Whether this version comes from a backup.
-    pub fn is_backed_up(&self) -> bool {
-        self.listed.file.as_ref().is_some_and(|file| file.is_backed_up)
+    pub fn is_from_backup(&self) -> bool {
+        self.listed.file.as_ref().is_some_and(|file| file.is_from_backup)
     }
 
     /// Whether this version is a file of an ordinary folder.
     pub fn is_plain_file(&self) -> bool {
-        self.listed.file.is_some() && !self.is_backed_up()
+        self.listed.file.is_some() && !self.is_from_backup()
     }
 
     /// Whether the ETag cannot verify the content, because the version is encrypted with KMS.

@@ -46,10 +46,10 @@ impl AccessReview {
         !self.may_exceed_limit && self.exceeds_limit(key, version)
     }
 
-    /// Whether restoring a version is a decision about access: the version brings a public ACL
-    /// along, or becomes more public than it was. Restoring the pages of a website into that
-    /// website is neither.
-    pub fn exposes_version(&self, key: &str, version: &VersionInfo) -> bool {
+    /// Whether restoring a version widens access: the version brings a public ACL along, or becomes
+    /// more public than it was in the backup. A page that returns into its own website is public
+    /// afterwards, but widens nothing.
+    pub fn widens_access(&self, key: &str, version: &VersionInfo) -> bool {
         version.attributes.acl.is_some() || self.exceeds_limit(key, version)
     }
 
@@ -65,7 +65,7 @@ impl AccessReview {
     }
 
     /// Whether the public has access to a version after the restore: by its ACL, or by its bucket.
-    pub fn publishes_version(&self, key: &str, version: &VersionInfo) -> bool {
+    pub fn is_public_afterwards(&self, key: &str, version: &VersionInfo) -> bool {
         let Some(outcome) = &self.outcome else { return false };
         let has_effective_acl = version.attributes.acl.is_some() && !outcome.ignores_acls;
         !version.listed.is_marker && (has_effective_acl || outcome.opens_key(key))
@@ -98,8 +98,9 @@ pub fn review_plan(
     pairs.into_iter().map(|(bucket, existing)| review_bucket(plan, bucket, existing)).collect()
 }
 
-/// Whether a change could give back access that somebody has taken away since the backup. That is
-/// impossible for a key that the cluster lacks, and for a bucket that is not in use.
+/// Whether a change could give back access that somebody has taken away since the backup. Nobody
+/// can have taken access away from an access key that the cluster lacks, or from a bucket that is
+/// not in use.
 fn may_undo_decision(
     change: &Change,
     buckets_in_use: &BTreeSet<String>,
@@ -108,8 +109,8 @@ fn may_undo_decision(
     let is_known = |id: &String| target.keys.iter().any(|key| key.id == *id);
     match change {
         Change::Allow(access) => buckets_in_use.contains(&access.bucket) && is_known(&access.key),
-        // A global alias, which has no key, is also an address at which the public finds the
-        // bucket.
+        // A global alias, which belongs to no access key, is also an address at which the public
+        // finds the bucket.
         Change::Alias { bucket, key, .. } => key.is_none() && buckets_in_use.contains(bucket),
         Change::Public { bucket, .. } | Change::Website { bucket, .. } => {
             buckets_in_use.contains(bucket)
@@ -173,14 +174,17 @@ fn predict_audience(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{admin::change::KeyAccess, transfer::model::inventory::InventoryKey};
+    use crate::{
+        admin::change::KeyAccess,
+        transfer::model::{grant::Permissions, inventory::InventoryKey},
+    };
 
     #[test]
     fn only_known_keys_and_buckets_in_use_have_decisions_to_undo() {
         let known = InventoryKey { id: "known".to_owned(), ..InventoryKey::default() };
         let cluster = Inventory { keys: vec![known], ..Inventory::default() };
         let allow = |bucket: &str, key: &str| {
-            let permissions = [true; 3];
+            let permissions = Permissions::ALL.into();
             Change::Allow(KeyAccess {
                 bucket: bucket.into(),
                 key: key.into(),

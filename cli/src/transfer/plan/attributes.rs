@@ -1,4 +1,5 @@
-//! Decides how the tags, the lock and the ACL of a copy follow those of its original.
+//! Decides which tags, locks and ACLs of a copy in the cluster are changed to match its original at
+//! the source.
 //!
 //! A change that only adds or protects is always made: a new tag, a longer retention, a private
 //! ACL. The opposite changes need `--overwrite`, because a client of the cluster may have set the
@@ -67,8 +68,8 @@ pub struct AttributePlan {
 }
 
 impl AttributePlan {
-    /// Plans the update of a differing attribute if that `is_allowed`. Otherwise, the difference
-    /// stays.
+    /// Plans the update of a differing attribute if `is_allowed` is set. Otherwise, notes that the
+    /// attribute stays different.
     fn add_update(&mut self, update: AttributeUpdate, is_allowed: bool) {
         if is_allowed {
             self.updates.push(update);

@@ -1,8 +1,9 @@
-//! Compares the keys and buckets of the source with those of the cluster, and plans the changes.
+//! Compares the access keys and buckets of the source with those of the cluster, and plans the
+//! changes.
 //!
-//! An *inventory* lists the keys and buckets of a store, and a *grant* is what one key may do in
-//! one bucket. Whatever the cluster lacks is added: buckets, names and permissions. Taking
-//! something away, or changing the limits of a bucket that is in use, needs `--overwrite`. A
+//! An *inventory* lists the access keys and buckets of a store, and a *grant* is what one access
+//! key may do in one bucket. Whatever the cluster lacks is added: buckets, names and permissions.
+//! Taking something away, or changing the limits of a bucket that is in use, needs `--overwrite`. A
 //! restore reviews this plan afterwards, and takes out the additions that would give somebody
 //! access.
 
@@ -22,7 +23,7 @@ use crate::{
 /// Plans the transfer of `source` into the cluster, whose inventory is `target`.
 ///
 /// An import also finishes the policy of each bucket in `source` here, because a policy may only
-/// name the keys that are transferred.
+/// mention the access keys that are transferred.
 pub fn plan_changes(source: &mut Inventory, target: &Inventory, overwrites: bool) -> TransferPlan {
     let mut plan = TransferPlan { notes: source.notes.clone(), overwrites, ..Default::default() };
     let mut usable_keys = Vec::new();
@@ -63,9 +64,10 @@ pub fn plan_changes(source: &mut Inventory, target: &Inventory, overwrites: bool
 
 /// The position of the cluster's bucket that a bucket of the source goes into. `None` if it is new.
 ///
-/// A bucket from a backup is first sought by its ID, because it may have been renamed since. Then
-/// follow its global aliases, and the marks of an interrupted restore. Only a bucket without a
-/// global alias is sought by its local aliases.
+/// A bucket from a backup is first sought by its ID, because it may have been renamed since. Next,
+/// it is sought by its global aliases, and by the temporary aliases (*marks*) that an interrupted
+/// restore gives its new buckets. Only a bucket without a global alias is sought by its local
+/// aliases.
 pub fn find_target_bucket(bucket: &InventoryBucket, target: &Inventory) -> Option<usize> {
     let mut aliases = bucket.aliases.clone();
     if bucket.is_from_files() {
@@ -225,8 +227,10 @@ impl<'a> BucketPlanner<'a> {
     fn plan_permissions(&mut self) {
         for grant in self.list_usable_grants() {
             let mut granted = self.existing.and_then(|existing| existing.find_grant(&grant.key));
-            // Revoking a permission also revokes it for all longer prefixes. So if `--overwrite`
-            // may revoke something from this key, all its permissions are given again afterwards.
+            // With `--overwrite`, the plan may revoke a permission that this access key has only in
+            // the cluster. Revoking a permission also revokes it for all longer prefixes, even for
+            // those that the source allows. So the key is treated as having no permissions, and the
+            // plan gives it all those of the source again.
             let has_excess =
                 granted.is_some_and(|old| !subtract_grant(old, Some(grant)).is_empty());
             if self.plan.overwrites && has_excess && !grant.prefixes.is_empty() {
@@ -259,7 +263,8 @@ impl<'a> BucketPlanner<'a> {
     }
 
     /// Plans to revoke the permissions that an imported key has in the cluster, but no longer at
-    /// the source. The access of a key that the source does not know is only named.
+    /// the source. If the source does not know an access key at all, its permissions are reported,
+    /// but not revoked.
     fn plan_revocations(&mut self, existing: &InventoryBucket) {
         let name = self.bucket.name();
         for grant in &existing.grants {

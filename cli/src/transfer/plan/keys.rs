@@ -1,7 +1,8 @@
 //! Decides what happens to each access key of the source.
 //!
 //! A key is only transferred if it is safe to use. The secret of a key in the cluster is never
-//! replaced, and a key that the source refuses does not come to life in the cluster.
+//! replaced, and a key that is disabled or expired at the source does not become usable in the
+//! cluster.
 
 use mews_base::date;
 

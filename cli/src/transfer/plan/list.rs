@@ -1,8 +1,9 @@
-//! The plan of a transfer: the changes to keys and buckets, and the differences that will remain.
+//! The plan of a transfer: the changes to access keys and buckets, and the differences that will
+//! remain.
 //!
 //! The cluster may have been changed on purpose since the last import or the backup. So a change
-//! that could undo such a decision is only planned with `--overwrite`. Without it, the plan names
-//! the difference.
+//! that could undo such a decision is only planned with `--overwrite`. Without that flag, the plan
+//! only reports the difference.
 
 use crate::{
     admin::change::{Change, Dialect},
@@ -35,12 +36,14 @@ impl Destination {
 
 #[derive(Default)]
 pub struct TransferPlan {
-    /// The changes name each bucket as the source does, and each access key by its ID.
+    /// The changes refer to each bucket by its name at the source, and to each access key by its
+    /// ID.
     pub changes: Vec<Change>,
     pub notes: Notes,
     /// The destination of each bucket of the source, in the order of the source's inventory.
     pub destinations: Vec<Destination>,
-    /// Whether `--overwrite` applies to keys, settings and access.
+    /// Whether `--overwrite` applies to access keys, settings and permissions. With
+    /// `--objects-only`, it applies only to objects.
     pub overwrites: bool,
 }
 

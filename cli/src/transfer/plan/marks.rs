@@ -36,8 +36,8 @@ pub fn add_mark(bucket: &str, mark: String) -> Change {
 }
 
 /// Rewrites the creation of a bucket, so that the bucket is created under a mark, and gets its real
-/// name last. After an interruption at any point, it is still marked. Other changes stay as they
-/// are.
+/// name last. So after an interruption at any point, the bucket has a mark. Other changes stay as
+/// they are.
 pub fn mark_creation(change: &Change) -> Vec<Change> {
     let Change::MakeBucket { bucket, alias, key } = change.clone() else {
         return vec![change.clone()];

@@ -1,10 +1,14 @@
 //! Builds the policy that an imported bucket gets in the cluster.
 //!
 //! If the source has a policy for the bucket, that one is taken over as far as Mews can enforce it.
-//! Otherwise, a policy is *generated* from the rights of single keys, as for the users of MinIO.
+//! Otherwise, a policy is *generated* from the rights of single access keys, as for the users of
+//! MinIO.
 //!
 //! Where something cannot be carried over, the result allows less: an `Allow` is left out, and a
-//! `Deny` that cannot be imported closes the bucket.
+//! `Deny` that cannot be imported closes the bucket to everybody.
+//!
+//! The nodes' option `trusted_proxies` lists the reverse proxies in front of them. Without that
+//! option, a node cannot know a client's real address, and refuses policies that depend on it.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +24,8 @@ use crate::transfer::model::{
     statement::{ARN_PREFIX, is_for_everybody, list_texts, parse_statements},
 };
 
-/// Followed by the ID of an access key, this names that key as a principal.
+/// Followed by the ID of an access key, this text is the principal that stands for that access key
+/// in a policy.
 const USER_PREFIX: &str = "arn:aws:iam:::user/";
 
 /// Whether two policies differ only in white space and in the order of lists, which MinIO does not
@@ -83,7 +88,8 @@ pub fn remove_connection_conditions(document: &str) -> Option<String> {
     statements.retain(|it| it["Effect"] == "Deny" || !depends_on_connection(it));
     for statement in statements.iter_mut().filter(|it| depends_on_connection(it)) {
         statement.as_object_mut()?.remove("Condition");
-        // The condition that limits a statement to unsigned requests must stay.
+        // The removal has also dropped the condition that limits the statement to unsigned
+        // requests, so that condition is added again.
         if statement["Principal"] == "*" {
             limit_to_anonymous(statement);
         }
@@ -129,17 +135,17 @@ fn merge_statements(statements: &[KeyStatement]) -> Vec<Value> {
 }
 
 /// Sets the final policy of an imported bucket. `keys` are the IDs of the access keys that the
-/// cluster gets or has; the policy may name no others.
+/// cluster gets or has; the policy may mention no other access keys.
 pub fn finish_policy(bucket: &mut InventoryBucket, keys: &[&str]) {
     let document = match bucket.find_setting(POLICY).map(str::to_owned) {
         Some(own) => convert_own_policy(bucket, &own, keys),
         None => generate_policy(bucket, keys),
     };
-    if let Some(document) = &document {
-        let needs_proxies = check_policy(document, &bucket.list_policy_names()) == Ok(true);
-        if needs_proxies {
-            bucket.notes.hint("its policy needs the option trusted_proxies on the nodes");
-        }
+    if let Some(document) = &document
+        && let Ok(needs_trusted_proxies) = check_policy(document, &bucket.list_policy_names())
+        && needs_trusted_proxies
+    {
+        bucket.notes.hint("its policy needs the option trusted_proxies on the nodes");
     }
     bucket.replace_setting(POLICY, document);
 }
@@ -217,7 +223,7 @@ fn convert_own_policy(
 fn close_bucket(bucket: &mut InventoryBucket, reason: &str) {
     bucket.notes.omit(format!("policy: not imported, so nobody gets access: {reason}"));
     bucket.close_public_access();
-    bucket.withhold_grants(|_| true);
+    bucket.withhold_all_grants();
 }
 
 /// Drops the website of a bucket whose policy does not publish all objects. On AWS, a website shows

@@ -5,6 +5,8 @@
 //!
 //! Some settings would also hinder the copy itself. For example, older versions cannot be copied
 //! while versioning is suspended. Such a setting is *deferred*: it is written after the objects.
+//! During the copy, the bucket may have a *provisional* document instead, such as enabled
+//! versioning.
 
 use super::policy;
 use crate::transfer::model::{
@@ -18,8 +20,9 @@ use crate::transfer::model::{
     statement,
 };
 
-/// The settings that give access or delete objects. If only the cluster has one of these, that is a
-/// difference to name or remove. Other settings that only the cluster has are left alone.
+/// The settings that give access or delete objects. If only the cluster has such a setting, the
+/// transfer reports it, or removes it with `--overwrite`. Other settings that only the cluster has
+/// are left alone.
 const RISKY_KINDS: [SettingKind; 4] = [LIFECYCLE, POLICY, ACL, WEBSITE];
 
 const VERSIONING_ENABLED: &str =
@@ -148,11 +151,13 @@ impl SettingPair<'_> {
             return (is_unset && !has_objects) || self.is_generated_policy();
         }
         match self.source.treatment {
-            // An interrupted restore may have left provisional documents for these two settings.
+            // For the copy, a restore enables versioning, and lets the access block accept public
+            // ACLs. An interrupted restore may have left these provisional documents, so they may
+            // be replaced.
             Treatment::Create => is_unset || matches!(self.kind, VERSIONING | ACCESS_BLOCK),
             Treatment::Finish => self.is_deferred_write(),
-            // These two can never be removed. If the bucket lacks them, nobody has decided against
-            // them.
+            // Versioning and object lock can never be removed from a bucket. So if the bucket lacks
+            // them, the owner has not removed them since the backup.
             Treatment::Compare | Treatment::ObjectsOnly => {
                 is_unset && !has_objects && matches!(self.kind, VERSIONING | OBJECT_LOCK)
             }
@@ -176,8 +181,9 @@ impl SettingPair<'_> {
         }
     }
 
-    /// Whether this is a policy that an import has made of the rights of single keys. Like
-    /// permissions, such a policy follows the source, until somebody edits it in the cluster.
+    /// Whether this is a policy that an import has generated from the rights of single access keys.
+    /// Each later import updates such a policy to match the source, as it does with permissions.
+    /// That ends once somebody edits the policy in the cluster.
     fn is_generated_policy(&self) -> bool {
         self.kind == POLICY
             && match self.present {
@@ -186,8 +192,8 @@ impl SettingPair<'_> {
             }
     }
 
-    /// An access key that the cluster's policy names, but that could not be read at the source. The
-    /// new policy has no statements for that key, so writing it might lift the key's limits.
+    /// An access key that the cluster's policy mentions, but that could not be read at the source.
+    /// The new policy has no statements for that key, so writing it might lift the key's limits.
     fn find_unreadable_key(&self) -> Option<&String> {
         if self.kind != POLICY {
             return None;
@@ -249,14 +255,16 @@ impl SettingsPlan {
         self.writes.push((kind, Some(during_copy)));
     }
 
-    /// The names of the settings that change, for the preview. A removal is shown as "no website".
+    /// The names of the settings that change, for the preview. A removed setting gets the prefix
+    /// "no", as in "no website".
     pub fn list_changes(&self) -> Vec<String> {
         let mut changes = Vec::new();
         for (kind, document) in &self.writes {
             let negation = if document.is_some() { "" } else { "no " };
             changes.push(format!("{negation}{}", kind.name));
         }
-        // The other deferred settings are in `writes` as well, with their provisional documents.
+        // Only notifications are missing from `writes`. Each other deferred setting has a
+        // provisional document there, and so is listed already.
         if self.deferred.iter().any(|(kind, _)| *kind == NOTIFICATIONS) {
             changes.push(NOTIFICATIONS.name.to_owned());
         }
@@ -335,8 +343,9 @@ mod tests {
         ] {
             let files =
                 FileBucket { origin: FileOrigin::Plain("dir".into()), prefix: String::new() };
-            let access = Some(ObjectSource::Files(Rc::new(files)));
-            let source = &InventoryBucket { treatment, access, ..InventoryBucket::default() };
+            let object_source = Some(ObjectSource::Files(Rc::new(files)));
+            let source =
+                &InventoryBucket { treatment, object_source, ..InventoryBucket::default() };
             let setting = SettingPair { source, kind, wanted: Some("wanted"), present };
             let row = (treatment, kind.name, present, has_objects);
             assert_eq!(setting.is_safe_to_write(has_objects), is_safe, "{row:?}");

@@ -1,4 +1,4 @@
-//! Decides which versions of one key the cluster lacks, and whether they may be copied.
+//! Decides which versions of one object key the cluster lacks, and whether they may be copied.
 //!
 //! A copy has a version ID of its own, so versions are matched by their data and their order. And a
 //! new version always becomes the current one, so missing versions can only be appended:
@@ -90,7 +90,7 @@ pub fn find_conflict(
     let is_revived = has_missing && !is_unfinished && is_revived(original, current);
     if !is_newer && !is_revived {
         None
-    } else if original.is_backed_up() && original.is_copied_by(current) {
+    } else if original.is_from_backup() && original.is_copied_by(current) {
         Some(Conflict::LacksOlderVersions)
     } else {
         Some(Conflict::NewerInCluster)
@@ -103,8 +103,9 @@ fn is_later_write(original: &VersionInfo, current: &VersionInfo) -> bool {
         // A restore exists to undo deletions, so a delete marker does not stand in its way.
         !current.listed.is_marker
     } else {
-        // An import marks its copies. The time alone would not do: a slow upload to the source is
-        // dated by its beginning, so it may look older than the outdated copy that it must replace.
+        // An import records the `origin` in each of its copies, so a version without an origin is
+        // from a client. The time alone would not tell that: a slow upload to the source is dated
+        // by its beginning, so it may look older than the outdated copy that it must replace.
         current.origin.is_none()
     };
     // Replacing an unencrypted copy by an encrypted one with the same data loses nothing.
@@ -115,7 +116,7 @@ fn is_later_write(original: &VersionInfo, current: &VersionInfo) -> bool {
 /// Whether somebody has undeleted or rewritten the key after the backup. The cluster's `current`
 /// version may then equal an older version in the backup, and still be the user's latest decision.
 fn is_revived(original: &VersionInfo, current: &VersionInfo) -> bool {
-    original.is_backed_up()
+    original.is_from_backup()
         && !current.listed.is_marker
         && (original.listed.is_marker || original.listed.modified < current.listed.modified)
 }
@@ -200,7 +201,8 @@ mod tests {
         ] {
             let mut originals = build_versions(backup, 5);
             for version in &mut originals {
-                let file = SourceFile { entry: Default::default(), path: None, is_backed_up: true };
+                let file =
+                    SourceFile { entry: Default::default(), path: None, is_from_backup: true };
                 version.listed.file = Some(Rc::new(file));
             }
             let found = judge(&originals, &build_versions(cluster, 9), is_unfinished);

@@ -1,7 +1,7 @@
 //! Reads the access keys and buckets of a store through its Admin API.
 //!
-//! Garage and Mews have the same calls for that. So this module describes both a Garage that is
-//! imported, and the cluster that receives any import or restore.
+//! Garage and Mews have the same calls for these lists. So this module describes both a Garage that
+//! is imported, and the cluster that receives any import or restore.
 
 use mews_admin_api::call::Call;
 use serde_json::Value;
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Reads the cluster that receives a transfer; `store` is its S3 API. Fails if any key or bucket
-/// cannot be read, because the plan would then take it for missing.
+/// cannot be read, because the plan would then take that item for missing.
 pub fn fetch_inventory(client: &Client, store: &S3Store) -> Result<Inventory, Failure> {
     let (answers, unreadable) = fetch_readable(client)?;
     match unreadable.into_iter().next() {
@@ -108,23 +108,23 @@ impl AdminResponses {
             bucket.public_prefixes = Some(to_strings(&info["publicRead"]["prefixes"]));
         }
         bucket.replace_setting(WEBSITE, website_from_config(&info["websiteConfig"]));
-        // The objects are read with one of the store's own keys. An owner is preferred, because
-        // only an owner may read the settings, too.
+        // The objects are read with one of the store's own access keys. An owner is preferred,
+        // because only an owner may read the settings, too.
         let mut readers: Vec<&Grant> =
             bucket.grants.iter().filter(|it| it.permissions.read).collect();
         readers.sort_by_key(|grant| !grant.permissions.owner);
         let opened = readers.into_iter().find_map(|grant| {
             Some((self.open_with_grant(&bucket, grant, store)?, grant.permissions.owner))
         });
-        if let Some((access, is_owner)) = opened {
-            bucket.access = Some(ObjectSource::Store(access.into()));
+        if let Some((s3_bucket, is_owner)) = opened {
+            bucket.object_source = Some(ObjectSource::Store(s3_bucket.into()));
             bucket.has_owner_access = is_owner;
         }
         bucket
     }
 
-    /// Addresses a bucket with the key of a grant. Returns `None` if that key has expired, if its
-    /// secret is unknown, or if it has no name for the bucket.
+    /// Addresses a bucket with the access key of a grant. Returns `None` if that key has expired,
+    /// if its secret is unknown, or if it has no name for the bucket.
     fn open_with_grant(
         &self,
         bucket: &InventoryBucket,

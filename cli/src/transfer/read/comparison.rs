@@ -1,8 +1,10 @@
-//! Reads the listings of the source and of the cluster side by side, and pairs them by key.
+//! Reads the listings of the source and of the cluster side by side, and pairs their versions by
+//! object key.
 //!
 //! Both listings should be sorted by key, so only one key of each is in memory. But SeaweedFS lists
-//! `a/b` before `a-b`. The cluster's `a-b` is then passed before the source has shown it. Such a
-//! key is returned twice: first as if only the cluster had it, and later with the versions of both.
+//! `a/b` before `a-b`. The comparison then reaches `a-b` in the cluster's listing before the source
+//! has listed it. Such a key is returned twice: first as if only the cluster had it, and later with
+//! the versions of both.
 
 use super::{
     folder::{self, FileKeys},
@@ -10,7 +12,7 @@ use super::{
 };
 use crate::{
     client::{S3Bucket, S3Connection},
-    transfer::model::{source::ObjectSource, version::KeyPair},
+    transfer::model::{source::ObjectSource, version::KeyVersions},
 };
 
 /// A listing of a store, with a connection of its own.
@@ -69,7 +71,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The next key of either side, with its versions on both sides. `None` after the last key.
-    pub async fn next_pair(&mut self) -> Result<Option<KeyPair>, String> {
+    pub async fn next_key_versions(&mut self) -> Result<Option<KeyVersions>, String> {
         self.read_ahead().await?;
         let source_key = self.next_source.as_ref().map(|(key, _)| key);
         let comes_first = |(key, _): &mut ListedKey| source_key.is_none_or(|other| *key <= *other);
@@ -77,7 +79,7 @@ impl<'a> Comparison<'a> {
             let same_key = self.next_source.take_if(|(other, _)| *other == key);
             let (_, source) = same_key.unwrap_or_default();
             self.passed_key.clone_from(&key);
-            return Ok(Some(KeyPair { key, source, target }));
+            return Ok(Some(KeyVersions { key, source, target }));
         }
         let Some((key, source)) = self.next_source.take() else { return Ok(None) };
         let target = match &mut self.target {
@@ -87,7 +89,7 @@ impl<'a> Comparison<'a> {
             }
             Some(_) | None => Vec::new(),
         };
-        Ok(Some(KeyPair { key, source, target }))
+        Ok(Some(KeyVersions { key, source, target }))
     }
 
     /// Reads the next key of each side that has none waiting.
@@ -135,7 +137,7 @@ mod tests {
         let source = ObjectSource::Store(source.clone().into());
         let mut comparison = Comparison::new(&source, target, false)?;
         let mut lines = Vec::new();
-        while let Some(pair) = smol::block_on(comparison.next_pair())? {
+        while let Some(pair) = smol::block_on(comparison.next_key_versions())? {
             lines.push(format!("{} {}{}", pair.key, pair.source.len(), pair.target.len()));
         }
         Ok(lines)

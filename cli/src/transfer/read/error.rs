@@ -52,7 +52,7 @@ impl CopyError {
     /// The error for a content that does not match its ETag. In a backup, that means a damaged
     /// file.
     pub fn etag_mismatch(version: &VersionInfo) -> Self {
-        if version.is_backed_up() {
+        if version.is_from_backup() {
             return Self::damaged_backup();
         }
         let reason = "its content does not match its ETag. If the ETags of this store are no MD5 \

@@ -1,4 +1,4 @@
-//! Reads one version from a folder as if it came from a store.
+//! Reads one version from a backup or an ordinary folder as if it came from a store.
 //!
 //! The code that copies objects expects HTTP responses. So this module builds the response that the
 //! store would have sent, from what the backup has recorded. Import and restore then share that
@@ -51,8 +51,9 @@ pub enum Piece {
 
 /// The header fields with which an upload stores the metadata of this version again.
 ///
-/// An upload by an HTML form can store what no header may contain. Such a name is left out. Control
-/// characters are encoded in user metadata, and become spaces in other fields.
+/// An upload by an HTML form can store metadata with characters that HTTP forbids in a header. A
+/// field with such a character in its name is left out. Control characters in a value are encoded
+/// if the field is user metadata, and become spaces in any other field.
 pub fn list_stored_headers(file: &SourceFile) -> Vec<(String, Bytes)> {
     let is_control = |byte: &u8| byte.is_ascii_control() && *byte != b'\t';
     let mut headers = Vec::new();
@@ -116,7 +117,7 @@ pub fn inspect_file(
 ) -> Inspection {
     let Entry { object, missing, .. } = &file.entry;
     if let Some(reason) = missing {
-        let context = if file.is_backed_up { "the backup lacks it: " } else { "" };
+        let context = if file.is_from_backup { "the backup lacks it: " } else { "" };
         return Inspection::Unreadable(format!("{context}{reason}"));
     }
     let mut attributes = Attributes { tags: object.tags.clone(), ..Attributes::default() };
@@ -150,8 +151,11 @@ pub fn open_piece(file: &SourceFile, piece: Piece) -> Result<(HttpResponse, Open
     let size = opened.seek(SeekFrom::End(0)).map_err(failed)?;
     if size != file.entry.object.size {
         // Somebody may edit the files of an ordinary folder, but not those of a backup.
-        let error =
-            if file.is_backed_up { CopyError::damaged_backup() } else { CopyError::SourceChanged };
+        let error = if file.is_from_backup {
+            CopyError::damaged_backup()
+        } else {
+            CopyError::SourceChanged
+        };
         return Err(error);
     }
     opened.seek(SeekFrom::Start(start)).map_err(failed)?;

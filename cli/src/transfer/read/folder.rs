@@ -1,5 +1,5 @@
-//! Lists the objects that a folder has for one bucket. The folder is a backup, or an ordinary
-//! folder.
+//! Lists the objects of one bucket in the folder that the user restores. That folder is a backup,
+//! or an ordinary folder with files to upload.
 //!
 //! A backup has a *catalog* for each bucket: an index with an entry for each version, which says in
 //! which runs of the backup the store had that version.
@@ -15,7 +15,8 @@ use crate::transfer::model::{
     version::{ListedVersion, SourceFile},
 };
 
-/// The keys of a folder in the order of an S3 listing. After an error, the caller must stop.
+/// The keys of a folder in the order of an S3 listing. After an error, the caller must stop,
+/// because the iterator would repeat the error.
 pub type FileKeys<'a> = Box<dyn Iterator<Item = Result<ListedKey, String>> + 'a>;
 
 /// Lists the keys to restore. For a backup, these are the keys of the chosen run.
@@ -63,8 +64,8 @@ pub fn list_contents(
     Ok(contents)
 }
 
-/// Looks at one key again, because its file has changed since the listing. That is an error for a
-/// backup, which is locked while it is read.
+/// Looks at one key again, because its file has changed since the listing. In a backup, such a
+/// change is an error, because a backup is locked while it is read.
 pub fn look_up_key(bucket: &FileBucket, key: &str) -> Result<Vec<ListedVersion>, String> {
     match &bucket.origin {
         FileOrigin::Backup { .. } => Err("the backup has changed".to_owned()),
@@ -114,7 +115,8 @@ impl<'a> BackupKeys<'a> {
         })
     }
 
-    /// The next key that has versions in this run. At the end, fails if the catalog may lack some.
+    /// The next key that has versions in this run. At the end, fails if the catalog may have lost
+    /// entries.
     fn next_key(&mut self) -> Result<Option<ListedKey>, String> {
         loop {
             let mut entries = match self.reader.next_key() {
@@ -135,15 +137,17 @@ impl<'a> BackupKeys<'a> {
     }
 
     /// Fails if the catalog has an unreadable file, a damaged line, or fewer versions than the run
-    /// has recorded. Only that count reveals a file that has disappeared.
+    /// has recorded. Only the count reveals that a whole file of the catalog has disappeared.
     fn check_completeness(&self) -> Result<(), String> {
         if let Some(error) = &self.failure {
             return Err(format!("{error}, so objects may be missing"));
         }
         let lacks_versions = match self.recorded {
             None => false,
-            // No run counts a prefix, and a lost file may have had any keys. So the whole catalog
-            // is counted.
+            // The run has recorded only the number of versions in the whole bucket, and this
+            // listing has seen only those with the prefix. A lost file of the catalog may have
+            // contained keys with the prefix. So the whole catalog is counted, and compared with
+            // the recorded number.
             Some(recorded) if self.has_prefix => self
                 .catalog
                 .lacks_lines(self.run, recorded)
@@ -162,7 +166,7 @@ impl<'a> BackupKeys<'a> {
 /// Pairs an entry of a backup's catalog with the path of its content.
 fn locate_entry(folder: &Folder, entry: Entry) -> SourceFile {
     let path = entry.content_file().map(|file| folder.locate_file(file));
-    SourceFile { entry, path, is_backed_up: true }
+    SourceFile { entry, path, is_from_backup: true }
 }
 
 /// Describes a file as a listing of S3 would.

@@ -1,8 +1,9 @@
 //! Reads everything about a version in a store, except for its content: metadata, tags, lock and
 //! ACL.
 //!
-//! One HEAD request tells most of that. Further requests are sent only for the things that this
-//! store may leave out of its answer, because they would multiply the time of an import.
+//! One HEAD request tells most of these properties. Further requests are sent only for the things
+//! that this store may leave out of its answer, because extra requests would multiply the time of
+//! an import.
 
 use mews_base::{date, time::Timestamp};
 use mews_domain::{digest, limits::STORAGE_CLASSES};
@@ -220,7 +221,8 @@ fn convert_header(name: &str, value: &str) -> Option<String> {
         // The first class is the default. A class that Mews does not know becomes the default, too.
         (CLASS_HEADER, class) if !STORAGE_CLASSES[1..].contains(&class) => return None,
         ("content-type", "binary/octet-stream") => return None,
-        // Each copy gets a mark of its own.
+        // This header marks the copy that an import has written. It is not carried over, because
+        // each new copy gets its own.
         (IMPORT_HEADER, _) => return None,
         (_, value) => value.to_owned(),
     };

@@ -208,7 +208,10 @@ impl Listing {
             let page = parse_page(&response.text(), self.lists_versions).map_err(failed)?;
 
             let listed: BTreeSet<_> = page.entries.iter().map(ListEntry::identify).collect();
-            // Several empty pages are legitimate, so an empty page is recognised by its query.
+            // A store that sends the same page twice would go on for ever, so each page gets a
+            // fingerprint of its entries. But all empty pages would have the same fingerprint, and
+            // a store may rightly send several of them. So the fingerprint of an empty page is the
+            // query that has asked for it.
             let fingerprint = if listed.is_empty() { query } else { format!("{listed:?}") };
             let is_repeated = !self.seen_pages.insert(digest::md5(fingerprint.as_bytes()));
             if is_repeated && page.next_query.is_some() {
@@ -231,8 +234,8 @@ pub async fn look_up_key(
     lists_versions: bool,
 ) -> Result<Vec<ListedVersion>, String> {
     let mut listing = Listing::new(bucket, key, lists_versions);
-    // A key should be the first one that has itself as a prefix. For a store that lists out of
-    // order, the search goes on for the length of a page.
+    // The listing uses the key as its prefix, so the key itself should come first. For a store that
+    // lists out of order, the search goes on for the length of a page.
     for _ in 0..PAGE_SIZE {
         match listing.next_key(connection).await? {
             Some((found, versions)) if found == key => return Ok(versions),

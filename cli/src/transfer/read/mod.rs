@@ -1,4 +1,4 @@
-//! Reads keys, settings, listings and contents from stores and folders. Nothing here writes.
+//! Reads access keys, settings, listings and contents from stores and folders. Nothing here writes.
 
 pub mod admin;
 pub mod comparison;

@@ -1,8 +1,8 @@
 //! Lists the files of an ordinary folder as objects, for `mews restore DIR --to BUCKET`.
 //!
 //! The path of a file below the folder becomes its key. A file that cannot be uploaded, such as a
-//! symbolic link, is still listed, with the reason. So the restore names it, and does not skip it
-//! silently.
+//! symbolic link, is still listed, with the reason. So the restore reports that file, and does not
+//! skip it silently.
 
 use std::{
     fs, io,
@@ -59,7 +59,8 @@ pub fn list_files<'a>(
             if !key.ends_with('/') {
                 return Some(describe_file(path, key));
             }
-            // A backup must not be uploaded, because its folder `.mews` may have secret keys.
+            // A backup must not be uploaded, because its folder `.mews` may contain the secrets of
+            // access keys.
             if Folder::is_backup(&path) {
                 return Some(build_unreadable(
                     key,
@@ -106,7 +107,7 @@ fn build_unreadable(key: String, reason: String) -> SourceFile {
     let object = ObjectRecord { key, ..ObjectRecord::default() };
     let entry =
         Entry { object, missing: Some(MissingReason::NotCopied(reason)), ..Entry::default() };
-    SourceFile { entry, path: None, is_backed_up: false }
+    SourceFile { entry, path: None, is_from_backup: false }
 }
 
 /// Describes a file, or an empty folder, as an object with this key.
@@ -140,7 +141,7 @@ pub fn describe_file(path: PathBuf, key: String) -> SourceFile {
     SourceFile {
         entry: Entry { object, ..Entry::default() },
         path: content_path,
-        is_backed_up: false,
+        is_from_backup: false,
     }
 }
 

@@ -1,4 +1,5 @@
-//! Reads the versions of a source in the same way, whether that source is a store or a folder.
+//! Reads the versions of a source in the same way, whether that source is a store, a backup or an
+//! ordinary folder.
 
 use std::io;
 

@@ -2,7 +2,7 @@
 //! rules.
 //!
 //! The settings of another store are converted to the form in which Mews prints them, so that they
-//! can be compared as text. What Mews does not support is left out, and named in the notes.
+//! can be compared as text. What Mews does not support is left out, and reported in the notes.
 
 use mews_s3::{bucket::document::normalize_setting, request::acl::canned_name};
 use serde_json::Value;
@@ -54,11 +54,11 @@ enum FetchedSetting {
 /// Asks a store for one setting of a bucket. Fails only if the store does not answer.
 fn fetch_setting(
     connection: &mut S3Connection,
-    access: &S3Bucket,
+    s3_bucket: &S3Bucket,
     kind: SettingKind,
 ) -> Result<FetchedSetting, String> {
     let request = S3Request::bucket("GET").query(format!("{}=", kind.parameter));
-    let response = smol::block_on(connection.send(access, &request))?;
+    let response = smol::block_on(connection.send(s3_bucket, &request))?;
     let document = response.text();
     // SeaweedFS ignores a parameter that it does not know, and answers with a listing of the
     // bucket.
@@ -80,19 +80,23 @@ fn fetch_setting(
     })
 }
 
-/// Reads the settings of a bucket of the cluster, in the form in which the source has them.
+/// Reads the settings of a bucket of the cluster, so that they can be compared as text with those
+/// of the source.
 ///
-/// A backup has the documents exactly as the cluster prints them. An import has converted those of
-/// its source, so the cluster's are converted likewise. In both cases, an ACL is reduced to its
-/// name.
-pub fn read_from_cluster(access: &S3Bucket, purpose: Purpose) -> Result<Vec<Setting>, String> {
-    let mut connection = S3Connection::new(&access.store);
+/// For a restore, the documents stay as they are, because a backup has stored them exactly as the
+/// cluster prints them. An import has converted the documents of its source, so the cluster's
+/// documents get the same conversion. In both cases, an ACL document is reduced to a name such as
+/// `public-read`.
+///
+/// Event notifications are only read for a restore, because an import does not copy them.
+pub fn read_from_cluster(s3_bucket: &S3Bucket, purpose: Purpose) -> Result<Vec<Setting>, String> {
+    let mut connection = S3Connection::new(&s3_bucket.store);
     let mut settings = Vec::new();
     for kind in list_cluster_kinds() {
         if kind == NOTIFICATIONS && !purpose.is_restore() {
             continue;
         }
-        match fetch_setting(&mut connection, access, kind)? {
+        match fetch_setting(&mut connection, s3_bucket, kind)? {
             FetchedSetting::Set(document) if purpose.is_restore() && kind != ACL => {
                 settings.push(Setting { kind, document });
             }
@@ -113,13 +117,13 @@ pub fn read_from_cluster(access: &S3Bucket, purpose: Purpose) -> Result<Vec<Sett
 /// cannot be read or imported. The answers also show whether objects can have tags, locks and ACLs.
 pub fn read_from_source(
     bucket: &mut InventoryBucket,
-    access: &S3Bucket,
+    s3_bucket: &S3Bucket,
     kinds: &[SettingKind],
 ) -> Result<(), String> {
-    let mut connection = S3Connection::new(&access.store);
+    let mut connection = S3Connection::new(&s3_bucket.store);
     let mut unreadable = Vec::new();
     for kind in kinds.iter().copied() {
-        let fetched = fetch_setting(&mut connection, access, kind)?;
+        let fetched = fetch_setting(&mut connection, s3_bucket, kind)?;
         let is_supported = !matches!(fetched, FetchedSetting::Unsupported);
         // A store with tags or ACLs for buckets is assumed to have them for objects, too.
         bucket.features.hides_tags |= kind == TAGS && is_supported;
@@ -142,7 +146,7 @@ pub fn read_from_source(
         }
     }
     for kind in FOREIGN_KINDS {
-        if let FetchedSetting::Set(_) = fetch_setting(&mut connection, access, kind)? {
+        if let FetchedSetting::Set(_) = fetch_setting(&mut connection, s3_bucket, kind)? {
             bucket.notes.omit(format!("{}: not imported", kind.name));
         }
     }
@@ -160,7 +164,8 @@ pub fn read_from_source(
 }
 
 /// Converts the document of a setting to the part that Mews supports, and notes the rest. Returns
-/// `None` if nothing is left. A policy stays as it is, because its conversion depends on the keys.
+/// `None` if nothing is left. A policy stays as it is, because its conversion depends on which
+/// access keys are imported.
 fn convert_setting(
     kind: SettingKind,
     document: &str,

@@ -16,7 +16,8 @@ use crate::{
     format::{BucketState, Consent, Identity},
 };
 
-/// What the owner says about a bucket. The text is a name of the bucket.
+/// What the owner says about a bucket. The `String` of a variant is the name by which the owner
+/// calls the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// `--confirm-deletion`: the deletion that an earlier run has shown may expire.
@@ -25,8 +26,9 @@ pub enum Answer {
     TurnsOver(String),
     /// `--protect`: ends `--turns-over`, so that future deletions need an answer again.
     Protect(String),
-    /// An answer from `mews fix`, which the cluster passes on. The cluster may repeat it. It may
-    /// also concern another disk, if the owner swaps several disks at one path.
+    /// An answer from `mews fix`, which the cluster passes on. The cluster may pass on the same
+    /// answer to several runs. The answer may also concern another backup disk, if the owner swaps
+    /// several disks at one path.
     Reported(BackupAnswer),
 }
 
@@ -77,7 +79,8 @@ pub fn apply_answers(
     Ok(notes)
 }
 
-/// Applies an answer from `mews fix`, if it concerns a question that is open on this very disk.
+/// Applies an answer from `mews fix`, if this very backup disk has asked the question, and has had
+/// no answer to it yet.
 fn apply_reported_answer(folder: &Folder, consent: &mut Consent, answer: &BackupAnswer) {
     let is_open = consent.agreed_run < answer.run && answer.run <= consent.shown_run;
     if is_open && read_run_start(folder, answer.run) == answer.noticed {
@@ -103,7 +106,7 @@ fn find_bucket_folder(
 }
 
 /// The start time of a run; empty if the run's file is damaged. Two disks both have a run 7, but
-/// not with the same start. So questions and answers name a run by its number and its start.
+/// not with the same start. So questions and answers identify a run by its number and its start.
 pub fn read_run_start(folder: &Folder, run: u64) -> String {
     folder.read_run(run).map(|run| run.started).unwrap_or_default()
 }

@@ -2,8 +2,8 @@
 //!
 //! A cache whose objects expire after two days loses most of them all the time, as its owner wants.
 //! But a thief can add such a rule, too. So when the present is compared with an earlier run of the
-//! backup, only the rules count that this run has stored. A rule from day 10 excuses nothing that
-//! the bucket had on day 9.
+//! backup, only the rules count that the earlier run has stored. A rule from day 10 excuses nothing
+//! that the bucket had on day 9.
 //!
 //! A rule *excuses* an object if the object was due at the end of the run that found it gone. The
 //! present time does not count: a stolen object would otherwise be excused some weeks later, and
@@ -32,8 +32,8 @@ pub struct StoredRules {
 }
 
 impl StoredRules {
-    /// Parses the stored documents. One that this release cannot parse has no rules, so it excuses
-    /// nothing.
+    /// Parses the stored documents. A document that this release cannot parse counts as having no
+    /// rules, so it excuses nothing.
     pub fn parse(stored: &[LifecyclePeriod], end_times: BTreeMap<u64, Timestamp>) -> Self {
         let mut periods = Vec::new();
         for (index, period) in stored.iter().enumerate() {

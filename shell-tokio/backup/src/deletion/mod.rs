@@ -28,7 +28,7 @@ use crate::{
 pub struct OpenDeletion {
     /// The question, as the owner sees it.
     pub shown: BackupDeletion,
-    /// The oldest run that has lost most of its objects. It must not expire.
+    /// The oldest run whose objects have mostly vanished since. That run must not expire.
     pub first_run: u64,
 }
 
@@ -57,9 +57,10 @@ pub fn list_open_deletions(
     Ok(deletions)
 }
 
-/// Returns the questions for the report of a run, and notes in `identity` that they were shown. A
-/// later `--confirm-deletion` then covers these deletions, but none that the owner has not seen.
-/// `now` is the end of the present run, by the slowest clock.
+/// Returns the questions for the report of a run, and notes in `identity`, the state that the
+/// backup remembers, that the questions were shown. A later `--confirm-deletion` then covers these
+/// deletions, but none that the owner has not seen. `now` is the end of the present run, by the
+/// slowest clock.
 pub fn ask_about_deletions(
     folder: &Folder,
     identity: &mut Identity,
@@ -77,7 +78,8 @@ pub fn ask_about_deletions(
     Ok(questions)
 }
 
-/// Reads the catalog of one bucket, and returns its open deletion, if it has one.
+/// Reads the catalog of one bucket, and returns the large deletion in it that awaits the owner's
+/// answer, if there is one.
 fn survey_bucket(
     folder: &Folder,
     bucket: &str,

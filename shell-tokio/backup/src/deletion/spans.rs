@@ -27,13 +27,17 @@ pub struct Span<'a> {
 }
 
 impl<'a> Span<'a> {
-    /// Whether one run has both found and lost this version. Such a span is assigned to the run
-    /// before, so that the version counts in some run: the backup may have its last copy.
+    /// Whether this version is *fleeting*: one run has copied it, and the same run has then found
+    /// it deleted, when it listed the bucket again.
+    ///
+    /// Such a version existed at the end of no run, so no comparison of runs would notice its loss.
+    /// But the backup may have its last copy. So its span is moved to the previous run, where the
+    /// version counts like any other.
     pub fn is_fleeting(&self) -> bool {
         self.until == Some(self.entry.first_run)
     }
 
-    /// Equal for two versions with the same bytes.
+    /// The ETag and the size, which are equal for two versions with the same bytes.
     fn identify_content(&self) -> (&'a str, u64) {
         (&self.entry.object.etag, self.entry.object.size)
     }
@@ -42,7 +46,7 @@ impl<'a> Span<'a> {
 /// How a content has ceased to be the current one of its key.
 #[derive(Clone, Copy)]
 pub struct Vanishing {
-    /// The run that has noticed it.
+    /// The run that has noticed the deletion or the overwriting.
     pub run: u64,
     /// Whether the key was deleted, and not overwritten. A fleeting version, such as a lock file,
     /// does not count as deleted.
@@ -51,7 +55,8 @@ pub struct Vanishing {
     pub is_back: bool,
 }
 
-/// The spans of a key, the newest first. Delete markers and folder markers have none.
+/// The spans of a key, the newest first. Delete markers and empty objects that stand for folders
+/// get no span, because they have no content to lose.
 pub fn list_spans(entries: &[Entry]) -> Vec<Span<'_>> {
     let mut spans: Vec<Span<'_>> = Vec::new();
     let mut later_contents = BTreeSet::new();
@@ -90,7 +95,8 @@ fn list_current_entries(entries: &[Entry]) -> Vec<Span<'_>> {
     let first_run_of_key = entries.iter().map(|entry| entry.first_run).min();
     let mut events = Vec::new();
     for (position, entry) in entries.iter().enumerate() {
-        // If the key has come and gone within its first run, it counts for the run before.
+        // An entry that was both copied and found gone in the key's first run is fleeting. Its span
+        // begins one run earlier, so that the span is not empty.
         let is_fleeting = entry.gone_in_run == first_run_of_key;
         let from = if is_fleeting { entry.first_run.saturating_sub(1) } else { entry.first_run };
         events.push((from, Event::Appears, position));

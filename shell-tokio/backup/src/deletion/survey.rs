@@ -26,9 +26,9 @@ const LARGE_LOSS_OBJECTS: i64 = 10;
 const LARGE_LOSS_BYTES: i64 = 100 << 20;
 
 /// A small loss raises no question if the bucket now has this many times the deleted objects, and
-/// this many times the vanished bytes. An example is the test photo of a bucket that has been filled
-/// since. The factor is well above 1, because ransomware leaves a new file, and perhaps a ransom
-/// note, for each file that it deletes.
+/// this many times the vanished bytes. An example is the test photo of a bucket that has been
+/// filled since. The factor is well above 1, because ransomware leaves a new file, and perhaps a
+/// ransom note, for each file that it deletes.
 const GROWTH_FACTOR: i64 = 4;
 
 /// The objects that a bucket had in one run, and what has become of them since. The numbers are
@@ -37,7 +37,8 @@ const GROWTH_FACTOR: i64 = 4;
 struct Counts {
     objects: i64,
     bytes: i64,
-    /// The objects that have vanished, unless the owner has agreed to that.
+    /// The objects that have vanished, unless the owner has agreed to their loss, or a lifecycle
+    /// rule explains it.
     vanished: i64,
     vanished_bytes: i64,
     /// The vanished objects that were deleted, and not overwritten.
@@ -46,8 +47,8 @@ struct Counts {
     missing: i64,
     /// The missing objects about which an earlier run has asked already.
     shown: i64,
-    /// The objects that the next run has both found and seen deleted. They are counted for this
-    /// run.
+    /// The *fleeting* objects: the next run has copied them, and has found them deleted before it
+    /// ended. They existed at the end of no run, so they are counted for this run.
     fleeting: i64,
 }
 
@@ -68,19 +69,22 @@ impl Counts {
 /// Whether the owner must be asked about the objects of one run. `next` has the counts of the run
 /// after it, and `present` has those of the bucket as it is now.
 fn needs_answer(run: &Counts, next: &Counts, present: &Counts) -> bool {
-    // Only a complete restore ends the question. After a partial one, the rest is still at stake.
+    // The question ends by itself only when all vanished objects are back. After a partial restore,
+    // the backup still has the last copies of the other objects.
     if run.missing == 0 {
         return false;
     }
-    // If all objects are fleeting, the next run was the bucket's first. The bucket then also had
-    // the objects that have survived that run.
+    // If all objects are fleeting, the next run was the first one to see the bucket, and clients
+    // deleted objects during that run. The bucket's size before the deletion then also includes the
+    // objects that have survived, which only `next` counts.
     let survivors = if run.fleeting == run.objects { *next } else { Counts::default() };
     let objects = run.objects + survivors.objects;
     let bytes = run.bytes + survivors.bytes;
     if run.vanished >= LARGE_LOSS_OBJECTS || run.vanished_bytes >= LARGE_LOSS_BYTES {
         return run.vanished * 2 > objects || run.vanished_bytes * 2 > bytes;
     }
-    // Growth only prevents a question. One that was asked stays until the owner answers.
+    // Growth only prevents a new question. A question that a run has shown stays until the owner
+    // answers.
     let is_outgrown = run.shown == 0
         && present.objects >= run.deleted * GROWTH_FACTOR
         && present.bytes >= run.vanished_bytes * GROWTH_FACTOR;
@@ -93,7 +97,7 @@ pub struct Loss {
     pub keys: u64,
     /// The last run that has noticed a vanished object.
     pub noticed_in_run: u64,
-    /// The oldest run that has lost most of its objects.
+    /// The oldest run whose objects have mostly vanished since.
     pub first_run: u64,
     /// The run that has most of the missing objects, and so is the best one to restore.
     pub restore_run: u64,
@@ -193,7 +197,8 @@ impl Survey {
     /// The verdict, once all keys are added. `first_kept` is the oldest run that has not expired.
     pub fn find_loss(&self, first_kept: u64) -> Option<Loss> {
         let (&noticed_in_run, _) = self.keys_by_run.last_key_value()?;
-        // Of older runs, the catalog has only the surviving objects, so their counts would mislead.
+        // For a run that has expired, the catalog lists only the objects that have survived. The
+        // counts of such a run would mislead, so the comparison begins after it.
         let oldest_complete = self.oldest_run.map_or(first_kept, |oldest| oldest.min(first_kept));
         // Each run that has lost most of its objects, with the number that are still missing.
         let mut affected: Vec<(u64, i64)> = Vec::new();
@@ -202,7 +207,8 @@ impl Survey {
         for pair in counts_by_run.windows(2) {
             let (_, counts) = pair[0];
             let (next_run, next_counts) = pair[1];
-            // All runs before `next_run` have the same counts. The last one stands for them.
+            // These counts hold for each run from the previous change up to `next_run`,
+            // exclusively. The last of those runs stands for all of them.
             let run = next_run - 1;
             if run >= oldest_complete && needs_answer(&counts, &next_counts, present) {
                 affected.push((run, counts.missing));

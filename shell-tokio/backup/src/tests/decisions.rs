@@ -93,7 +93,7 @@ fn partial_source_only_adds_and_its_gaps_are_verified() {
         bench.run_with(&build_store(words), options)
     };
     export("a=1,2 b=3", &[]);
-    assert_eq!(export("a=1 c=4", &["a node is missing"]).retained, 2);
+    assert_eq!(export("a=1 c=4", &["a node is missing"]).left_in_place, 2);
     assert_eq!(verify_omissions(&bench), ["a node is missing"]);
     let options =
         RunOptions { coverage: Coverage::Partial, buckets: Vec::new(), ..bench.options() };
@@ -147,7 +147,7 @@ fn object_that_is_renamed_during_a_run_is_copied_and_a_quiet_bucket_is_listed_on
     let bench = Bench::new();
     let store = MemoryStore { later: Some(parse_objects("a=1 new=2")), ..build_store("a=1 old=2") };
     let report = bench.run_with(&store, bench.options());
-    assert_eq!((report.progress.objects, report.retired, report.changing.len()), (2, 0, 0));
+    assert_eq!((report.progress.objects, report.newly_gone, report.changing.len()), (2, 0, 0));
     assert_eq!(bench.list_files("files"), ["/a=1", "/new=2"]);
     let quiet = build_store("a=1 new=2");
     bench.run_with(&quiet, bench.options());
@@ -349,17 +349,21 @@ fn omission_in_an_expired_bucket_does_not_spoil_the_run_that_stays_for_a_questio
     let folder = Folder::open_for_reading(&bench.dir).unwrap();
     let first = folder.read_run(1).unwrap();
     assert_eq!(first.expired_buckets[0].folder, "files");
-    assert!(folder.locates_all_gaps(&first).unwrap());
+    assert!(folder.locates_all_omissions(&first).unwrap());
 }
 
 #[test]
 fn only_a_changed_access_setting_ends_the_protection_after_a_loss() {
-    for (setting, retained) in [("cors", 1), ("tagging", 1), ("policy", 0), ("website", 0)] {
+    for (setting, left_in_place) in [("cors", 1), ("tagging", 1), ("policy", 0), ("website", 0)] {
         let bench = Bench::new();
         bench.back_up("a=1 b=2");
         let mut options = RunOptions { coverage: Coverage::AfterLoss, ..bench.options() };
         options.buckets[0].settings.insert(setting.to_owned(), "new".to_owned());
-        assert_eq!(bench.run_with(&build_store("b=2"), options).retained, retained, "{setting}");
+        assert_eq!(
+            bench.run_with(&build_store("b=2"), options).left_in_place,
+            left_in_place,
+            "{setting}"
+        );
     }
 }
 
@@ -369,12 +373,12 @@ fn excluded_keys_and_buckets_are_not_taken_for_lost() {
     let after_loss = || RunOptions { coverage: Coverage::AfterLoss, ..bench.options() };
     bench.back_up("excluded=1 lost=2");
     let store = MemoryStore { excluded: "excluded", ..MemoryStore::default() };
-    assert_eq!(bench.run_with(&store, after_loss()).retained, 1);
+    assert_eq!(bench.run_with(&store, after_loss()).left_in_place, 1);
     assert_eq!(bench.list_files("files"), ["/lost=2"]);
 
     let store = MemoryStore { excluded: "1", ..MemoryStore::default() };
     let without_bucket = RunOptions { buckets: Vec::new(), ..after_loss() };
-    assert_eq!(bench.run_with(&store, without_bucket).retained, 0);
+    assert_eq!(bench.run_with(&store, without_bucket).left_in_place, 0);
     assert!(!bench.dir.join("files").exists());
 }
 
@@ -385,13 +389,13 @@ fn vanished_keys_and_buckets_stay_in_place_while_the_store_reports_a_loss() {
     bench.back_up("a=1 b=2");
     let report = bench.run_with(&build_store("b=3 c=4"), after_loss());
     assert_eq!(bench.list_files("files"), ["/a=1", "/b=3", "/c=4"]);
-    assert_eq!(report.retained, 1);
+    assert_eq!(report.left_in_place, 1);
     assert!(report.describe_failure().unwrap().contains("lost data") && report.is_retry_useless());
     assert!(Folder::open_for_reading(&bench.dir).unwrap().read_run(2).unwrap().after_loss);
     assert!(!report.summarize().concat().contains("is complete"));
 
     let without_bucket = RunOptions { buckets: Vec::new(), ..after_loss() };
-    assert_eq!(bench.run_with(&MemoryStore::default(), without_bucket).retained, 3);
+    assert_eq!(bench.run_with(&MemoryStore::default(), without_bucket).left_in_place, 3);
     assert_eq!(bench.read_state(3), parse_objects("a=1 b=3 c=4"));
 
     // The private object must not become a part of a run in which its bucket is public.
