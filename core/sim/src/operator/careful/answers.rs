@@ -81,6 +81,7 @@ impl CarefulOperator<'_> {
                 return Ok(Answer::Acted);
             }
         }
+        self.visit_running_absentee(problem);
         let mut answers = Vec::new();
         for choice in &remedy.choices {
             answers.extend(vec![choice; self.weigh_choice(status, remedy, choice)]);
@@ -89,6 +90,17 @@ impl CarefulOperator<'_> {
             return Ok(Answer::Wait);
         }
         Ok(Answer::Choose(self.operator.rng.pick(&answers)))
+    }
+
+    /// No node relays between the sides of a fork, so a node behind NAT may only see that a member is down. As the manual
+    /// says, the operator then goes to the machine that runs all the same.
+    fn visit_running_absentee(&mut self, problem: &ProblemResp) {
+        let subject = problem.subject.node.as_ref().and_then(|id| self.find_machine(id));
+        let Some(subject) = subject else { return };
+        let is_running = self.operator.list_running().contains(&subject);
+        if problem.code == code::NODE_DOWN.name && is_running && self.may_have_forked {
+            self.desk = Some(self.node_of(subject));
+        }
     }
 
     /// How likely the operator gives this answer; 0 if it is not true, or not wanted.
