@@ -83,12 +83,12 @@ pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
     for UnreadableItem { call, listed, error } in failures {
         if matches!(call, Call::GetKeyInfo) {
             unreadable_keys.push(to_text(&listed["id"]));
-            inventory.notes.omit(error);
+            inventory.notes.report_omission(error);
         } else {
             let bucket = parse_listed_bucket(&listed);
             names.extend(bucket.list_names());
             if options.selects_bucket(&bucket) {
-                inventory.notes.omit(format!("bucket {}: {error}", bucket.name()));
+                inventory.notes.report_omission(format!("bucket {}: {error}", bucket.name()));
             }
         }
     }
@@ -138,7 +138,7 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
         bucket.ignore_public_acls();
         limit_partial_grants(bucket);
     } else if !bucket.knows_restrictions() {
-        bucket.notes.omit("nobody gets access, because its policy is unknown");
+        bucket.notes.report_omission("nobody gets access, because its policy is unknown");
         bucket.close_public_access();
         bucket.withhold_all_grants();
     }
@@ -155,7 +155,7 @@ fn note_unread_settings(bucket: &mut InventoryBucket, info: &Value, kinds: &[Set
     let has_no_rules = is_garage(info) && is_unset("corsRules") && is_unset("lifecycleRules");
     let has_redirects = !as_list(&info["websiteConfig"]["routingRules"]).is_empty();
     if !has_no_rules || has_redirects {
-        bucket.notes.omit(
+        bucket.notes.report_omission(
             "cannot read its settings, such as lifecycle rules. Allow a key to read and own it, and \
              repeat the command",
         );

@@ -30,6 +30,9 @@ const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Enc
 /// Gives a bucket a CORS rule and a default encryption like those of the server, unless the bucket
 /// has its own. `info` is MinIO's description of the server, as for `mc admin info`; null if it is
 /// unknown.
+///
+/// Each such setting is listed in the bucket's `default_settings`, with notes for the user about
+/// how the setting differs from the server's behaviour.
 pub fn apply_defaults(bucket: &mut InventoryBucket, s3_bucket: &S3Bucket, info: &Value) {
     let variables = &info["servers"][0]["minio_env_vars"];
     let [lacks_cors, lacks_encryption] = [CORS, ENCRYPTION].map(|kind| {
@@ -40,7 +43,7 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, s3_bucket: &S3Bucket, info: 
         if let Err(reason) = add_cors_rule(bucket, s3_bucket, variables) {
             let note = format!("{reason}. If browsers use the bucket, add a CORS rule");
             // Without `info`, the origins are expected to be unknown, so that is no failure.
-            if info.is_null() { notes.hint(note) } else { notes.omit(note) }
+            if info.is_null() { notes.hint(note) } else { notes.report_omission(note) }
         }
         bucket.default_settings.push((CORS, notes));
     }
@@ -50,7 +53,7 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, s3_bucket: &S3Bucket, info: 
              ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
         bucket.replace_setting(ENCRYPTION, Some(document.to_owned()));
         let mut notes = Notes::default();
-        notes.omit("with the key of the cluster instead of KMS");
+        notes.report_omission("with the key of the cluster instead of KMS");
         bucket.default_settings.push((ENCRYPTION, notes));
     }
 }

@@ -149,7 +149,7 @@ pub fn skip_bucket(
     if smol::block_on(is_store_down(store)) {
         return Err(Failure::Failed(format!("the source is down: bucket {name}: {reason}")));
     }
-    inventory.notes.omit(format!("bucket {name}: {reason}. It is not imported"));
+    inventory.notes.report_omission(format!("bucket {name}: {reason}. It is not imported"));
     Ok(())
 }
 

@@ -81,7 +81,10 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
 fn note_expired_buckets(run: &RunRecord, args: &RestoreArgs, notes: &mut Notes) {
     for BucketState { folder, .. } in &run.expired_buckets {
         if !args.exclude.iter().any(|pattern| glob::matches(pattern, folder)) {
-            notes.omit(format!("bucket {folder}: it has expired from run {}", run.number));
+            notes.report_omission(format!(
+                "bucket {folder}: it has expired from run {}",
+                run.number
+            ));
         }
     }
 }
@@ -124,7 +127,7 @@ impl RunReader<'_> {
         if args.to.is_none()
             && let Some(heir) = self.find_heir_of_name(&bucket)
         {
-            return inventory.notes.omit(format!(
+            return inventory.notes.report_omission(format!(
                 "bucket {}: the former bucket {} has this name now. Restore it with --bucket and --to",
                 state.folder, heir.folder
             ));
@@ -167,8 +170,9 @@ impl RunReader<'_> {
         let run = self.run.record.number;
         let mut notes = Notes::default();
         if state.objects.is_none() && !self.run.is_rebuilt {
-            notes
-                .omit("this run has not seen all its objects. The others are as in the run before");
+            notes.report_omission(
+                "this run has not seen all its objects. The others are as in the run before",
+            );
         }
         if state.copied_in_run < run {
             let copied = state.copied_in_run;
@@ -186,7 +190,7 @@ impl RunReader<'_> {
             );
             // An empty bucket is worth restoring. An empty prefix means that the user gets nothing
             // back.
-            if args.prefix.is_some() { notes.omit(text) } else { notes.hint(text) }
+            if args.prefix.is_some() { notes.report_omission(text) } else { notes.hint(text) }
         }
         notes
     }
@@ -291,9 +295,9 @@ fn convert_state(state: &BucketState) -> InventoryBucket {
     for (parameter, document) in &record.settings {
         match list_cluster_kinds().find(|kind| kind.parameter == parameter) {
             Some(kind) => bucket.settings.push(Setting { kind, document: document.clone() }),
-            None => {
-                bucket.notes.omit(format!("this release does not know its setting {parameter}"))
-            }
+            None => bucket
+                .notes
+                .report_omission(format!("this release does not know its setting {parameter}")),
         }
     }
     bucket

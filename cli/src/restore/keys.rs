@@ -82,7 +82,7 @@ fn find_keys(
             Ok(None) => {}
             Err(error) => {
                 is_damaged = true;
-                notes.omit(format!("access keys of run {number}: {error}"));
+                notes.report_omission(format!("access keys of run {number}: {error}"));
             }
         }
     }

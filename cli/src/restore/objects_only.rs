@@ -18,7 +18,7 @@ use crate::transfer::{
 /// the same bucket in the backup, and must still have all its settings.
 pub fn note_risky_settings(bucket: &mut InventoryBucket, existing: &InventoryBucket) {
     for setting in list_risky_changes(existing, bucket) {
-        bucket.notes.omit(format!(
+        bucket.notes.report_omission(format!(
             "{setting}: changed since the backup, and may give access or delete objects. Check \
              that, because --objects-only changes no setting"
         ));
@@ -33,7 +33,7 @@ pub fn withhold_access(bucket: &mut InventoryBucket) {
             .notes
             .hint("it comes back private, and without permissions. See `mews bucket allow`");
         match bucket.find_setting(POLICY).map(has_deny) {
-            Some(true) => bucket.notes.omit(
+            Some(true) => bucket.notes.report_omission(
                 "policy: not restored, so its Deny is not in force. Set the policy before you \
                  give any access",
             ),

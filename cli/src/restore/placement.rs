@@ -115,7 +115,7 @@ pub fn place_buckets(
         let state = match examine_target(&bucket, target, cluster) {
             Ok(state) => state,
             Err(reason) => {
-                inventory.notes.omit(format!("bucket {}: {reason}", bucket.name()));
+                inventory.notes.report_omission(format!("bucket {}: {reason}", bucket.name()));
                 continue;
             }
         };

@@ -93,10 +93,10 @@ pub fn select_run(
             // The time of a damaged run is unknown, so the search by time goes on with the run
             // before.
             (Err(error), Some(RunChoice::Before(_))) => {
-                notes.omit(format!("{error}; --at {number} restores its objects"));
+                notes.report_omission(format!("{error}; --at {number} restores its objects"));
             }
             (Err(error), _) => {
-                notes.omit(format!(
+                notes.report_omission(format!(
                     "{error}, so the settings and permissions of run {number} are unknown. No key \
                      can use a new bucket before `mews bucket allow`{advice}"
                 ));
@@ -132,9 +132,9 @@ pub fn note_omissions(folder: &Folder, states: &[&BucketState], notes: &mut Note
             continue;
         }
         let gaps = format_count(run.omissions, "gap", "gaps");
-        notes.omit(format!("run {} is incomplete: it has {gaps}", run.number));
+        notes.report_omission(format!("run {} is incomplete: it has {gaps}", run.number));
         for text in &run.omission_texts {
-            notes.omit(format!("run {}: {text}", run.number));
+            notes.report_omission(format!("run {}: {text}", run.number));
         }
     }
 }

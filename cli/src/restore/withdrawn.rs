@@ -19,7 +19,7 @@ pub fn keep_withdrawals(bucket: &mut InventoryBucket, later: &InventoryBucket) {
     for grant in &mut bucket.grants {
         if limit_grant(grant, later.find_grant(&grant.key)) {
             let key = &grant.key;
-            bucket.notes.omit(format!(
+            bucket.notes.report_omission(format!(
                 "key {key} has lost permissions in a later run. They return only with --overwrite"
             ));
         }
@@ -38,7 +38,7 @@ pub fn keep_withdrawals(bucket: &mut InventoryBucket, later: &InventoryBucket) {
         }
     }
     if has_changed {
-        bucket.notes.omit(
+        bucket.notes.report_omission(
             "a later run has changed its policy or public access. The earlier ones return only \
              with --overwrite",
         );

@@ -85,7 +85,7 @@ impl LostObjects {
     /// such a note makes the command fail. In an ordinary restore, the note is only a hint.
     fn note_limits(&self, purpose: Purpose, notes: &mut Notes) {
         for doubt in &self.doubts {
-            if purpose.only_heals() { notes.omit(doubt) } else { notes.hint(doubt) }
+            if purpose.only_heals() { notes.report_omission(doubt) } else { notes.hint(doubt) }
         }
         if purpose.only_heals() && !self.doubts.is_empty() {
             notes.hint(
@@ -96,7 +96,7 @@ impl LostObjects {
         if self.elsewhere.count > 0 {
             let text = format!("lost in other buckets: {}. See `mews lost`", self.elsewhere);
             let must_heal_all = purpose == Purpose::HealLost { is_selection: false };
-            if must_heal_all { notes.omit(text) } else { notes.hint(text) }
+            if must_heal_all { notes.report_omission(text) } else { notes.hint(text) }
         }
     }
 }
@@ -120,7 +120,10 @@ pub fn survey_losses(
         return LostObjects::default();
     }
     let mut lost = list_lost(session).unwrap_or_else(|failure| {
-        session.plan.notes.omit(format!("cannot check whether objects are lost: {failure}"));
+        session
+            .plan
+            .notes
+            .report_omission(format!("cannot check whether objects are lost: {failure}"));
         LostObjects::default()
     });
     lost.note_limits(purpose, &mut session.plan.notes);

@@ -183,12 +183,14 @@ fn has_encryption_key(client: &Client) -> bool {
 /// cannot do.
 fn note_obstacles(bucket: &mut InventoryBucket, can_encrypt: bool) {
     if bucket.object_source.is_none() && bucket.may_have_objects() {
-        bucket.notes.omit("no key may read its objects. Allow it to one, and repeat the command");
+        bucket.notes.report_omission(
+            "no key may read its objects. Allow it to one, and repeat the command",
+        );
     }
     let encrypts = bucket.parse_setting::<Encryption>().is_some_and(|it| it.encrypts_uploads);
     if encrypts && !can_encrypt {
         let note = "default encryption: not imported, because the cluster has no encryption_key";
-        bucket.notes.omit(note);
+        bucket.notes.report_omission(note);
         bucket.replace_setting(ENCRYPTION, None);
         bucket.default_settings.retain(|(kind, _)| *kind != ENCRYPTION);
     }

@@ -66,7 +66,10 @@ fn view_target(session: &mut Session<'_>, position: usize) -> Result<Option<Targ
             Ok(s3_bucket) => Some(s3_bucket),
             // If the temporary key exists, only its permission for this one bucket has failed.
             Err(failure) if session.has_temporary_key() => {
-                session.plan.notes.omit(format!("bucket {}: {failure}", existing.name()));
+                session
+                    .plan
+                    .notes
+                    .report_omission(format!("bucket {}: {failure}", existing.name()));
                 return Ok(None);
             }
             Err(failure) => return Err(failure),

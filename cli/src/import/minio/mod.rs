@@ -64,7 +64,9 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
             for bucket in &mut inventory.buckets {
                 match fetch_quota(&store, &bucket.name()) {
                     Ok(quota) => bucket.max_size = quota,
-                    Err(error) => bucket.notes.omit(format!("cannot read its quota: {error}")),
+                    Err(error) => {
+                        bucket.notes.report_omission(format!("cannot read its quota: {error}"))
+                    }
                 }
             }
             users.add_to_inventory(&mut inventory, &key.id, &names);
@@ -75,7 +77,7 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
                 MinioError::Other(_) => "",
             };
             let what = "users, service accounts and quotas are not imported";
-            inventory.notes.omit(format!("{what}: {error}{advice}"));
+            inventory.notes.report_omission(format!("{what}: {error}{advice}"));
         }
     }
     // The IAM export has all users except root. So if the import's own access key is missing from
@@ -105,7 +107,9 @@ fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
                  MINIO_API_CORS_ALLOW_ORIGIN",
             );
         } else {
-            notes.omit(format!("cannot read whether MinIO encrypts all uploads: {error}"));
+            notes.report_omission(format!(
+                "cannot read whether MinIO encrypts all uploads: {error}"
+            ));
         }
         Value::Null
     });
@@ -140,7 +144,7 @@ fn convert_bucket_policy(bucket: &mut InventoryBucket) {
     let policy = serde_json::from_str::<Value>(document);
     bucket.replace_setting(POLICY, None);
     let Some(mut policy) = policy.ok().filter(Value::is_object) else {
-        return bucket.notes.omit("policy: not imported, because it is no JSON object");
+        return bucket.notes.report_omission("policy: not imported, because it is no JSON object");
     };
     let is_for_all = |statement: &&Value| is_for_everybody(statement);
     policy["Statement"] =
@@ -150,7 +154,7 @@ fn convert_bucket_policy(bucket: &mut InventoryBucket) {
     let is_anonymous = true;
     let rights = translate_policies(&[policy], &bucket.name(), is_anonymous);
     if !rights.is_exact {
-        notes.omit("anonymous clients may list fewer versions than at the source");
+        notes.report_omission("anonymous clients may list fewer versions than at the source");
     }
     if !rights.statements.is_empty() {
         notes.hint("unsigned requests can neither copy objects nor manage the policy");
@@ -244,7 +248,7 @@ impl IamExport {
         }
         if !object_fields(self.file("stsuser_mappings.json")).is_empty() {
             let note = "users of LDAP and OpenID are not imported, because they have no secrets";
-            inventory.notes.omit(note);
+            inventory.notes.report_omission(note);
         }
         let mut statements = inventory.buckets.iter().flat_map(|bucket| &bucket.statements);
         if statements.any(|it| it.key.is_some()) {
@@ -322,7 +326,7 @@ impl IamExport {
         } else if is_user {
             SourcePolicy::parse(&self.list_policies(&parent), sender, &mut key.notes)
         } else {
-            key.notes.omit(format!(
+            key.notes.report_omission(format!(
                 "no access, because the policies of {parent} are unknown. If that is the root \
                  user, import with its key"
             ));
@@ -352,21 +356,24 @@ fn add_key(
     }
     key.creates_buckets = policies.iter().all(|policy| policy.owns_new_buckets(buckets));
     if !key.creates_buckets && policies.iter().all(|policy| policy.may_create_buckets(buckets)) {
-        key.notes.omit("it may not create buckets, because it would own them without its limits");
+        key.notes.report_omission(
+            "it may not create buckets, because it would own them without its limits",
+        );
     }
     for bucket in &mut inventory.buckets {
         let is_anonymous = false;
         let rights = translate_policies(policies, &bucket.name(), is_anonymous);
         if !rights.is_exact {
             let id = &key.id;
-            bucket
-                .notes
-                .omit(format!("key {id} gets less access: its policies cannot be combined"));
+            bucket.notes.report_omission(format!(
+                "key {id} gets less access: its policies cannot be combined"
+            ));
         }
         if rights.is_unlimited {
             bucket.grants.push(Grant::full(&key.id));
         } else if key.id.contains(['*', '?']) && !rights.statements.is_empty() {
-            key.notes.omit("no limited access, because a bucket policy cannot name this ID");
+            key.notes
+                .report_omission("no limited access, because a bucket policy cannot name this ID");
         } else {
             let statement = |statement| KeyStatement { key: Some(key.id.clone()), statement };
             bucket.statements.extend(rights.statements.into_iter().map(statement));

@@ -174,7 +174,7 @@ pub fn parse_statement(
     let mut statement = SourceStatement { allows, actions, resources, condition: String::new() };
     let mut note_loss = |what: &str| {
         let result = if allows { "its Allow is not imported" } else { "its Deny applies always" };
-        notes.omit(format!("{what}, so {result}"));
+        notes.report_omission(format!("{what}, so {result}"));
     };
 
     let has_unknown_variable = |pattern: &&String| pattern.replace(USERNAME, "").contains("${");
@@ -207,7 +207,7 @@ fn note_foreign_actions(actions: &PatternList, notes: &mut Notes) {
     let is_foreign = |action: &&str| !action.starts_with("s3:") && *action != "*";
     let foreign: Vec<_> = actions.patterns.iter().map(String::as_str).filter(is_foreign).collect();
     if !actions.is_negated && !foreign.is_empty() {
-        notes.omit(format!("the actions {} have no counterpart", foreign.join(", ")));
+        notes.report_omission(format!("the actions {} have no counterpart", foreign.join(", ")));
     }
 }
 

@@ -33,7 +33,7 @@ pub fn write_settings(plan: &mut SettingsPlan, target: &S3Bucket) -> Result<(), 
         if matches!(kind, VERSIONING | OBJECT_LOCK | ACCESS_BLOCK) {
             return Err(refusal);
         }
-        plan.notes.omit(refusal);
+        plan.notes.report_omission(refusal);
         let (POLICY, Some(policy)) = (kind, &document) else { continue };
         // The policy was refused, perhaps for a condition on the client's IP address or on TLS.
         // Behind a reverse proxy, a node cannot judge these, so it accepts such conditions only if
@@ -41,11 +41,11 @@ pub fn write_settings(plan: &mut SettingsPlan, target: &S3Bucket) -> Result<(), 
         // a stricter policy without those conditions.
         let stricter = remove_connection_conditions(policy);
         if stricter.is_some_and(|stricter| write(Some(&stricter)).is_ok()) {
-            plan.notes.omit(
+            plan.notes.report_omission(
                 "policy: imported without the access that depends on the client's address or TLS",
             );
         } else if has_deny(policy) {
-            plan.notes.omit("no key gets permissions, because a Deny is not in force");
+            plan.notes.report_omission("no key gets permissions, because a Deny is not in force");
             plan.features.lacks_denial = true;
         }
     }

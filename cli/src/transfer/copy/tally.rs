@@ -100,15 +100,15 @@ impl Tally {
     pub fn to_notes(&self) -> Notes {
         let mut notes = Notes::default();
         for (reason, objects) in &self.omitted {
-            notes.omit(format!("{reason}: {objects}"));
+            notes.report_omission(format!("{reason}: {objects}"));
         }
         if self.newer.count > 0 {
-            notes.omit(format!("newer in the cluster, not replaced: {}", self.newer));
+            notes.report_omission(format!("newer in the cluster, not replaced: {}", self.newer));
             notes.hint("if you no longer need the newer objects, --overwrite replaces them");
         }
         if self.orphaned.count > 0 {
             let objects = &self.orphaned;
-            notes.omit(format!(
+            notes.report_omission(format!(
                 "deleted at the source, only in the cluster, not deleted: {objects}"
             ));
         }

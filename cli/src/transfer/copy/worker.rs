@@ -31,7 +31,7 @@ impl KeyWorker<'_> {
     /// Records that an object stays different from the source, for this reason. The object may be
     /// left out, or be copied without some property. Either makes the exit code 1.
     pub fn record_difference(&mut self, reason: impl Into<String>, key: &str) {
-        self.record_finding(|tally| tally.omit(reason, key));
+        self.record_finding(|tally| tally.report_omission(reason, key));
     }
 
     /// Counts a version that is equal on both sides.

@@ -21,7 +21,8 @@ impl Permissions {
     }
 }
 
-/// The form in which a planned change of the cluster has permissions: read, write, owner.
+/// The permissions as an array, in the order read, write, owner. The commands that change a
+/// cluster take this form.
 impl From<Permissions> for [bool; 3] {
     fn from(Permissions { read, write, owner }: Permissions) -> Self {
         [read, write, owner]

@@ -13,7 +13,7 @@ pub struct Notes {
 
 impl Notes {
     /// Adds an omission, unless the same text is there already.
-    pub fn omit(&mut self, text: impl Into<String>) {
+    pub fn report_omission(&mut self, text: impl Into<String>) {
         push_once(&mut self.omissions, text.into());
     }
 

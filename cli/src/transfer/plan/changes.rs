@@ -156,7 +156,9 @@ impl<'a> BucketPlanner<'a> {
         for (alias, key) in aliases {
             if let Err(invalid) = mews_domain::bucket::name::check(alias) {
                 let rule = invalid.rule;
-                self.plan.notes.omit(format!("bucket {name}: the name {alias} is invalid: {rule}"));
+                self.plan
+                    .notes
+                    .report_omission(format!("bucket {name}: the name {alias} is invalid: {rule}"));
             } else if exists {
                 self.plan_alias(alias, key);
             } else {
@@ -170,9 +172,9 @@ impl<'a> BucketPlanner<'a> {
             }
         }
         if !exists {
-            self.plan
-                .notes
-                .omit(format!("bucket {name}: not imported, because it has no valid name"));
+            self.plan.notes.report_omission(format!(
+                "bucket {name}: not imported, because it has no valid name"
+            ));
         }
         exists
     }
@@ -185,9 +187,9 @@ impl<'a> BucketPlanner<'a> {
             return;
         }
         if self.target.buckets.iter().any(|other| has_alias(other, alias, key)) {
-            self.plan
-                .notes
-                .omit(format!("bucket {bucket}: the alias {alias} belongs to another bucket"));
+            self.plan.notes.report_omission(format!(
+                "bucket {bucket}: the alias {alias} belongs to another bucket"
+            ));
         } else {
             self.plan.changes.push(Change::Alias {
                 bucket,
@@ -295,7 +297,7 @@ impl<'a> BucketPlanner<'a> {
                 None => {
                     let has_access = !subtract_grant(grant, None).is_empty();
                     if has_access && !self.bucket.unreadable_keys.contains(id) {
-                        self.plan.notes.omit(format!(
+                        self.plan.notes.report_omission(format!(
                             "bucket {name}: key {id} has access, but is no key of the source. See \
                              `mews bucket deny`"
                         ));

@@ -65,7 +65,7 @@ pub fn plan_key(
             plan_rights(plan, key, existing);
             return true;
         }
-        KeyVerdict::OtherSecret => plan.notes.omit(format!(
+        KeyVerdict::OtherSecret => plan.notes.report_omission(format!(
             "{subject}: the cluster has a key with this ID and another secret, which stays as it is"
         )),
         KeyVerdict::Expire(reason) => {
@@ -77,9 +77,12 @@ pub fn plan_key(
             plan.notes.hint(format!("{subject}: not imported, because {reason}"));
         }
         KeyVerdict::Outdated(reason) => {
-            plan.notes.omit(format!("{subject}: only with --overwrite, because {reason}"));
+            plan.notes
+                .report_omission(format!("{subject}: only with --overwrite, because {reason}"));
         }
-        KeyVerdict::Invalid(rule) => plan.notes.omit(format!("{subject}: not imported: {rule}")),
+        KeyVerdict::Invalid(rule) => {
+            plan.notes.report_omission(format!("{subject}: not imported: {rule}"))
+        }
     }
     false
 }

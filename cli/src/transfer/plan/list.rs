@@ -55,7 +55,7 @@ impl TransferPlan {
             self.changes.push(change);
         } else {
             let text = change.describe_unsigned(Dialect::Import);
-            self.notes.omit(format!("{text}: only with --overwrite"));
+            self.notes.report_omission(format!("{text}: only with --overwrite"));
         }
     }
 }

@@ -168,7 +168,7 @@ fn generate_policy(bucket: &mut InventoryBucket, keys: &[&str]) -> Option<String
         // The key also loses its permissions, because a dropped `Deny` may have limited them.
         bucket.withhold_grants(|key| Some(key) == last_key.as_deref());
         let who = last_key.map_or("anonymous clients".to_owned(), |key| format!("key {key}"));
-        bucket.notes.omit(format!("no access for {who}: {reason}"));
+        bucket.notes.report_omission(format!("no access for {who}: {reason}"));
     }
 }
 
@@ -191,7 +191,9 @@ fn convert_own_policy(
         let unknown = remove_unknown_principals(&mut statement, keys);
         if !unknown.is_empty() {
             let unknown = unknown.join(", ");
-            bucket.notes.omit(format!("policy: statement {number}: not imported for {unknown}"));
+            bucket
+                .notes
+                .report_omission(format!("policy: statement {number}: not imported for {unknown}"));
             if statement["Principal"]["AWS"] == json!([]) {
                 continue;
             }
@@ -210,7 +212,7 @@ fn convert_own_policy(
             close_bucket(bucket, &error.to_string());
             return None;
         }
-        bucket.notes.omit(format!("policy: not imported: {error}"));
+        bucket.notes.report_omission(format!("policy: not imported: {error}"));
     }
     if statements == original {
         return Some(document.to_owned());
@@ -221,7 +223,7 @@ fn convert_own_policy(
 
 /// Withholds all access to a bucket, from keys and from the public, because its policy is lost.
 fn close_bucket(bucket: &mut InventoryBucket, reason: &str) {
-    bucket.notes.omit(format!("policy: not imported, so nobody gets access: {reason}"));
+    bucket.notes.report_omission(format!("policy: not imported, so nobody gets access: {reason}"));
     bucket.close_public_access();
     bucket.withhold_all_grants();
 }
@@ -243,7 +245,7 @@ pub fn remove_partly_public_website(bucket: &mut InventoryBucket) {
     let statements = parse_statements(bucket.find_setting(POLICY).unwrap_or_default());
     if shows_objects && !statements.iter().any(publishes_all) {
         bucket.replace_setting(WEBSITE, None);
-        bucket.notes.omit(format!(
+        bucket.notes.report_omission(format!(
             "website: not imported, because it would publish all objects, and the policy does \
              not. To publish them: mews bucket website {name} --allow"
         ));

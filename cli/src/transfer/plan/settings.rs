@@ -225,7 +225,7 @@ impl SettingsPlan {
             self.features.lacks_denial = true;
             note.push_str(". Until then, no key gets further permissions");
         }
-        self.notes.omit(note);
+        self.notes.report_omission(note);
         false
     }
 

@@ -74,7 +74,8 @@ pub enum Conflict {
     LacksOlderVersions,
 }
 
-/// Looks for a write in the cluster that the missing versions would hide. `is_unfinished` tells
+/// Looks for a reason not to append the missing versions. They would become the newest ones, and
+/// so hide either a later write in the cluster, or the right current version. `is_unfinished` tells
 /// that an interrupted restore may have written all of the target's versions.
 pub fn find_conflict(
     source: &[VersionInfo],
@@ -91,6 +92,7 @@ pub fn find_conflict(
     if !is_newer && !is_revived {
         None
     } else if original.is_from_backup() && original.is_copied_by(current) {
+        // The cluster's current version is the backup's own, so nobody has written the key since.
         Some(Conflict::LacksOlderVersions)
     } else {
         Some(Conflict::NewerInCluster)

@@ -81,9 +81,9 @@ impl AdminResponses {
             if key["secretAccessKey"].is_null() {
                 let id = to_text(&key["accessKeyId"]);
                 let name = to_text(&key["name"]);
-                inventory
-                    .notes
-                    .omit(format!("key {id} ({name}): the token may not read its secret"));
+                inventory.notes.report_omission(format!(
+                    "key {id} ({name}): the token may not read its secret"
+                ));
             } else {
                 inventory.keys.push(parse_key(key));
             }

@@ -133,7 +133,9 @@ pub fn read_from_source(
                 match convert_setting(kind, &document, &mut bucket.notes) {
                     Ok(document) => bucket.replace_setting(kind, document),
                     Err(reason) => {
-                        bucket.notes.omit(format!("{}: not imported: {reason}", kind.name));
+                        bucket
+                            .notes
+                            .report_omission(format!("{}: not imported: {reason}", kind.name));
                         bucket.unknown_settings.push(kind);
                     }
                 }
@@ -147,11 +149,13 @@ pub fn read_from_source(
     }
     for kind in FOREIGN_KINDS {
         if let FetchedSetting::Set(_) = fetch_setting(&mut connection, s3_bucket, kind)? {
-            bucket.notes.omit(format!("{}: not imported", kind.name));
+            bucket.notes.report_omission(format!("{}: not imported", kind.name));
         }
     }
     if !unreadable.is_empty() {
-        bucket.notes.omit(format!("cannot read its settings: {}", unreadable.join(", ")));
+        bucket
+            .notes
+            .report_omission(format!("cannot read its settings: {}", unreadable.join(", ")));
     }
     let ignores_acls = bucket.parse_setting::<Ownership>().is_some_and(|it| it.disables_acls)
         || bucket.parse_setting::<AccessBlock>().is_some_and(|it| it.ignores_public_acls);
@@ -177,7 +181,9 @@ fn convert_setting(
     if kind == ACL {
         let (canned, is_exact) = parse_acl(document)?;
         if !is_exact {
-            notes.omit("ACL: only canned ACLs are imported. Use a bucket policy for other grants");
+            notes.report_omission(
+                "ACL: only canned ACLs are imported. Use a bucket policy for other grants",
+            );
         }
         return Ok(canned.map(|acl| canned_name(acl).to_owned()));
     }
@@ -199,7 +205,7 @@ fn convert_versioning(root: &mut Element, notes: &mut Notes) {
     root.children.retain(|child| {
         let is_on = !child.is_blank() && !matches!(&*child.text, "Disabled" | "false");
         if is_on && child.name != "Status" {
-            notes.omit(format!("versioning: {} is not imported", child.name));
+            notes.report_omission(format!("versioning: {} is not imported", child.name));
         }
         is_on && child.name == "Status"
     });
@@ -215,7 +221,7 @@ fn convert_encryption(root: &Element, notes: &mut Notes) -> Option<String> {
     let mut content = String::new();
     if let Some(algorithm) = find(DEFAULT).and_then(|it| it.find_text("SSEAlgorithm")) {
         if algorithm != "AES256" {
-            notes.omit("default encryption: with the key of the cluster instead of KMS");
+            notes.report_omission("default encryption: with the key of the cluster instead of KMS");
         }
         content += &format!("<{DEFAULT}><SSEAlgorithm>AES256</SSEAlgorithm></{DEFAULT}>");
     }
@@ -241,12 +247,16 @@ fn convert_lifecycle(root: &mut Element, notes: &mut Notes) {
         let count = rule.children.len();
         rule.children.retain(|child| !child.name.ends_with("Transition"));
         if rule.children.len() < count {
-            notes.omit(format!("lifecycle rule {name}: its transitions are not imported"));
+            notes.report_omission(format!(
+                "lifecycle rule {name}: its transitions are not imported"
+            ));
         }
         let alone = format!("<{0}>{1}</{0}>", root.name, rule.to_xml());
         match normalize_setting(LIFECYCLE.parameter, &alone) {
             Ok(_) => root.children.push(rule),
-            Err(reason) => notes.omit(format!("lifecycle rule {name}: not imported: {reason}")),
+            Err(reason) => {
+                notes.report_omission(format!("lifecycle rule {name}: not imported: {reason}"))
+            }
         }
     }
 }

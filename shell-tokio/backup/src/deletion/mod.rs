@@ -57,10 +57,14 @@ pub fn list_open_deletions(
     Ok(deletions)
 }
 
-/// Returns the questions for the report of a run, and notes in `identity`, the state that the
-/// backup remembers, that the questions were shown. A later `--confirm-deletion` then covers these
-/// deletions, but none that the owner has not seen. `now` is the end of the present run, by the
-/// slowest clock.
+/// Returns the questions for the report of a run.
+///
+/// `identity` is the state that the backup keeps between runs. The function records there that the
+/// questions were shown. A later `--confirm-deletion` then covers these deletions, but none that
+/// the owner has not seen.
+///
+/// `now` is the end of the present run. Of the clocks of this machine and of the store, the one that
+/// is furthest behind counts: a clock that runs ahead must not make objects look expired.
 pub fn ask_about_deletions(
     folder: &Folder,
     identity: &mut Identity,
