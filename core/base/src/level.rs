@@ -88,6 +88,8 @@ pub enum Feature {
     EarlyWarnings,
     /// The row with the time that each node may be away. An earlier release would still send alerts.
     PlannedAbsences,
+    /// Gossip about the decisions that the held rows of a node allow.
+    DoubtStates,
 }
 
 impl Feature {
@@ -128,7 +130,7 @@ impl Feature {
             | Self::BackupDeletions
             | Self::GoneNodes
             | Self::StoreOptions => Level(5),
-            Self::LastingWish | Self::EarlyWarnings | Self::PlannedAbsences => Level(6),
+            Self::LastingWish | Self::EarlyWarnings | Self::PlannedAbsences | Self::DoubtStates => Level(6),
         }
     }
 }

@@ -85,7 +85,7 @@ pub struct Tally {
 
 impl Tally {
     /// Counts an object that stays different from the source, for this reason.
-    pub fn omit(&mut self, reason: impl Into<String>, key: &str) {
+    pub fn report_omission(&mut self, reason: impl Into<String>, key: &str) {
         self.omitted.entry(reason.into()).or_default().add(key);
     }
 

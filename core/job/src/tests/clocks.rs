@@ -95,10 +95,7 @@ fn read_clock_problem(cluster: &mut Cluster) -> Option<String> {
 fn single_node_expires_nothing_after_clock_jump_until_confirmed() {
     let mut cluster = node_after_a_jump();
     let problem = read_clock_problem(&mut cluster).expect("a problem");
-    assert!(
-        problem.contains("24 h of uptime") && problem.contains("run `mews fix`"),
-        "{problem}"
-    );
+    assert!(problem.contains("24 h of uptime") && problem.contains("run `mews fix`"), "{problem}");
     assert_eq!(cluster.run(0, Job::Lifecycle), STALLED);
     assert_eq!(count_survivors(&mut cluster), [1, 1]);
     cluster.run_flow(0, |cx| async move { watch::confirm_clock(&cx).await }).unwrap();

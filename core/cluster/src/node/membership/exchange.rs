@@ -205,7 +205,7 @@ impl Membership {
         if level < Feature::DiskStates.level() {
             info.disks.clear();
         }
-        if level < Feature::EarlyWarnings.level() {
+        if level < Feature::DoubtStates.level() {
             info.notices.doubt = DoubtState::default();
         }
         if level < Feature::DailyHolds.level() {
