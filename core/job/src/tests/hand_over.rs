@@ -279,8 +279,11 @@ fn a_held_object_whose_data_was_dropped_is_reported_as_unrestorable() {
         let dropped = intent_op(Position::of_shard(BUCKET, 0), data, IntentRow::Dropped);
         cluster.hosts[index].apply_ops(vec![dropped]);
     }
-    cluster.publish_held(0);
+    let requested =
+        cluster.run_flow(0, |cx| async move { doubtful_rows::request_publication(&cx).await });
+    assert_eq!(requested, Ok(true));
     cluster.run_to_end(0, Job::Offload);
+    assert_eq!(cluster.count_held(0), 1, "the object is held again");
     assert_eq!(read_doubt(&mut cluster), Some(DoubtState::Unrestorable));
     assert!(cluster.hosts[0].is_block_intact(block));
 }
