@@ -9,7 +9,7 @@ use crate::daemon::{ACCESS_KEY, BUCKET};
 fn copy_sample(site: &Site, release: &str) -> String {
     let sample = format!("{}/../backup-{release}", env!("CARGO_MANIFEST_DIR"));
     let backup = site.path("backup");
-    assert!(Command::new("cp").args(["-r", &sample, &backup]).status().unwrap().success());
+    assert!(Command::new("cp").args(["-r", &sample, &backup]).status().expect("cp runs").success());
     backup
 }
 
@@ -65,7 +65,8 @@ fn check_and_continue_sample(site: &Site, backup: String) {
     site.run_ok(&["backup", "verify", &backup]);
     let found = site.json(&["backup", "find", &backup, "deleted"]);
     assert_eq!(found["versions"][0]["lastRun"], 1);
-    assert_eq!(fs::read(found["versions"][0]["file"].as_str().unwrap()).unwrap(), b"deleted");
+    let file = found["versions"][0]["file"].as_str().expect("a path");
+    assert_eq!(fs::read(file).expect("a readable file"), b"deleted");
     site.expect(&["backup", "find", &backup, "dog"], 1, "no object in the backup matches");
 }
 
