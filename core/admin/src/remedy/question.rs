@@ -299,7 +299,7 @@ impl Offer {
     }
 
     /// `None` if the problem cannot be accepted.
-    pub fn accept(problem: &Problem) -> Option<Self> {
+    pub fn accept_problem(problem: &Problem) -> Option<Self> {
         let acceptance = Acceptance { problem: problem.name(), extent: problem.extent.clone()? };
         Some(Self::new(ChoiceKind::Accept, Some(Action::Accept(acceptance))))
     }
@@ -322,7 +322,7 @@ impl Offer {
 fn ask_about_weakness(problem: &Problem, texts: Texts) -> Remedy {
     let Texts { summary, step } = texts;
     let texts = Texts { summary, step: format!("{step} To accept this, run `mews fix`.") };
-    let offers = Vec::from_iter(Offer::accept(problem));
+    let offers = Vec::from_iter(Offer::accept_problem(problem));
     let remedy = offer_answers(Question::Weakness, texts, None, offers);
     Remedy {
         question: remedy.question.as_ref().map(|question| format!("{step} {question}")),

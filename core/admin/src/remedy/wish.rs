@@ -92,7 +92,10 @@ pub(super) fn ask_about_copies(status: &Status, texts: Texts) -> Remedy {
     if missing > 0 && is_ban_unconfirmed(status) {
         return Remedy::wait(texts.summary, "New machines can join once most nodes have the ban.");
     }
-    let mut offers = Vec::from_iter((missing > 0).then(|| Offer::invite_nodes(missing)));
+    let mut offers = Vec::new();
+    if missing > 0 {
+        offers.push(Offer::invite_nodes(missing));
+    }
     let is_complete = status.list_down_members().is_empty();
     if is_complete && missing == 0 && !can_take_change(status) {
         return wait_for_changes(texts);
@@ -116,7 +119,9 @@ pub(super) fn ask_about_copies(status: &Status, texts: Texts) -> Remedy {
     if history.wanted_copies() == history.copies() {
         offers.push(Offer::new(ChoiceKind::Revert, Some(Action::Revert)));
     }
-    if let Some(node) = find_away_member(status).filter(|_| missing == 0) {
+    if missing == 0
+        && let Some(node) = find_away_member(status)
+    {
         return ask_about_machine(status, node);
     }
     if offers.is_empty() {
@@ -151,7 +156,7 @@ pub(super) fn ask_about_zones(status: &Status, problem: &Problem, texts: Texts) 
     let with_spare = Change { roles: spare::list_spare_nodes(status), ..Change::default() };
     let mut with_leaving = with_spare.clone();
     with_leaving.roles.extend(spare::list_leaving_nodes(status));
-    let mut offers = Vec::from_iter(Offer::accept(problem));
+    let mut offers = Vec::from_iter(Offer::accept_problem(problem));
     let away = find_away_member(status);
     if narrows_gap(&with_spare) {
         if let Some(node) = away {

@@ -48,7 +48,9 @@ pub(crate) const ROTTEN_REFERENCE: Script = Script {
 pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {
         "grow-with-a-rotten-reference" => grow_with_rotten_reference,
-        "move-with-a-rotten-reference" => |stress| play(stress, &[Table::BlockRef], true),
+        "move-with-a-rotten-reference" => {
+            |stress| damage_rows_and_grow(stress, &[Table::BlockRef], true)
+        }
         _ => return None,
     })
 }
@@ -77,16 +79,20 @@ pub(crate) fn enable_rotten_growth(plan: &mut RunPlan, seed: u64) {
 }
 
 fn grow_with_rotten_reference(stress: &mut Stress) -> Result<(), String> {
-    play(stress, &[Table::BlockRef], false)
+    damage_rows_and_grow(stress, &[Table::BlockRef], false)
 }
 
 fn play_at_random(stress: &mut Stress) -> Result<(), String> {
     let tables = if stress.rng.one_in(2) { &[Table::BlockRef][..] } else { &OTHER_TABLES };
     let does_first_leave = stress.rng.one_in(3);
-    play(stress, tables, does_first_leave)
+    damage_rows_and_grow(stress, tables, does_first_leave)
 }
 
-fn play(stress: &mut Stress, tables: &[Table], does_first_leave: bool) -> Result<(), String> {
+fn damage_rows_and_grow(
+    stress: &mut Stress,
+    tables: &[Table],
+    does_first_leave: bool,
+) -> Result<(), String> {
     let written = fill_store(stress)?;
     let host = &mut stress.cluster.hosts[FIRST];
     let planned = host.plan_damage(DiskFault::RowRot, tables, &mut stress.rng)?;
