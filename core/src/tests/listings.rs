@@ -1,21 +1,28 @@
 //! Listings of replicas that have each missed some changes contain exactly what was acknowledged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mews_golden::search;
 use proptest::{collection::vec, prelude::*};
 
+use super::put_object;
 use crate::{
     id::{BucketId, NodeId, Position, VersionId},
     placement::layout::Layout,
     quorum,
-    store::{ListEntry, ListFilter, ListQuery, ListStart, Listing, Op, Table},
+    store::{ListEntry, ListFilter, ListQuery, ListStart, Listing, Op, Table, Writer as _},
     table::{
         self, key,
         object::{BlockListRef, Content, Meta, ObjectRow},
         upload::UploadRow,
     },
-    testing::cluster::{Cluster, Delivery, build_layout},
+    testing::{
+        Req,
+        cluster::{Cluster, Delivery, build_layout},
+    },
     time::Stamp,
 };
 
@@ -238,4 +245,29 @@ fn nodes_with_few_shards_send_their_share_of_a_page() {
     let keys = listed(false, 1000);
     assert!(keys.entries < 3000, "two copies of the page took {} entries", keys.entries);
     assert_eq!([listed(true, 90).pages, listed(true, 290).pages], [keys.pages, 2 * keys.pages]);
+}
+
+/// The second replica has missed a write, and the row of that write is damaged on the first.
+fn list_beside_damaged_row(write: Req) -> Vec<String> {
+    let mut cluster = Cluster::replicated(3);
+    put_object(&mut cluster, 0, "key", "old");
+    cluster.set_down(&[1]);
+    assert!(cluster.send(0, write).status < 300);
+    cluster.set_down(&[]);
+    let damaged = &mut cluster.hosts[0].store;
+    let row_key = damaged.rows(Table::Object).next().expect("the row").0.to_vec();
+    damaged.put(Table::Object, &row_key, b"").expect("in memory");
+    cluster.set_network(|call| match call.to {
+        2 => Delivery::Slow(Duration::from_secs(5)),
+        _ => Delivery::Answered,
+    });
+    let listing = cluster.send(0, Req::get("/bucket"));
+    assert_eq!(listing.outcome(), "200");
+    listing.elements("Size").into_iter().map(str::to_owned).collect()
+}
+
+#[test]
+fn listing_asks_a_further_replica_in_place_of_a_damaged_row() {
+    assert_eq!(list_beside_damaged_row(Req::put("/bucket/key", "newer")), ["5"]);
+    assert_eq!(list_beside_damaged_row(Req::new("DELETE", "/bucket/key")), Vec::<String>::new());
 }

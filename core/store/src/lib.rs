@@ -50,6 +50,7 @@ pub use answer::{
 pub use batch::{Applied, Batch, Guard, Op, Outcome, Refusable, Superseded};
 pub use claim::ClaimReply;
 pub use counts::{count_commit, count_read};
+pub use list::placeholder_row;
 pub use replaced::ReplacedVersions;
 use table::names::MetaKey;
 

@@ -132,7 +132,7 @@ impl ShardHead {
 
 /// An empty object in place of a damaged row. Without it, a client that mirrors the bucket would take the object for
 /// deleted. The row of any other replica is later and wins.
-fn placeholder_row() -> Vec<u8> {
+pub fn placeholder_row() -> Vec<u8> {
     let version = VersionId::default();
     table::encode(&ObjectRow::new(version, Content::Inline(Meta::default())))
 }

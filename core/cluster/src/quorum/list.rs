@@ -2,6 +2,9 @@
 //!
 //! Replicas skip their tombstones, so that the round trips do not grow with the deletions. A row that too few of them
 //! list is either new or deleted, and one more call decides on all such rows of a page.
+//!
+//! A damaged row may have been the only one in the read quorum that knew the latest write. So for each page with a
+//! placeholder, a further replica is asked, as long as there is one.
 
 use std::collections::BTreeMap;
 
@@ -53,8 +56,8 @@ fn find_common_replicas<'a>(view: &'a View, list: &ListQuery) -> Option<Replicas
     sets.next().filter(|first| sets.all(|set| set.nodes == first.nodes))
 }
 
-/// The page on which a read quorum agrees, for which all replicas but one send only a digest. `None` if they differ, or
-/// if the shards have different replicas.
+/// The page on which a read quorum agrees, for which all replicas but one send only a digest. `None` if they differ, if
+/// they agree on a damaged row, or if the shards have different replicas.
 async fn read_agreed_page(cx: &Cx, list: &ListQuery) -> Result<Option<Listing>, PeerError> {
     let Some(replicas) = find_common_replicas(cx.view(), list) else { return Ok(None) };
     let read = Read::List(list.clone());
@@ -70,6 +73,9 @@ async fn read_agreed_page(cx: &Cx, list: &ListQuery) -> Result<Option<Listing>, 
     let page = check_answer(&read, answers.swap_remove(agreed))?.into_listing();
     if page.truncated && page.entries.is_empty() {
         return Err(PeerError::Malformed);
+    }
+    if pages::has_placeholder(&page) {
+        return Ok(None);
     }
     Ok(Some(page))
 }
@@ -234,6 +240,8 @@ struct ShardProgress {
     /// The number of replicas that have not answered yet.
     pending: usize,
     answered: usize,
+    /// The number of answers that have a placeholder for a damaged row.
+    damaged: usize,
 }
 
 impl ShardProgress {
@@ -252,11 +260,18 @@ impl ShardProgress {
             }
             Some(nodes) => select_write_holders(view, position, nodes)?,
         };
-        Ok(Self { number, order, needed, asked: 0, pending: 0, answered: 0 })
+        Ok(Self { number, order, needed, asked: 0, pending: 0, answered: 0, damaged: 0 })
     }
 
     fn is_covered(&self) -> bool {
-        self.answered >= self.needed
+        let has_heard_all = self.asked == self.order.len() && self.pending == 0;
+        let counted = if has_heard_all { self.answered } else { self.answered - self.damaged };
+        counted >= self.needed
+    }
+
+    /// The number of further replicas to ask, after a failure or a damaged row.
+    fn count_unasked(&self) -> usize {
+        self.needed.saturating_sub(self.answered - self.damaged + self.pending)
     }
 
     fn next_replica(&mut self) -> Option<NodeId> {
@@ -346,22 +361,21 @@ impl<'a> ShardReader<'a> {
             };
             let ((_, covered), answer) = event;
             let page = answer.and_then(|answer| check_answer(&self.build_read(&covered), answer));
+            let page = page.map(Answer::into_listing);
+            let is_damaged = page.as_ref().is_ok_and(pages::has_placeholder);
             for at in covered {
                 self.shards[at].pending -= 1;
                 self.shards[at].answered += usize::from(page.is_ok());
+                self.shards[at].damaged += usize::from(is_damaged);
             }
-            match page.map(Answer::into_listing) {
+            match page {
                 Ok(page) if page.truncated && page.entries.is_empty() => {
                     return Err(PeerError::Malformed);
                 }
                 Ok(page) => pages.push(page),
-                Err(error) => {
-                    failure = Some(prefer_temporary(failure.take(), error));
-                    self.ask_replicas(|shard| {
-                        shard.needed.saturating_sub(shard.answered + shard.pending)
-                    });
-                }
+                Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
             }
+            self.ask_replicas(ShardProgress::count_unasked);
         }
         Ok(pages)
     }

@@ -6,10 +6,12 @@
 //! deletion.
 //!
 //! If the replicas have skipped their tombstones, the same holds for a row: it is certain if a read quorum lists it.
+//! The placeholder of a damaged row does not count towards that quorum, because the damaged row may be a tombstone.
 
 use mews_base::id::VersionId;
 use mews_store::{
     ListEntry, ListFilter, ListQuery, ListStart, Listing, StoreError, Table, Witness,
+    placeholder_row,
     table::{self, merge, object, upload::UploadRow},
 };
 
@@ -38,6 +40,16 @@ pub(super) fn sort_key(entry: &ListEntry) -> SortKey<'_> {
     }
 }
 
+/// Whether a replica's page has a placeholder for a damaged row.
+pub(super) fn has_placeholder(page: &Listing) -> bool {
+    let placeholder = placeholder_row();
+    page.entries.iter().any(|entry| has_value(entry, &placeholder))
+}
+
+fn has_value(entry: &ListEntry, expected: &[u8]) -> bool {
+    matches!(entry, ListEntry::Row { value, .. } if value == expected)
+}
+
 /// Merges `pages`, each of which covers some of the shards. `need` returns the read quorum of a shard.
 pub(super) fn merge_pages(
     list: &ListQuery,
@@ -59,14 +71,18 @@ pub(super) fn merge_pages(
         ListFilter::Live { .. } => list.shards.iter().map(|shard| need(*shard)).max().unwrap_or(1),
         ListFilter::All | ListFilter::Only(_) => 1,
     };
+    let placeholder = placeholder_row();
+    let count_sound = |entry: &ListEntry| usize::from(!has_value(entry, &placeholder));
     let mut uncertain_rows = 0;
     let mut all = all.into_iter().peekable();
     while let Some(mut entry) = all.next() {
-        let mut copies = 1;
+        let mut sound_copies = count_sound(&entry);
         while let Some(other) = all.next_if(|other| sort_key(other) == sort_key(&entry)) {
+            sound_copies += count_sound(&other);
             entry = merge_entries(list.table, entry, other)?;
-            copies += 1;
         }
+        // A page that includes tombstones needs one copy, and lists a placeholder that no replica has replaced.
+        let copies = sound_copies.max(1);
         let certain = match &mut entry {
             ListEntry::Row { value, .. } if is_listable(list.table, value)? => {
                 uncertain_rows += usize::from(copies < copies_needed);
