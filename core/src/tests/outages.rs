@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{get_object, put_object, spread_cluster, test_bytes};
 use crate::{
+    effect::PeerError,
     id::Hash,
     seed::Seed,
     store::Table,
@@ -292,4 +293,16 @@ fn copy_stores_a_block_again_instead_of_waiting_for_a_late_replica() {
     assert_eq!(copy.running.reply.outcome(), "200");
     assert!(copy.latency() < Duration::from_millis(500), "{:?}", copy.latency());
     assert_eq!(cluster.hosts[1].blocks().len(), 1);
+}
+
+/// The failing disks may have sound copies, so the client is told to try again.
+#[test]
+fn block_behind_failing_disks_is_not_called_lost() {
+    let mut cluster = Cluster::replicated(3);
+    put_object(&mut cluster, 0, "key", test_bytes(1000));
+    cluster.hosts[0].lose_blocks();
+    for host in &mut cluster.hosts[1..] {
+        host.faults.load = Some((0, PeerError::Disk("I/O error".to_owned())));
+    }
+    assert_eq!(get_object(&mut cluster, 0, "key"), Err("503 ServiceUnavailable".to_owned()));
 }

@@ -85,6 +85,8 @@ fn is_single_node(sets: &[Replicas<'_>]) -> bool {
 /// The error to report of two. A temporary error takes precedence, because it tells the client to retry.
 fn prefer_temporary(a: Option<PeerError>, b: PeerError) -> PeerError {
     match a {
+        // A disk that fails may well have a sound copy, so the block is not proven lost.
+        Some(PeerError::Missing | PeerError::Corrupt) if matches!(b, PeerError::Disk(_)) => b,
         Some(a) if a.is_temporary() || !b.is_temporary() => a,
         Some(_) | None => b,
     }
