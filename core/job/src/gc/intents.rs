@@ -27,6 +27,10 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut pager = Pager::local(cx, Table::Intent, key::ALL);
     while let Some(rows) = pager.next_page().await? {
         for (row_key, value) in rows {
+            if waits_for_agreed_time(cx.view(), cx.now(), &value) {
+                verdict = verdict.and(JobOutcome::Waiting);
+                continue;
+            }
             let stale = match find_stale(cx.view(), cx.now(), &row_key, &value) {
                 Ok(Some(stale)) => stale,
                 Ok(None) => continue,
@@ -55,6 +59,21 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         log::info!("dropped the data of {dropped} interrupted or aborted uploads");
     }
     Ok(verdict)
+}
+
+/// Whether an intent is another node's, and its age is unknown. The first run after a start often knows too few clocks,
+/// and the next regular run is a day later.
+fn waits_for_agreed_time(view: &View, now: Now, value: &[u8]) -> bool {
+    let Ok(IntentRow::Writing { node, abandoned: false, .. }) = table::decode(Table::Intent, value)
+    else {
+        return false;
+    };
+    !is_own_intent(view, node) && view.agreed_time(now).is_none()
+}
+
+/// Releases for a single node have recorded no writer.
+fn is_own_intent(view: &View, writer: NodeId) -> bool {
+    writer == view.node || writer == NodeId::default()
 }
 
 /// The intent of data whose writer is gone.
@@ -91,7 +110,7 @@ pub(crate) fn find_stale_referrer(
 ) -> Option<Option<RowRef>> {
     match intent {
         IntentRow::Writing { boot, node, referrer, abandoned } => {
-            let own = node == view.node || node == NodeId::default();
+            let own = is_own_intent(view, node);
             let min_age = drop_replicated::peer_intent_min_age(view);
             let is_old = view.has_reached(id.stamp().wall().after(min_age), now);
             // An abandoned intent is left from an interrupted search for rows that refer to the data.

@@ -91,6 +91,20 @@ fn restored_snapshot_drops_no_live_data() {
     }
 }
 
+/// After a start, the job can run before the clocks of the other nodes are known.
+#[test]
+fn old_intent_of_another_node_is_tried_again_once_the_clocks_are_known() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas([vec![writing_intent(object_referrer())], data_ops(5)].concat());
+    cluster.elapse(PAST_ALL_DELAYS);
+    cluster.hosts[1].view_mut().peers.values_mut().for_each(|peer| peer.clock = None);
+    assert_eq!(cluster.run(1, Job::Intents), JobOutcome::Waiting);
+    cluster.gossip_clocks();
+    assert_eq!(cluster.run(1, Job::Intents), JobOutcome::Done);
+    cluster.run(1, Job::Queue);
+    assert_eq!(cluster.hosts[1].count(Table::BlockList), 0);
+}
+
 /// While the holders are asked whether the data is in use, batches that name it are accepted as before.
 #[test]
 fn stale_intent_does_not_block_completion_of_its_part() {
