@@ -117,9 +117,10 @@ pub(crate) fn describe_row(table: Table, row_key: &[u8]) -> String {
     }
 }
 
-/// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since.
+/// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since, or if the
+/// count's own row is damaged: an error would keep the repair of tables from ever running.
 pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError> {
-    meta::DAMAGED_COUNT.get(cx).await
+    Ok(meta::DAMAGED_COUNT.read(cx).await?.map(Option::unwrap_or_default))
 }
 
 /// The inline objects whose payload is damaged or gone. A page has at most 2 MiB of payloads.

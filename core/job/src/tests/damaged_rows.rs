@@ -287,3 +287,18 @@ fn damaged_state_of_the_node_is_reported() {
     run_repair(&mut cluster, 0, Repair::Tables);
     assert_eq!(read_damage_count(&mut cluster), Some(3));
 }
+
+#[test]
+fn damaged_record_of_damage_does_not_stop_the_repair() {
+    for record in [DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, mews_store::TABLE_REPAIR_KEY] {
+        let (mut cluster, _) = cluster_with_rows(3);
+        let objects = cluster.replicated_rows(0).remove(&Table::Object);
+        damage_table(&mut cluster.hosts[0], Table::Object);
+        cluster.hosts[0].store.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&0_u64)).unwrap();
+        cluster.hosts[0].store.put(Table::Meta, record, b"").unwrap();
+        // The first run may only discard the damaged progress of a repair.
+        assert_ne!(cluster.run(0, Job::Repair), JobOutcome::Failed, "{record:?}");
+        finish_repairs(&mut cluster, 0);
+        assert_eq!(cluster.replicated_rows(0).remove(&Table::Object), objects, "{record:?}");
+    }
+}
