@@ -34,12 +34,16 @@ fn expect_etag(reply: &Reply) -> String {
 }
 
 fn complete_upload(cluster: &mut Cluster, at: usize, id: &str, etags: &[String]) -> Reply {
+    cluster.send(at, build_completion(id, etags))
+}
+
+fn build_completion(id: &str, etags: &[String]) -> Req {
     let lines = etags.iter().zip(1..).map(|(etag, number)| {
         format!("<Part><ETag>{etag}</ETag><PartNumber>{number}</PartNumber></Part>")
     });
     let body =
         format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", lines.collect::<String>());
-    cluster.send(at, Req::new("POST", &format!("/bucket/big?uploadId={id}")).body(body))
+    Req::new("POST", &format!("/bucket/big?uploadId={id}")).body(body)
 }
 
 /// Larger blocks, so that parts of 5 MiB have few of them.
@@ -190,6 +194,69 @@ fn second_completion_does_not_mix_parts_with_first() {
     for at in 0..3 {
         assert_eq!(get_object(&mut cluster, at, "big"), Ok(test_bytes(3000)), "at {at}");
     }
+}
+
+/// The second request has found the upload open, and the third replica misses the first request.
+#[test]
+fn duplicate_completion_writes_no_row_once_it_has_seen_the_first() {
+    let mut cluster = Cluster::replicated(3);
+    let id = create_upload(&mut cluster, 0);
+    let etags = [expect_etag(&upload_part(&mut cluster, 0, &id, 1, test_bytes(2500)))];
+    let mut duplicate = cluster.begin(0, build_completion(&id, &etags));
+    while !duplicate.pending_calls().iter().any(|(_, call)| call.effect.contains("part")) {
+        assert!(duplicate.step(&mut cluster), "the request reads the parts");
+    }
+    cluster.set_down(&[2]);
+    assert_eq!(complete_upload(&mut cluster, 1, &id, &etags).outcome(), "200");
+    cluster.set_down(&[]);
+    duplicate.run(&mut cluster);
+    assert_eq!(duplicate.running.reply.outcome(), "200");
+    assert_eq!(cluster.hosts[2].count(Table::Manifest), 0);
+}
+
+/// A failed completion is on one replica, whose clock is ahead. The retry succeeds on the others, and is overwritten.
+#[test]
+fn upload_stays_while_a_hidden_completion_can_still_become_current() {
+    let mut cluster = Cluster::replicated(3);
+    cluster.skew[0] = 60_000;
+    let id = create_upload(&mut cluster, 1);
+    let etags = [expect_etag(&upload_part(&mut cluster, 1, &id, 1, test_bytes(2500)))];
+    cluster.set_network(|call| match call.effect.starts_with("Commit: manifest") {
+        true => Delivery::Unreachable,
+        false => Delivery::Answered,
+    });
+    assert_eq!(complete_upload(&mut cluster, 0, &id, &etags).outcome(), "503 ServiceUnavailable");
+    cluster.set_down(&[0]);
+    assert_eq!(complete_upload(&mut cluster, 1, &id, &etags).outcome(), "200");
+    put_object(&mut cluster, 1, "big", "new");
+    // The first replica answers again, but too late for a quorum.
+    cluster.down.clear();
+    cluster.set_network(|call| match call.to {
+        0 => Delivery::Slow(Duration::from_secs(5)),
+        _ => Delivery::Answered,
+    });
+    cluster.elapse(Duration::from_secs(3600));
+    assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
+    cluster.set_down(&[]);
+    for job in [Job::Queue, Job::Sync, Job::Queue] {
+        (0..3).for_each(|at| assert_ne!(cluster.run(at, job), JobOutcome::Failed));
+    }
+    assert_eq!(get_object(&mut cluster, 1, "big"), Ok(test_bytes(2500)));
+}
+
+#[test]
+fn deleted_upload_is_dropped_while_a_holder_is_down() {
+    let mut cluster = Cluster::replicated(3);
+    let id = create_upload(&mut cluster, 0);
+    let etags = [expect_etag(&upload_part(&mut cluster, 0, &id, 1, test_bytes(2500)))];
+    assert_eq!(complete_upload(&mut cluster, 0, &id, &etags).outcome(), "200");
+    cluster.set_down(&[2]);
+    assert_eq!(cluster.send(0, Req::new("DELETE", "/bucket/big")).outcome(), "204");
+    for _ in 0..6 {
+        cluster.elapse(Duration::from_secs(600));
+        cluster.run(0, Job::Queue);
+    }
+    assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
 }
 
 /// Completes an upload twice in a bucket with versioning. The first completion has a part of 2500 bytes and reaches one

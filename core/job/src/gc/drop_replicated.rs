@@ -52,6 +52,27 @@ impl DataRef<'_> {
         Ok(())
     }
 
+    /// Drops an upload whose object row at `row_key` has been replaced. Returns false if the drop has to wait.
+    ///
+    /// An upload can be completed twice, and the second row may have reached too few replicas for a quorum to see it.
+    /// That row can still spread and become the current version. So the drop waits until no holder that answers has a
+    /// row that names the upload. A holder that is down is left out, so that deletions free space without it.
+    pub(crate) async fn drop_replaced_upload(self, row_key: &[u8]) -> Result<bool, PeerError> {
+        if !self.needs_drop(Some(row_key)).await? {
+            return Ok(true);
+        }
+        let current = find_current_key(row_key)?;
+        for holder in self.cx.view().ring.holders(self.position) {
+            match self.is_upload_named_at(holder, &current).await {
+                Ok(true) => return Ok(false),
+                Ok(false) | Err(PeerError::Unreachable) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.mark_dropped().await?;
+        Ok(true)
+    }
+
     /// Drops data with a single holder. An intent that is already *dropped* can be collected only after everything
     /// under it, parts and manifests included.
     pub(crate) async fn drop_sole(self, unless: Option<&[u8]>) -> Result<(), PeerError> {
@@ -132,11 +153,7 @@ impl DataRef<'_> {
         let is_named = |value: &[u8]| -> Result<bool, PeerError> {
             Ok(table::decode::<ObjectRow>(Table::Object, value)?.content.data_id() == Some(id))
         };
-        let current = if key::is_version(row_key) {
-            key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?
-        } else {
-            row_key.to_vec()
-        };
+        let current = find_current_key(row_key)?;
         let versions = key::prefix_range(key::versions_prefix(&current));
         // First the current version: once another one replaces it, it is among the others.
         let version = key::is_version(row_key).then(|| row_key.to_vec());
@@ -329,6 +346,15 @@ impl DataRef<'_> {
             }
         }
         Ok(false)
+    }
+}
+
+/// The key of an object's current row, from that key or from the key of one of the object's versions.
+fn find_current_key(row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
+    if key::is_version(row_key) {
+        key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))
+    } else {
+        Ok(row_key.to_vec())
     }
 }
 

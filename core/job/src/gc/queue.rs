@@ -303,8 +303,15 @@ async fn process_entry(cx: &Cx, row_key: Vec<u8>, mut job: QueueItem) -> Result<
         QueueItem::DropUpload { position, upload, unless: None, aborted } => {
             at(position, upload).drop_aborted(aborted.as_deref()).await
         }
-        QueueItem::DropData { position, data: id, unless }
-        | QueueItem::DropUpload { position, upload: id, unless, .. } => {
+        QueueItem::DropUpload { position, upload, unless: Some(row_key), .. } => {
+            let done = at(position, upload).drop_replaced_upload(row_key).await;
+            done.map(|done| {
+                if !done {
+                    retry_delay = Some(RETRY_DELAY);
+                }
+            })
+        }
+        QueueItem::DropData { position, data: id, unless } => {
             at(position, id).drop_replicated(unless.as_deref()).await
         }
         QueueItem::TidyUpload { position, upload } => {

@@ -73,6 +73,23 @@ impl DataRef<'_> {
         }
         Ok(unreferenced.is_empty())
     }
+
+    /// Whether this holder has a version of an object that names the upload. `current` is the key of the current row.
+    pub(crate) async fn is_upload_named_at(
+        self,
+        holder: NodeId,
+        current: &[u8],
+    ) -> Result<bool, PeerError> {
+        let after_current = [current, &[0]].concat();
+        let versions = key::prefix_range(key::versions_prefix(current));
+        let mut unnamed = BTreeSet::from([self.id]);
+        // First the current row: once another row replaces it, it is among the versions.
+        for range in [(current.to_vec(), Some(after_current)), versions] {
+            let rows = (Table::Object, range);
+            remove_referenced(self.cx, holder, rows, IdKind::Uploads, &mut unnamed).await?;
+        }
+        Ok(unnamed.is_empty())
+    }
 }
 
 /// The kind of ids to look for.

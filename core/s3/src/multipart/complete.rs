@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mews_base::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
     level::Feature,
+    time::Stamp,
 };
 use mews_cluster::{
     effect::ClientGone,
@@ -22,6 +23,7 @@ use mews_domain::{
     },
     limits::PARTS_MAX,
     object::{
+        ObjectError,
         row::{self, ObjectWrite, WriteOutcome},
         slices::{BlockSlices, DataSource, load_slice},
     },
@@ -158,7 +160,7 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
                 let write = conditional_write::write(cx, name, target, condition, write);
                 Box::pin(write).await.result
             }
-            None => Ok(Box::pin(row::write(cx, target, write, None)).await?),
+            None => Ok(Box::pin(write_unless_completed(cx, &upload, write)).await?),
         };
         match written? {
             WriteOutcome::Done(version, _) => {
@@ -177,6 +179,29 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
         "Parts of this upload are being replaced during its completion. Wait until all parts are \
          uploaded, then try again.",
     ))
+}
+
+/// Writes the object, unless the current version shows that another request has completed the upload meanwhile.
+///
+/// A quorum would refuse the second row. But a replica that has missed the first completion would accept the second row,
+/// which could then replace later writes from nodes with slower clocks.
+async fn write_unless_completed(
+    cx: &Cx,
+    upload: &Upload,
+    write: ObjectWrite,
+) -> Result<WriteOutcome, ObjectError> {
+    let target = &upload.target;
+    if quorum::has_single_replica(cx.view(), target.position) {
+        return row::write(cx, target, write, None).await;
+    }
+    let current = row::read(cx, target, false).await?.map(|stored| stored.row);
+    let is_from_upload =
+        current.as_ref().is_some_and(|row| row.content.data_id() == Some(upload.id));
+    if is_from_upload && !upload.read_row(cx).await?.is_open() {
+        return Ok(WriteOutcome::Refused(upload.open_guard(cx.view())));
+    }
+    let seen = current.map_or(Stamp(0), |row| row.stamp());
+    row::write_after(cx, target, write, None, Some(seen)).await
 }
 
 async fn read_part_list(cx: &Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Error> {
