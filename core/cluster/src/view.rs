@@ -138,6 +138,14 @@ impl View {
         self.ring.members().contains(&self.node)
     }
 
+    /// The running nodes, this one included, that are no [source](Ring::sources) of a position. One may have a block all the
+    /// same, if it has joined with the data disk of a lost node.
+    pub fn list_unexpected_sources(&self, position: Position) -> Vec<NodeId> {
+        let sources = self.ring.sources(position);
+        let running = self.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node);
+        [self.node].into_iter().chain(running).filter(|node| !sources.contains(node)).collect()
+    }
+
     /// Whether a permission in the own rows needs the confirmation of a quorum.
     pub fn may_lack_revocations(&self) -> bool {
         self.access_rows == AccessRows::Unconfirmed

@@ -6,6 +6,7 @@ pub mod block_writer;
 pub mod copy;
 mod error;
 pub mod in_flight;
+pub mod listed_block;
 pub mod lock;
 pub mod manifest;
 mod promised;

@@ -25,6 +25,7 @@ use mews_store::{
 use crate::{
     encryption::{Decryptor, cipher::Salt, decrypt},
     object::{
+        listed_block::ListedBlock,
         manifest::Manifest,
         row::{StoredObject, damaged_error},
     },
@@ -45,6 +46,8 @@ pub enum DataSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockSlice {
     pub block: Hash,
+    /// The row that lists the block: the position and the ID of its data, and its offset there.
+    listed_at: (Position, VersionId, u64),
     /// The uncompressed length of the whole block.
     pub block_len: u32,
     /// The offset of the piece in the block.
@@ -167,7 +170,7 @@ impl BlockSlices {
                 Some(run) if run.end <= self.from => drop(self.runs.pop_front()),
                 Some(run) if run.rows.is_empty() => self.read_rows(cx).await?,
                 Some(run) => {
-                    if let Some(slice) = run.next_slice(self.from, self.until)? {
+                    if let Some(slice) = run.next_slice(self.position, self.from, self.until)? {
                         self.from += u64::from(slice.take);
                         return Ok(Some(slice));
                     }
@@ -335,7 +338,12 @@ impl BlockListCursor {
     }
 
     /// Returns the piece of the next row; `None` if the row lies before `from`.
-    fn next_slice(&mut self, from: u64, until: u64) -> Result<Option<BlockSlice>, PeerError> {
+    fn next_slice(
+        &mut self,
+        position: Position,
+        from: u64,
+        until: u64,
+    ) -> Result<Option<BlockSlice>, PeerError> {
         let (offset, row) = self.rows.pop_front().expect("rows have just been read");
         let begin = self.start + offset;
         let end = begin + u64::from(row.len);
@@ -349,7 +357,8 @@ impl BlockListCursor {
         let skip = within(from - begin);
         let take = within(end.min(until) - from);
         let salt = self.salt.map(|salt| (salt, from - self.start));
-        Ok(Some(BlockSlice { block: row.block, block_len: row.len, skip, take, salt }))
+        let listed_at = (position, self.data, offset);
+        Ok(Some(BlockSlice { block: row.block, listed_at, block_len: row.len, skip, take, salt }))
     }
 }
 
@@ -366,7 +375,15 @@ pub async fn load_slice(
     slice: BlockSlice,
     decryptor: Option<&Decryptor>,
 ) -> Result<Bytes, PeerError> {
-    let block = quorum::load_block(cx, slice.block, slice.block_len).await;
+    let block = match quorum::load_block(cx, slice.block, slice.block_len).await {
+        // A past holder that is gone for good counts as unreachable.
+        Err(error @ (PeerError::Missing | PeerError::Unreachable)) => {
+            let (position, data, offset) = slice.listed_at;
+            let listed = ListedBlock { position, data, offset, block: slice.block };
+            Box::pin(listed.rescue(cx, slice.block_len)).await.ok_or(error)
+        }
+        loaded => loaded,
+    };
     let bytes = block.and_then(|block| slice_block(&block, slice));
     let bytes = bytes.map(|bytes| decrypt(decryptor, slice.salt, bytes));
     // The client only learns that a block is damaged. The log also names it.

@@ -121,6 +121,11 @@ pub async fn find_survival(cx: &Cx, block: Hash) -> Option<Survival> {
             Err(error) => unknown = unknown.or(Some(Survival::Unknown(node, error))),
         }
     }
+    for node in cx.view().list_unexpected_sources(Position::of_block(block)) {
+        if cx.load_block(node, block).await.is_ok() {
+            return Some(Survival::Sound(node));
+        }
+    }
     unknown
 }
 

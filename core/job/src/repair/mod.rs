@@ -27,7 +27,10 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
-use mews_domain::meta::{self, MetaRow, MetaRows};
+use mews_domain::{
+    loss::{WITNESS_KEY, Witness},
+    meta::{self, MetaRow, MetaRows},
+};
 use mews_store::{
     Batch, Op, Outcome, Table,
     table::{self, key, names::MetaPrefix},
@@ -395,10 +398,14 @@ async fn is_hand_over_pending(cx: &Cx) -> bool {
 
 /// Launches the periodic repairs that are due.
 async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
-    let keys = PERIODIC_REPAIRS
+    let mut keys = PERIODIC_REPAIRS
         .map(|(repair, _)| (Table::Meta, repair.ended_row().key().to_vec()))
         .to_vec();
-    let ended = quorum::get_local(cx, keys).await?;
+    keys.push((Table::Meta, WITNESS_KEY.to_vec()));
+    let mut ended = quorum::get_local(cx, keys).await?;
+    let witness = Witness::decode(ended.pop().flatten().as_ref()).unwrap_or_default();
+    // A loss may have taken references, and their files are kept for only a week. The repair skips younger data.
+    let restoration_due = witness.since.after(ORPHAN_AGE_MIN);
     let is_trusted = watch::assess_clock(cx).await? == watch::ClockState::Trusted;
     let now = cx.now().wall;
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
@@ -407,6 +414,12 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
             Some(Ok(ended)) if ended <= now && ended.is_set() == now.is_set() => {
                 if now >= ended.after(every) {
                     launch(cx, repair).await?;
+                } else if repair == Repair::BlockRefs
+                    && witness.since.is_set()
+                    && ended < restoration_due
+                    && restoration_due <= now
+                {
+                    launch_restoration(cx).await?;
                 }
             }
             // An earlier release may have stored the rows.
@@ -418,6 +431,15 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
         }
     }
     Ok(())
+}
+
+/// Launches only the pass that restores references. The other pass drops data, which a snapshot may still bring back.
+async fn launch_restoration(cx: &Cx) -> Result<(), PeerError> {
+    if is_running(cx, Repair::BlockRefs).await? {
+        return Ok(());
+    }
+    let row = RepairRow { pass: refs::RESTORING_PASS, ..RepairRow::new(cx.now().wall) };
+    Repair::BlockRefs.progress_row().save(cx, &row).await
 }
 
 /// Whether this node is responsible among the holders of a position. The others need not repeat its checks.

@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
-use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx};
-use mews_domain::{data::drop_reference_op, pager::Pager};
+use mews_cluster::{effect::PeerError, flow::Window, task::Cx};
+use mews_domain::{data::drop_reference_op, object::listed_block::ListedBlock, pager::Pager};
 use mews_store::{
-    Op, Read, Table, is_damaged,
+    Table, is_damaged,
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -34,12 +34,14 @@ use crate::{
 
 const CONCURRENT_READS: usize = 16;
 
+pub(super) const RESTORING_PASS: u8 = 1;
+
 impl RepairRun<'_> {
     /// Checks the next page: references in the first pass, lists in the second.
     pub(super) async fn repair_references(&mut self) -> Result<bool, PeerError> {
         if self.row.pass == 0 {
             if !self.drop_orphaned_references().await? {
-                self.row.pass = 1;
+                self.row.pass = RESTORING_PASS;
             }
             return Ok(true);
         }
@@ -103,7 +105,9 @@ impl RepairRun<'_> {
                 let repaired = window.next().await.expect("a full window is not empty")?;
                 self.row.repaired += u64::from(repaired);
             }
-            window.push(restore_reference(cx, position, row_key, data, block));
+            let offset = key::parse_block_list_offset(&row_key)
+                .ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
+            window.push(ListedBlock { position, data, offset, block }.restore_reference(cx));
         }
         while let Some(repaired) = window.next().await {
             self.row.repaired += u64::from(repaired?);
@@ -166,32 +170,4 @@ pub(crate) async fn is_listed(cx: &Cx, row_key: &[u8], value: &[u8]) -> Result<b
     };
     let data = DataRef { cx, position: owner, id: parse_block_ref(row_key)?.1 };
     Ok(read_remains(data, &cx.view().ring.holders(owner)).await? == DataRemains::List)
-}
-
-/// Restores the reference of a listed block. Returns false if it was not missing.
-async fn restore_reference(
-    cx: &Cx,
-    owner: Position,
-    list_key: Vec<u8>,
-    data: VersionId,
-    block: Hash,
-) -> Result<bool, PeerError> {
-    let at = Position::of_block(block);
-    let ref_key = key::block_ref(block, data);
-    let there = Read::Get(vec![(Table::BlockRef, ref_key.clone())]);
-    if quorum::read(cx, at, there).await?.into_values() != [None] {
-        return Ok(false);
-    }
-    // References are dropped before the list. If the list still exists, the data is not being dropped.
-    let keys = vec![(Table::BlockList, list_key), (Table::Intent, key::intent(owner, data))];
-    let rows = quorum::read(cx, owner, Read::Get(keys)).await?.into_values();
-    let [Some(_), intent] = &rows[..] else { return Ok(false) };
-    let intent: Option<IntentRow> = table::decode_optional(Table::Intent, intent.as_ref())?;
-    if intent.is_some_and(|intent| intent.is_abandoned_or_dropped()) {
-        return Ok(false);
-    }
-    log::warn!("restored the missing reference of data {data} to block {block}");
-    let row = BlockRefRow::Live { owner: Some(owner) };
-    commit_quorum(cx, at, vec![Op::merge(ref_key, &row)]).await?;
-    Ok(true)
 }

@@ -1,12 +1,16 @@
 //! The list of lost objects.
 
 use mews_core::testing::Req;
+use mews_domain::loss::Witness;
 
 use super::{
     objects::{ENABLE_VERSIONING, lose_rows, send_expecting_success},
     *,
 };
-use crate::block::lost::{self, Loss, LostPage};
+use crate::block::{
+    lost::{self, Loss, LostPage},
+    purge,
+};
 
 /// All pages as one, with the names of the objects.
 fn list_lost(cluster: &mut Cluster, at: usize) -> (Vec<(String, Loss)>, LostPage) {
@@ -57,4 +61,55 @@ fn objects_without_a_block_list_are_listed_once_over_several_pages() {
     let expected: Vec<_> =
         (0..300).map(|number| (format!("\"bucket/{number:03}\""), Loss::List)).collect();
     assert_eq!(list_lost(&mut cluster, 0).0, expected);
+}
+
+/// Host 0 is the only holder, and has lost the references and the file of an object. Host 1 has joined with `has_file`.
+fn lose_references(has_file: bool) -> (Cluster, Hash) {
+    let mut cluster = Cluster::new(2, &build_layout(1, 1, |_| vec![0]));
+    send_expecting_success(&mut cluster, Req::put("/bucket/key", vec![7; 9000]));
+    let blocks = cluster.hosts[0].blocks();
+    if has_file {
+        for block in blocks.iter().copied() {
+            let load = |cx: Cx| async move { cx.load_block(node_id(0), block).await };
+            let payload = cluster.run_flow(0, load).expect("the block");
+            assert_eq!(cluster.hosts[1].files.store(&[payload]), [Ok(())]);
+        }
+    }
+    lose_rows(&mut cluster, Table::BlockRef, |_, _| true);
+    cluster.hosts[0].lose_blocks();
+    (cluster, *blocks.first().expect("a block"))
+}
+
+#[test]
+fn an_object_that_is_not_listed_as_lost_can_be_read_from_a_node_without_a_role() {
+    let (mut cluster, block) = lose_references(true);
+    assert_eq!(list_lost(&mut cluster, 0).0, []);
+    let survival = cluster.run_flow(0, |cx| async move { purge::find_survival(&cx, block).await });
+    assert_eq!(survival, Some(purge::Survival::Sound(node_id(1))));
+    let reply = cluster.send(0, Req::get("/bucket/key"));
+    assert_eq!((reply.status, reply.text().len()), (200, 9000));
+    cluster.run_to_end(0, Job::Fetch);
+    assert!(cluster.hosts[0].is_block_intact(block), "the holder has fetched its copy");
+}
+
+#[test]
+fn a_failed_read_makes_the_holder_report_a_block_whose_reference_was_lost() {
+    let (mut cluster, _) = lose_references(false);
+    assert_eq!(cluster.send(0, Req::get("/bucket/key")).status, 500);
+    cluster.run_to_end(0, Job::Fetch);
+    assert_eq!(cluster.hosts[0].count(Table::BlockError), 1);
+}
+
+#[test]
+fn references_are_restored_two_days_after_a_loss() {
+    let (mut cluster, block) = lose_references(true);
+    let witness = Witness { since: cluster.hosts[0].now.wall, ..Witness::default() };
+    cluster.hosts[0].apply_ops(vec![meta::WITNESS.set_op(&witness)]);
+    for _ in 0..50 {
+        cluster.run_to_end(0, Job::Watch);
+        cluster.run_to_end(0, Job::Repair);
+        cluster.elapse(Duration::from_secs(3600));
+    }
+    cluster.run_to_end(0, Job::Fetch);
+    assert!(cluster.hosts[0].is_block_intact(block));
 }
