@@ -80,6 +80,8 @@ pub(crate) struct HandOverProgress {
     /// Not zero while the node [withholds](withheld) damaged rows. The pass then proves nothing.
     #[serde(rename = "d", default)]
     pub damaged: u64,
+    #[serde(rename = "b", default)]
+    pub began: Option<Timestamp>,
 }
 
 mews_store::impl_decode!(HandOverProgress);
@@ -102,6 +104,9 @@ pub(super) struct HandOver<'a> {
     pub judge: Judge,
     /// Whether the operator has published the held rows: all rows go to the other nodes, deleted or not.
     pub restore: bool,
+    /// The beginning of an earlier pass over all rows, whose held rows the operator has discarded. The holders then had each
+    /// remaining row, or a later one. So a row that they lack now was deleted, and needs no second question.
+    pub judged_since: Option<Timestamp>,
 }
 
 type PartitionBounds = (Position, Position);
@@ -109,6 +114,9 @@ type PartitionBounds = (Position, Position);
 impl HandOver<'_> {
     /// Continues table by table, first those that others refer to. Returns false if the time slice ends first.
     pub(super) async fn run(&self, progress: &mut HandOverProgress) -> Result<bool, PeerError> {
+        if progress.tables_done == 0 && progress.after.is_empty() {
+            progress.began = Some(self.cx.view().median_time(self.cx.now()));
+        }
         let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();
         while let Some(table) = tables.get(progress.tables_done).copied() {
             for chunk in self.list_released(table).chunks(PARTITIONS_PER_READ) {
@@ -247,6 +255,7 @@ impl HandOver<'_> {
         let has = self.send_rows(table, &full_rows, &answers).await;
         let all_answered =
             sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
+        let judge = self.judged_since.map_or(self.judge, |since| self.judge.after_hand_over(since));
         let mut deleted = Vec::new();
         let mut doubtful = Vec::new();
         for (at, row) in full_rows.iter().enumerate() {
@@ -274,7 +283,7 @@ impl HandOver<'_> {
                 progress.waiting += 1;
             } else if digest::is_tombstone(table, &row.value).unwrap_or(false) {
                 // It deletes nothing that the holders have.
-            } else if self.judge_row(row, &answers) == Verdict::Deleted {
+            } else if self.judge_row(judge, row, &answers) == Verdict::Deleted {
                 deleted.push(row);
             } else {
                 progress.has_kept_rows = true;
@@ -294,9 +303,14 @@ impl HandOver<'_> {
         Ok(())
     }
 
-    fn judge_row(&self, row: &PendingRow, answers: &BTreeMap<NodeId, Testimony>) -> Verdict {
+    fn judge_row(
+        &self,
+        judge: Judge,
+        row: &PendingRow,
+        answers: &BTreeMap<NodeId, Testimony>,
+    ) -> Verdict {
         row.position().zip(row.written).map_or(Verdict::InDoubt, |(position, written)| {
-            self.judge.judge_missing_row(self.cx.view(), position, written, answers)
+            judge.judge_missing_row(self.cx.view(), position, written, answers)
         })
     }
 
@@ -310,7 +324,7 @@ impl HandOver<'_> {
             let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
             if let Some(row) = row.as_mut().filter(|row| !row.is_young)
                 && answers.values().all(is_missing)
-                && self.judge_row(row, answers) == Verdict::InDoubt
+                && self.judge_row(self.judge, row, answers) == Verdict::InDoubt
             {
                 row.is_young = refs::is_listed(self.cx, &row.key, &row.value).await?;
             }

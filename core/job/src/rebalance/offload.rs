@@ -89,6 +89,9 @@ struct OffloadRow {
     /// The number of rows that the last restoration has held back again, because their holders had dropped the data.
     #[serde(rename = "u", default)]
     unrestorable: u64,
+    /// The beginning of the hand-over whose held rows the operator has discarded; see [`HandOver::judged_since`].
+    #[serde(rename = "j", default)]
+    judged_since: Option<Timestamp>,
 }
 
 mews_store::impl_decode!(OffloadRow);
@@ -138,7 +141,11 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     let held = doubtful_rows::count_rows(cx).await?;
     let is_withholding = withheld::is_withholding(cx).await?;
-    if (held == 0 && row.hand_over.held > 0) || (!is_withholding && row.hand_over.damaged > 0) {
+    let are_discarded = held == 0 && row.hand_over.held > 0;
+    if are_discarded && row.hand_over.has_judged_all() && row.hand_over.damaged == 0 {
+        row.judged_since = row.hand_over.began;
+    }
+    if are_discarded || (!is_withholding && row.hand_over.damaged > 0) {
         row.hand_over = HandOverProgress::default();
     }
     let before = row.clone();
@@ -170,6 +177,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         row.hand_over = HandOverProgress::default();
         row.ended = Some(cx.now().wall);
         row.restore = false;
+        row.judged_since = None;
         row.clean_version = if settled { version } else { row.clean_version };
     }
     PROGRESS_ROW.save(cx, &row).await?;
@@ -197,7 +205,8 @@ async fn hand_over(
     row: &mut OffloadRow,
 ) -> Result<JobOutcome, PeerError> {
     let judge = Judge::load(cx).await?;
-    let hand_over = HandOver { cx, slice, judge, restore: row.restore };
+    let hand_over =
+        HandOver { cx, slice, judge, restore: row.restore, judged_since: row.judged_since };
     if !hand_over.run(&mut row.hand_over).await? {
         return Ok(JobOutcome::Paused);
     }

@@ -75,6 +75,15 @@ impl Judge {
         })
     }
 
+    /// The judge of rows that a hand-over has found on a write quorum, or superseded there, at `since` or later.
+    pub fn after_hand_over(self, since: Timestamp) -> Self {
+        Self {
+            has_foreign_rows: false,
+            has_skipped_quorum: false,
+            compared: self.compared.max(since),
+        }
+    }
+
     /// Judges a row that was written at this time, and that none of these holders has.
     pub fn judge_missing_row<'a>(
         self,

@@ -300,6 +300,31 @@ fn discarding_held_rows_lets_a_removed_node_drain() {
     assert!(!cluster.hosts[0].is_block_intact(block));
 }
 
+#[test]
+fn an_object_that_is_deleted_while_rows_are_held_raises_no_second_question() {
+    let mut cluster = Cluster::with_old_layout();
+    let version = version_now(&cluster, 1);
+    cluster.write_to_old_quorum(&[object_op(b"in doubt", version, inline_content())]);
+    let version = version_now(&cluster, 2);
+    for host in &mut cluster.hosts {
+        host.apply_ops(vec![object_op(b"deleted later", version, inline_content())]);
+    }
+    cluster.elapse(DAY);
+    cluster.apply_forced_layout();
+    cluster.sync_all();
+    cluster.run_jobs_for_hours(3);
+    assert_eq!(cluster.count_held(0), 1);
+    // The holders have deleted the object, and collected its tombstone.
+    for index in [2, 3, 4] {
+        let key = key::object(BUCKET, 0, b"deleted later");
+        cluster.hosts[index].apply_ops(vec![Op::Forget { table: Table::Object, key }]);
+    }
+    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
+    assert_eq!(discarded, Ok(1));
+    cluster.run_jobs_for_hours(3);
+    assert_eq!((cluster.count_held(0), cluster.hosts[0].count(Table::Object)), (0, 0));
+}
+
 /// The holders have the object, but all copies of its block were on the skipped nodes.
 #[test]
 fn an_old_reference_of_a_listed_object_is_handed_over() {
