@@ -449,7 +449,10 @@ impl Membership {
         {
             let span = crate::problem::format_duration(skew.unsigned_abs() / 1000);
             let which = if skew > 0 { "ahead of" } else { "behind" };
-            log::warn!(
+            // Both nodes notice the difference, and one warning is enough.
+            let level = if self.me < peer { log::Level::Warn } else { log::Level::Info };
+            log::log!(
+                level,
                 "the clock of node {peer} is {span} {which} the clock of this node; run NTP on \
                  both. For concurrent writes to an object, the node whose clock is ahead wins"
             );

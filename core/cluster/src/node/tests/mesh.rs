@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{cell::RefCell, time::Duration};
 
 use mews_base::id::NodeId;
 
@@ -204,6 +204,40 @@ fn clock_skew_between_peers_is_measured() {
     };
     assert!((59_900..=60_100).contains(&skew(&net, 0)), "{}", skew(&net, 0));
     assert!((-60_100..=-59_900).contains(&skew(&net, 1)));
+}
+
+thread_local! {
+    static CLOCK_LOG: RefCell<Vec<log::Level>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Records the levels of the lines about clocks, for each test apart.
+struct ClockLogger;
+
+impl log::Log for ClockLogger {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if record.args().to_string().starts_with("the clock of node") {
+            CLOCK_LOG.with_borrow_mut(|levels| levels.push(record.level()));
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+#[test]
+fn a_wrong_clock_is_logged_at_both_ends_with_one_warning() {
+    log::set_logger(&ClockLogger).unwrap();
+    log::set_max_level(log::LevelFilter::Info);
+    let mut net = Net::new(2);
+    net.machines[1].clock_skew = Duration::from_secs(60);
+    (0..2).for_each(|host| net.start(host));
+    net.run_for(SECOND * 60);
+    let mut levels = CLOCK_LOG.take();
+    levels.sort_unstable();
+    assert_eq!(levels, [log::Level::Warn, log::Level::Info]);
 }
 
 #[test]
