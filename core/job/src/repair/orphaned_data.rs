@@ -3,6 +3,8 @@
 //! For each position, the repair gathers ids that have rows there, a bounded number at a time. It skips ids so young
 //! that a writer may still use them. Then it removes the ids that an object, a proposal, a part or a manifest on any holder
 //! refers to, and queues the others to be dropped.
+//!
+//! An orphan proves no fault. Its regular cleanup may still be queued, or wait for a node that was off.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +44,7 @@ impl RepairRun<'_> {
         let mut ops = Vec::new();
         for data in ids {
             if !has_open_intent(DataRef { cx, position, id: data }).await? {
-                log::warn!("data {data} is orphaned and has blocks");
+                log::info!("data {data} is orphaned and has blocks");
                 let job = QueueItem::DropData { position, data, unless: None };
                 ops.push(Op::Enqueue { due: cx.now().wall, job });
             }
@@ -67,7 +69,7 @@ impl RepairRun<'_> {
         }
         let mut ops = Vec::new();
         for upload in ids {
-            log::warn!("upload {upload} is orphaned and has rows");
+            log::info!("upload {upload} is orphaned and has rows");
             if queue::is_sole_holder(cx.view(), position) {
                 let job = QueueItem::DropUpload { position, upload, unless: None, aborted: None };
                 ops.push(Op::Enqueue { due: cx.now().wall, job });
