@@ -38,6 +38,8 @@ struct LinePast {
     boot: u64,
     was_direct: bool,
     was_local: bool,
+    /// The smoothed round trip at the last look.
+    rtt: Option<Duration>,
     slow_looks: u32,
     relayed_looks: u32,
 }
@@ -52,6 +54,12 @@ pub(super) struct LineWatch {
 /// Counts the consecutive looks at which a state holds.
 fn count_look(looks: &mut u32, holds: bool) {
     *looks = if holds { looks.saturating_add(1) } else { 0 };
+}
+
+/// Whether a smoothed round trip has fallen as it does with a fast ping, which has a weight of one eighth. After one stall of
+/// some seconds, it stays high for minutes.
+fn is_fading(before: Option<Duration>, now: Option<Duration>) -> bool {
+    before.zip(now).is_some_and(|(before, now)| now <= before - before / 8 + LOCAL_RTT)
 }
 
 impl LineWatch {
@@ -83,7 +91,10 @@ impl LineWatch {
             let limit = if line.slow_looks >= LOOKS_MIN { RECOVERED_RTT } else { SLOW_LOCAL_RTT };
             line.was_local |= rtt.is_some_and(|rtt| rtt < LOCAL_RTT);
             let is_slow = line.was_local && now.mono >= *busy_until && rtt >= Some(limit);
-            count_look(&mut line.slow_looks, is_slow);
+            if !is_slow || !is_fading(line.rtt, rtt) {
+                count_look(&mut line.slow_looks, is_slow);
+            }
+            line.rtt = rtt;
         }
     }
 
@@ -117,8 +128,8 @@ impl LineWatch {
             code::LINE_SLOW.report(
                 Subject::Node,
                 format!(
-                    "Its local network is slow or loses packets: round trips to {} have risen from \
-                     under {} ms to over {} ms.",
+                    "Its local network is slow or loses packets, or a machine is overloaded: round \
+                     trips to {} have risen from under {} ms to over {} ms.",
                     format_ids(&slow),
                     LOCAL_RTT.as_millis(),
                     SLOW_LOCAL_RTT.as_millis()

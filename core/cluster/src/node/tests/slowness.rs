@@ -81,3 +81,21 @@ fn only_an_idle_line_that_was_local_is_slow() {
     // It is local again, and a fast transfer fills the queues.
     assert!(measure(net, 1, 1).is_empty() && measure(net, 200, 9 << 20).is_empty());
 }
+
+#[test]
+fn one_stall_of_a_machine_is_no_slow_line() {
+    let net = &mut start_three_members();
+    let mut rtt = Duration::from_millis(1);
+    for ping in 0..40 {
+        let sample = Duration::from_millis(if ping == 5 { 8000 } else { 1 });
+        rtt = rtt - rtt / 8 + sample / 8;
+        for (host, peer) in [(0, 2), (2, 0), (1, 2), (2, 1)] {
+            net.with_node(host, |node, now| {
+                let link = node.link_to(host_id(peer)).unwrap();
+                node.record_rtt(now, link, rtt);
+            });
+        }
+        net.run_for(mews_wire::limits::PING_INTERVAL);
+        assert_eq!(list_blamed(net, code::LINE_SLOW), [0; 0], "after ping {ping}");
+    }
+}
