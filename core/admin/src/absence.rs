@@ -12,7 +12,7 @@ use mews_cluster::{
 use mews_domain::{self as domain, setting::ClusterSetting};
 use mews_store::table::{access::SettingRow, names::SettingPrefix};
 
-use crate::{accepted::read_locally, cluster, error::AdminError};
+use crate::{accepted::read_for_status, cluster, error::AdminError};
 
 /// Seconds, by the IDs of nodes.
 const AWAY_TIMES: ClusterSetting<BTreeMap<String, u64>> =
@@ -24,7 +24,7 @@ const DAY_SECONDS: u64 = 24 * 3600;
 const AWAY_SECONDS_MAX: u64 = 366 * DAY_SECONDS;
 
 pub(super) async fn add_away_times(cx: &Cx, status: &mut Status) {
-    for (node, seconds) in read_locally(cx, &AWAY_TIMES).await {
+    for (node, seconds) in read_for_status(cx, &AWAY_TIMES).await {
         let time = Duration::from_secs(seconds);
         status.away_times.extend(NodeId::from_hex(&node).map(|node| (node, time)));
     }

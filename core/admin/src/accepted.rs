@@ -36,38 +36,56 @@ pub(super) struct Acceptance {
 }
 
 /// The health must not wait for a disk that hangs.
-const LOCAL_READ_TIMEOUT: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Adds the acceptances to a status that has something to accept.
 pub(super) async fn add_accepted(cx: &Cx, status: &mut Status) {
     if !status.find_differences().is_empty() {
-        for (name, values) in read_locally(cx, &DIFFERENCES).await {
+        for (name, values) in read_for_status(cx, &DIFFERENCES).await {
             let values = values.into_iter();
             let values = values.filter_map(|(node, value)| Some((NodeId::from_hex(&node)?, value)));
             status.accepted_differences.insert(name, values.collect());
         }
     }
     if status.list_all_problems().iter().any(|problem| problem.extent.is_some()) {
-        status.accepted_problems.extend(read_locally(cx, &PROBLEMS).await);
+        status.accepted_problems.extend(read_for_status(cx, &PROBLEMS).await);
     }
 }
 
 /// Reads this node's copy, so it needs no quorum. If that fails, the setting counts as empty.
-pub(super) async fn read_locally<T>(cx: &Cx, setting: &ClusterSetting<T>) -> T
+///
+/// No write reaches a node without a role, so such a node first asks the others.
+pub(super) async fn read_for_status<T>(cx: &Cx, setting: &ClusterSetting<T>) -> T
 where
     T: Serialize + DeserializeOwned + Default,
 {
-    let read = Box::pin(setting.get(cx, RowSource::Local, ""));
-    let timeout = cx.sleep(LOCAL_READ_TIMEOUT, Reason("a setting for the status is being read"));
-    let document = match either(read, timeout).await {
-        Either::Left(document) => document.map_err(|error| error.to_string()),
-        Either::Right(()) => Err("the database does not answer".to_owned()),
-    };
-    let document = document.unwrap_or_else(|error| {
+    if !cx.view().has_role() && cx.view().ring.version() > 0 {
+        match read_in_time(cx, setting, RowSource::Quorum).await {
+            Ok(document) => return document,
+            Err(error) => log::debug!("cannot ask the other nodes for a setting: {error}"),
+        }
+    }
+    read_in_time(cx, setting, RowSource::Local).await.unwrap_or_else(|error| {
         log::warn!("cannot read a setting for the status: {error}");
-        None
-    });
-    document.unwrap_or_default()
+        T::default()
+    })
+}
+
+async fn read_in_time<T>(
+    cx: &Cx,
+    setting: &ClusterSetting<T>,
+    source: RowSource,
+) -> Result<T, String>
+where
+    T: Serialize + DeserializeOwned + Default,
+{
+    let read = Box::pin(setting.get(cx, source, ""));
+    let timeout = cx.sleep(READ_TIMEOUT, Reason("a setting for the status is being read"));
+    match either(read, timeout).await {
+        Either::Left(Ok(document)) => Ok(document.unwrap_or_default()),
+        Either::Left(Err(error)) => Err(error.to_string()),
+        Either::Right(()) => Err("the database does not answer".to_owned()),
+    }
 }
 
 pub(super) async fn accept_problem(cx: &Cx, acceptance: &Acceptance) -> Result<(), AdminError> {

@@ -6,10 +6,10 @@ use mews_cluster::{
 };
 use mews_domain::quota::findings::{FINDINGS, parse_holder};
 
-use crate::accepted::read_locally;
+use crate::accepted::read_for_status;
 
 pub(super) async fn add_problems(cx: &Cx, status: &mut Status) {
-    for (name, finding) in read_locally(cx, &FINDINGS).await {
+    for (name, finding) in read_for_status(cx, &FINDINGS).await {
         let problem = parse_holder(&name).and_then(|holder| finding.to_problem(&holder));
         status.quota_problems.extend(problem);
     }

@@ -64,7 +64,9 @@ fn is_explained_by(status: &Status, problem: &Problem, cause: &Problem) -> bool 
     if look_up_cause(problem) == Cause::Separation {
         return false;
     }
-    if cause.is(code::FORK) && (is_absence(status, problem) || problem.is(code::MISSING_COPIES)) {
+    // No answer reaches a node of the other side, although its gossip still brings its problems.
+    let is_out_of_reach = problem.node.is_some_and(|node| !status.is_up(node));
+    if cause.is(code::FORK) && (is_out_of_reach || problem.is(code::MISSING_COPIES)) {
         return true;
     }
     if is_absence(status, problem) {

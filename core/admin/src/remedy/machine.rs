@@ -1,6 +1,6 @@
 //! The question about a node that is not connected.
 
-use mews_admin_api::api::ChoiceKind;
+use mews_admin_api::api::{ChoiceKind, RemedyKind};
 use mews_base::{id::NodeId, level::Feature, span};
 use mews_cluster::{
     node::status::Status,
@@ -26,6 +26,26 @@ fn reaches_no_member(status: &Status) -> bool {
     let mut others = status.history.members();
     others.retain(|node| *node != status.node);
     others.len() > 1 && others.iter().all(|node| !removal::is_running(status, *node))
+}
+
+/// Whether the queried node has never had a role, and reaches no node that has one. No layout change waits for such a node,
+/// so the cluster may have replaced all nodes that it knows.
+fn is_stranded(status: &Status) -> bool {
+    status.history.find_last_role(status.node).is_none()
+        && status.history.members().iter().all(|node| !removal::is_running(status, *node))
+}
+
+/// Replaces the question at a stranded node, where "it is destroyed" would found a second, empty store.
+fn advise_stranded_node(status: &Status, node: NodeId, mut remedy: Remedy) -> Remedy {
+    let step = format!(
+        "{} This node stores nothing, and its news may be out of date. If other nodes run, give it \
+         the address of one with `mews node connect HOST:PORT`. If none is left, run `mews node \
+         replace {} --destroyed`.",
+        advise_reconnecting(status, node),
+        format_id(node)
+    );
+    remedy.choices.retain(|choice| choice.kind != ChoiceKind::Invite);
+    Remedy { kind: RemedyKind::Outside, step, question: None, ..remedy }
 }
 
 fn describe_absence(status: &Status, node: NodeId) -> String {
@@ -139,7 +159,7 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     if is_locked_out {
         remedy.choices.retain(|choice| choice.action.is_some());
     }
-    remedy
+    if is_stranded(status) { advise_stranded_node(status, node, remedy) } else { remedy }
 }
 
 /// Asks about a node that a problem of the whole cluster waits for. It may be one without a problem of its own.

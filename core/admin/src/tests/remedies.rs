@@ -172,6 +172,19 @@ fn a_lost_node_that_is_back_alone_gets_time_to_rejoin() {
 }
 
 #[test]
+fn a_fork_comes_before_the_problems_of_its_other_side() {
+    let mut status = build_cluster_without(&[SHED]);
+    let own = Side { history: Arc::clone(&status.history), nodes: [ME, CELLAR].into() };
+    let other = Side { history: build_cluster(&[]).history, nodes: [SHED].into() };
+    status.fork = Some(Fork { sides: vec![own, other] });
+    let problems = vec![code::DATA_LOSS.report(Subject::Node, "Seen.")];
+    status.nodes.push(NodeStatus { id: SHED, problems, ..NodeStatus::default() });
+    assert!(status.list_problems().iter().any(|it| it.is(code::DATA_LOSS)));
+    let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
+    assert_eq!(cause.problem, "fork");
+}
+
+#[test]
 fn a_change_that_waits_for_a_gateway_asks_about_it() {
     let mut status = build_cluster(&[]);
     change_history(&mut status, |history| {

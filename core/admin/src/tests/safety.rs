@@ -267,19 +267,23 @@ fn an_accepted_weakness_is_no_problem_and_not_safe_until_it_changes() {
 }
 
 #[test]
-fn an_acceptance_reaches_the_other_nodes() {
-    let cluster = &mut Cluster::replicated(3);
+fn an_acceptance_reaches_the_other_nodes_with_or_without_a_role() {
+    let layout = mews_core::testing::cluster::build_layout(1, 3, |_| vec![0, 1, 2]);
+    let cluster = &mut Cluster::new(4, &layout);
+    assert!(!cluster.hosts[3].view_mut().has_role());
     let acceptance =
         crate::accepted::Acceptance { problem: "p".to_owned(), extent: "e".to_owned() };
     let accept = |cx| async move { crate::accepted::accept_problem(&cx, &acceptance).await };
     cluster.run_flow(0, accept).expect("all nodes are up");
-    let accepted = cluster.run_flow(1, |cx| async move {
-        let mut status = build_three_copies("abc");
-        open_ports(&mut status, &[0]);
-        crate::accepted::add_accepted(&cx, &mut status).await;
-        status.accepted_problems
-    });
-    assert_eq!(accepted, [("p".to_owned(), "e".to_owned())].into());
+    for host in [1, 3] {
+        let accepted = cluster.run_flow(host, |cx| async move {
+            let mut status = build_three_copies("abc");
+            open_ports(&mut status, &[0]);
+            crate::accepted::add_accepted(&cx, &mut status).await;
+            status.accepted_problems
+        });
+        assert_eq!(accepted, [("p".to_owned(), "e".to_owned())].into(), "host {host}");
+    }
 }
 
 #[test]
@@ -333,6 +337,22 @@ fn a_lost_zone_is_a_problem_that_a_reinstalled_node_ends() {
         status.nodes.push(build_node(7));
         assert_eq!(list_causes(&status)[0].choices[0].label, "Spread the copies again, over n7");
     }
+}
+
+#[test]
+fn a_staged_node_that_is_down_does_not_occupy_a_lost_zone() {
+    let mut status = build_three_copies("aaab");
+    complete_change(&mut status, &lose_node(3));
+    let role = Role { zone: "b".to_owned(), capacity: Some(1 << 40), tags: Vec::new() };
+    change_history(&mut status, |it| it.stage_role(id(6), Some(role), Timestamp(9)).unwrap());
+    status.nodes.push(build_node(6));
+    let find_zone = |status: &Status| {
+        let vacancy = mews_cluster::node::layouts::spare::find_vacancy(status, &build_node(7));
+        vacancy.map(|(_, role)| role.zone)
+    };
+    assert_eq!(find_zone(&status), None);
+    status.nodes.last_mut().unwrap().up = false;
+    assert_eq!(find_zone(&status).as_deref(), Some("b"));
 }
 
 #[test]
@@ -413,4 +433,39 @@ fn a_remedy_does_not_stop_a_second_node() {
     assert!(find_advice(&status).ends_with("stop n1, run `mewsd salvage` there, and start it."));
     status.nodes[2].up = false;
     assert!(find_advice(&status).starts_with("Keep n1 running, and first start n2"));
+}
+
+#[test]
+fn the_full_disk_of_a_node_that_waits_for_data_is_a_warning() {
+    let mut status = build_three_copies("abc");
+    let disk = Some(Space { total: 1 << 40, available: 0 });
+    status.nodes.push(NodeStatus { disk, ..build_node(3) });
+    let list_full_disks = |status: &Status| {
+        let full = status.list_problems().into_iter().filter(|it| it.code == "disk-full");
+        Vec::from_iter(full.map(|problem| (problem.node, problem.severity)))
+    };
+    let expected = [(Some(id(3)), mews_cluster::problem::Severity::Warning)];
+    assert_eq!(list_full_disks(&status), expected, "a spare node");
+    let stage = |status: &mut Status, capacity, at| {
+        let role = Role { zone: "d".to_owned(), capacity, tags: Vec::new() };
+        change_history(status, |history| history.stage_role(id(3), Some(role), at).unwrap());
+    };
+    stage(&mut status, Some(1 << 40), Timestamp(1));
+    assert_eq!(list_full_disks(&status), expected, "a staged storage node");
+    stage(&mut status, None, Timestamp(2));
+    assert_eq!(list_full_disks(&status), [], "a staged gateway");
+}
+
+#[test]
+fn a_node_without_a_role_that_reaches_no_member_does_not_ask_to_give_them_up() {
+    let mut status = build_three_copies("abc");
+    status.nodes.push(build_node(3));
+    status.node = id(3);
+    status.nodes[0].up = false;
+    assert_eq!(find_remedy_of(&status, "node-down").kind, api::RemedyKind::Question);
+    status.nodes[1].up = false;
+    status.nodes[2].up = false;
+    let remedy = find_remedy_of(&status, "node-down");
+    assert_eq!(remedy.kind, api::RemedyKind::Outside);
+    assert!(remedy.step.contains("`mews node connect HOST:PORT`"), "{}", remedy.step);
 }

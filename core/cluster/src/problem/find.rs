@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 
 use mews_base::sort;
 
-use super::{Problem, Severity};
-use crate::node::status::Status;
+use super::{Problem, Severity, code};
+use crate::node::{layouts::spare, status::Status};
 
 impl Status {
     /// The problems that need attention, the most severe first.
@@ -32,6 +32,7 @@ impl Status {
         let availability = self.assess();
         let storage = self.list_storage_nodes();
         let former = self.former_holders();
+        let candidates = spare::list_candidates(self);
         let mut problems = cluster::find_problems(self, availability);
         // The last reports of a banned node are those of the thief.
         for node in self.nodes.iter().filter(|node| !self.is_locked_out(node.id)) {
@@ -41,13 +42,17 @@ impl Status {
                 name: super::format_id(node.id),
                 is_storage: storage.contains(&node.id),
                 is_former_holder: former.contains(&node.id),
+                is_candidate: candidates.contains(&node.id),
             };
             // The last report of a node that has left must not degrade the cluster for ever.
             let is_needed = node.up || checked.is_storage;
-            problems.extend(checked.find_problems().into_iter().map(|problem| Problem {
-                severity: if is_needed { problem.severity } else { Severity::Warning },
-                ..problem.on(node.id)
-            }));
+            for mut problem in checked.find_problems() {
+                // A full disk that is not in use yet stops no request.
+                if !is_needed || (problem.is(code::DISK_FULL) && !checked.is_storage) {
+                    problem.severity = Severity::Warning;
+                }
+                problems.push(problem.on(node.id));
+            }
         }
         problems.extend(self.quota_problems.iter().cloned());
         problems.extend(relays::find_problems(self));

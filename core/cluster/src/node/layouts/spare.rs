@@ -3,7 +3,7 @@
 //! A new node that takes a free place inherits its zone, however it has arrived. A zone made up from its host name would
 //! turn two homes into three, and promise that any one of them may fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::NodeId;
 
@@ -34,7 +34,9 @@ pub fn propose_role(node: &NodeStatus) -> Option<Role> {
 
 /// The places that new nodes inherit. A lost node that is back can have its own place again.
 fn list_vacancies(status: &Status) -> Vec<(NodeId, Role)> {
-    let mut vacancies = status.history.list_vacancies();
+    let mut absent = Vec::from_iter(list_staged_newcomers(&status.history).into_keys());
+    absent.retain(|node| !status.is_up(*node));
+    let mut vacancies = status.history.list_vacancies(&absent);
     vacancies.retain(|(node, _)| !(status.is_up(*node) && status.history.is_left_out(*node)));
     vacancies
 }
@@ -62,7 +64,18 @@ pub fn list_spare_nodes(status: &Status) -> NewRoles {
     assign_spare_nodes(status, list_vacancies(status))
 }
 
-/// The same if `leaving` gives up its place, too.
+/// The nodes on which a remedy may offer to store data: the spare ones, and those whose staged role has a capacity.
+pub(crate) fn list_candidates(status: &Status) -> BTreeSet<NodeId> {
+    let mut candidates: BTreeSet<NodeId> = list_spare_nodes(status).into_keys().collect();
+    for (node, role) in status.history.staged().roles() {
+        if role.is_some_and(|role| role.capacity.is_some()) {
+            candidates.insert(node);
+        }
+    }
+    candidates
+}
+
+/// [`list_spare_nodes`] if `leaving` gives up its place, too.
 pub fn list_successors(status: &Status, leaving: NodeId) -> NewRoles {
     let mut vacancies = list_vacancies(status);
     if let Some(role) = status.history.role(leaving).filter(|role| role.capacity.is_some()) {

@@ -224,11 +224,11 @@ mod tests {
         let mut history = build_history("aabc", Parameters::default());
         apply_change(&mut history, &lose_node(3));
         assert_eq!(find_gap(&history), Some((2, 3)));
-        assert_eq!(history.list_vacancies(), [(node_id(3), build_role('c'))]);
+        assert_eq!(history.list_vacancies(&[]), [(node_id(3), build_role('c'))]);
         apply_change(&mut history, &add_node(4, 'a'));
         assert_eq!(find_gap(&history), Some((2, 3)));
         apply_change(&mut history, &add_node(5, 'd'));
-        assert_eq!((find_gap(&history), history.list_vacancies()), (None, vec![]));
+        assert_eq!((find_gap(&history), history.list_vacancies(&[])), (None, vec![]));
     }
 
     #[test]

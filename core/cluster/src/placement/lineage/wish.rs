@@ -122,8 +122,8 @@ impl Lineage {
     }
 
     /// The storage nodes that have left, and whose places in their zones are still free, the latest first. Empty while
-    /// the wish is fulfilled: a new node is then no successor.
-    pub fn list_vacancies(&self) -> Vec<(NodeId, Role)> {
+    /// the wish is fulfilled: a new node is then no successor. The `absent` nodes have a staged role, but may never return.
+    pub fn list_vacancies(&self, absent: &[NodeId]) -> Vec<(NodeId, Role)> {
         let has_zone_gap = self.current().is_some_and(|layout| layout.find_zone_gap().is_some());
         if !has_zone_gap && self.copies() >= self.wanted_copies() {
             return Vec::new();
@@ -133,6 +133,7 @@ impl Lineage {
         };
         // A staged node has taken its place already.
         let (mut filled, _) = self.proposed();
+        filled.retain(|node, _| !absent.contains(node));
         let mut vacancies = Vec::new();
         for layout in self.layouts.values().rev() {
             for (node, role) in layout.roles.iter().filter(|(_, role)| role.capacity.is_some()) {

@@ -31,6 +31,8 @@ pub(super) struct CheckedNode<'a> {
     pub is_storage: bool,
     /// See [`Status::former_holders`].
     pub is_former_holder: bool,
+    /// A change would store data on it, and waits while its disks are full.
+    pub is_candidate: bool,
 }
 
 impl CheckedNode<'_> {
@@ -217,10 +219,14 @@ impl CheckedNode<'_> {
         })
     }
 
+    fn needs_room(&self) -> bool {
+        self.is_storage || self.is_candidate
+    }
+
     fn find_disk_problems(&self) -> impl Iterator<Item = Problem> {
-        let Self { node, name, is_storage, .. } = self;
+        let Self { node, name, .. } = self;
         node.disks.iter().flat_map(move |disk| {
-            let matters = node.up && (*is_storage || disk.state.is_faulty());
+            let matters = node.up && (self.needs_room() || disk.state.is_faulty());
             let state = describe_state(name, disk).filter(|_| matters);
             state.into_iter().chain(describe_errors(name, disk))
         })
@@ -233,7 +239,7 @@ impl CheckedNode<'_> {
         let mut disks = node.disks.iter().filter(|it| it.is_metadata == is_metadata);
         let is_named = disks.any(|it| it.state == DiskState::Full);
         let is_full = node.has_used_up_space(is_metadata);
-        (node.up && self.is_storage && is_full && !is_named).then(|| {
+        (node.up && self.needs_room() && is_full && !is_named).then(|| {
             code::DISK_FULL.report(
                 Subject::Disk(disk.to_owned()),
                 format!("The {disk} disk of {name} is full and rejects writes."),
