@@ -5,7 +5,7 @@ use mews_core::{
     problem::code,
 };
 
-use super::CarefulOperator;
+use super::{CarefulOperator, promises::NOTICE_TIME};
 
 /// What the operator does about a problem.
 pub(super) enum Answer<'a> {
@@ -36,8 +36,26 @@ impl CarefulOperator<'_> {
         match problem.subject.node.as_ref().and_then(|id| self.find_machine(id)) {
             Some(subject) if self.bring_back(subject, host)? => Ok(Answer::Acted),
             None if !self.is_whole() => self.bring_all_back().map(|()| Answer::Acted),
-            Some(_) | None => Ok(Answer::Wait),
+            Some(_) | None => self.connect_stranded_node(host, problem),
         }
+    }
+
+    /// Gives a node without a role the address of a member, if its remedy for an absence is that step.
+    fn connect_stranded_node<'a>(
+        &mut self,
+        host: usize,
+        problem: &ProblemResp,
+    ) -> Result<Answer<'a>, String> {
+        let absences = [code::NODE_DOWN, code::RELAY_DOWN, code::NODE_BANNED];
+        let members = self.operator.list_serving();
+        let is_absence = absences.iter().any(|code| code.name == problem.code);
+        if !is_absence || members.is_empty() || members.contains(&host) || !self.is_quiet() {
+            return Ok(Answer::Wait);
+        }
+        let member = self.operator.rng.pick(&members);
+        self.forward_port(member);
+        self.connect(host, member);
+        self.operator.wait(NOTICE_TIME).map(|()| Answer::Acted)
     }
 
     /// Does what the step of a problem with lines or disks says. Returns whether there was anything to do.

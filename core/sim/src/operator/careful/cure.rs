@@ -24,6 +24,9 @@ use crate::{
 /// The most answers, joins and repairs of one cure. Five mishaps may each destroy several machines.
 const STEPS_MAX: usize = 40;
 
+/// How often new problems may appear after a cure.
+const LOOKS_MAX: usize = 5;
+
 /// The longest time without a step: some rounds of anti-entropy, and an hourly retry.
 pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 
@@ -38,6 +41,9 @@ const FREE_CHOICES: [ChoiceKind; 4] =
 pub(super) struct Attempt {
     problem: String,
     choice: String,
+    /// The nodes that the choice names. The same answer about other nodes is another step.
+    nodes: Vec<String>,
+    has_deleted_objects: bool,
     host: usize,
     at: Instant,
     /// `None` if it has reported success.
@@ -83,7 +89,7 @@ impl CarefulOperator<'_> {
             }
             // The others know nothing of a node without a role that has lost them.
             if turn == Turn::NoProblem && idle_time > GRACE_TIME {
-                self.desk = None;
+                self.move_to_next_desk();
             }
             let is_overdue = steps > STEPS_MAX || idle_time > IDLE_TIME_MAX;
             if turn == Turn::NoProblem || is_overdue {
@@ -102,6 +108,20 @@ impl CarefulOperator<'_> {
                 self.operator.write_objects(1)?;
             }
         }
+    }
+
+    /// Looks again after a minute, until nothing has happened to the machines since. A node that has just started has yet to
+    /// look at its disks, and the nodes have yet to notice that a relay was switched off.
+    pub(super) fn cure_until_calm(&mut self) -> Result<(), String> {
+        for _ in 0..LOOKS_MAX {
+            let began = self.now();
+            self.operator.wait(MINUTE)?;
+            self.cure()?;
+            if self.disturbed_at <= began {
+                return Ok(());
+            }
+        }
+        Err(format!("{REACHES_THE_GOAL}: each look at the status finds more to do"))
     }
 
     fn take_next_step(&mut self) -> Result<Turn, String> {
@@ -149,6 +169,13 @@ impl CarefulOperator<'_> {
         let desk = desk.unwrap_or_else(|| self.operator.rng.pick(&running));
         self.desk = Some(self.node_of(desk));
         vec![desk]
+    }
+
+    /// Goes round the running hosts. Random visits may miss one for hours.
+    fn move_to_next_desk(&mut self) {
+        let running = self.operator.list_running();
+        let present = running.iter().position(|host| Some(self.node_of(*host)) == self.desk);
+        self.desk = present.map(|at| self.node_of(running[(at + 1) % running.len()]));
     }
 
     fn suffer_later_mishap(&mut self) -> Result<bool, String> {
@@ -275,10 +302,16 @@ impl CarefulOperator<'_> {
         if attempts.clone().any(|attempt| now.since(attempt.at) < GRACE_TIME) {
             return Ok(true);
         }
-        let Some(attempt) = attempts.find(|it| it.choice == choice.id) else { return Ok(false) };
+        let attempt = attempts.find(|it| it.choice == choice.id && it.nodes == choice.nodes);
+        let Some(attempt) = attempt else { return Ok(false) };
         let outcome = attempt.refusal.as_deref().unwrap_or("success");
         let problem = describe_problem(host, problem);
         Err(format!("{ADVISED_AGAIN}: `{}` has answered {outcome}, and {problem}", choice.id))
+    }
+
+    /// A read that fails may find a further lost object, about which no earlier deletion has asked.
+    pub(super) fn note_failed_read(&mut self) {
+        self.attempts.retain(|attempt| !attempt.has_deleted_objects);
     }
 
     fn read_situation(&self, host: usize) -> Situation {
@@ -323,8 +356,14 @@ impl CarefulOperator<'_> {
             }
             Err(refused) => Err(refused),
         };
+        let has_deleted_objects = choice.kind == ChoiceKind::DeleteObjects
+            && outcome.as_ref().is_ok_and(|(plan, _)| plan.shown.loses_data);
         let refusal = match outcome {
             Ok((plan, step)) => {
+                // A ban ends all earlier invitations, as its plan says.
+                if [ChoiceKind::Ban, ChoiceKind::RepeatBan].contains(&choice.kind) {
+                    self.invitations.iter_mut().for_each(|it| it.is_doubtful = true);
+                }
                 step.invitation.iter().for_each(|shown| self.note_invitation(shown, &choice.nodes));
                 self.note_success(status, choice, &plan)?;
                 if choice.kind == ChoiceKind::Grow {
@@ -340,7 +379,15 @@ impl CarefulOperator<'_> {
         };
         let problem = remedy.problem.clone();
         let at = self.operator.stress.cluster.world.now;
-        self.attempts.push(Attempt { problem, choice: choice.id.clone(), host, at, refusal });
+        self.attempts.push(Attempt {
+            problem,
+            choice: choice.id.clone(),
+            nodes: choice.nodes.clone(),
+            has_deleted_objects,
+            host,
+            at,
+            refusal,
+        });
         Ok(())
     }
 

@@ -24,7 +24,7 @@ pub(super) struct Invitation {
     token: JoinToken,
     /// The node at whose site the new machine stands.
     predecessor: Option<NodeId>,
-    /// A mishap has happened since it was shown, so the join may fail.
+    /// A mishap or a ban has happened since it was shown, so the join may fail.
     pub is_doubtful: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use mews_core::{
     admin_api::{api::NodeResp, call::Call},
+    job::Job,
     store::{Snapshot, Table},
 };
 use serde_json::{Value, json};
@@ -114,7 +115,7 @@ impl CarefulOperator<'_> {
                 let cluster = &mut self.operator.stress.cluster;
                 cluster.hosts[host].lose_data_disk(&mut cluster.world);
                 self.small_disks.remove(&host);
-                self.operator.excuse_lost()?;
+                self.excuse_destroyed()?;
                 self.switch_on(host)?;
             }
             Mishap::SwitchOff => {
@@ -189,9 +190,30 @@ impl CarefulOperator<'_> {
         victims
     }
 
+    /// Excuses the writes whose last copies a mishap has just taken. A running offload may have found those copies a moment
+    /// before, and then still removes its own.
+    fn excuse_destroyed(&mut self) -> Result<(), String> {
+        self.operator.excuse_lost()?;
+        let mut offloading = self.operator.list_running();
+        offloading.retain(|host| self.is_offloading(*host));
+        let end = self.now().after(MINUTE);
+        while !offloading.is_empty() && self.now() < end {
+            self.operator.wait(SECOND)?;
+            self.operator.excuse_lost()?;
+            offloading.retain(|host| self.is_offloading(*host));
+        }
+        Ok(())
+    }
+
+    fn is_offloading(&self, host: usize) -> bool {
+        let cluster = &self.operator.stress.cluster;
+        let Some(status) = cluster.hosts[host].status(&cluster.world) else { return false };
+        status.jobs.iter().any(|it| it.job == Job::Offload && it.due.is_none())
+    }
+
     fn destroy(&mut self, count: usize) -> Result<(), String> {
         self.pick_victims(count).into_iter().for_each(|host| self.erase(host));
-        self.operator.excuse_lost().map(drop)
+        self.excuse_destroyed()
     }
 
     fn lose_metadata(&mut self) -> Result<(), String> {
@@ -201,7 +223,7 @@ impl CarefulOperator<'_> {
             let cluster = &mut self.operator.stress.cluster;
             cluster.hosts[host].lose_metadata(&mut cluster.world, false);
         }
-        self.operator.excuse_lost().map(drop)
+        self.excuse_destroyed()
     }
 
     /// Only nodes with a complete configuration file connect by themselves. A ban ends the common secret.
@@ -212,7 +234,7 @@ impl CarefulOperator<'_> {
         for host in self.pick_victims(1) {
             let old = self.node_of(host);
             self.erase(host);
-            self.operator.excuse_lost()?;
+            self.excuse_destroyed()?;
             let Some(contact) = self.find_open_host() else { continue };
             let machine = &mut self.operator.stress.cluster.hosts[host];
             machine.install(Installation::Configured);
@@ -233,7 +255,7 @@ impl CarefulOperator<'_> {
             self.erase(host);
             self.machines[host] = Machine::Stolen;
         }
-        self.operator.excuse_lost().map(drop)
+        self.excuse_destroyed()
     }
 
     fn cut(&mut self, host: usize) {

@@ -23,6 +23,7 @@ use machines::Machine;
 use mews_core::{admin_api::call::Call, id::NodeId, time::Instant};
 pub use mishaps::Mishap;
 use serde_json::{Value, json};
+use verdict::Readability;
 use wish::Wish;
 
 use super::{DISK_SIZE, MINUTE, MONTH, Operator, SECOND};
@@ -114,10 +115,11 @@ pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
         careful.suffer(mishap)?;
     }
     careful.cure()?;
-    // A node that has just started has yet to look at its disks.
-    careful.operator.wait(MINUTE)?;
-    careful.cure()?;
-    careful.check_outcome()?;
+    careful.cure_until_calm()?;
+    if careful.check_outcome()? == Readability::SomeLost {
+        // A failed read raises a problem, if none has named its block yet.
+        careful.cure_until_calm()?;
+    }
     careful.try_promises()?;
     if careful.operator.rng.one_in(16) {
         careful.operator.wait(MONTH)?;

@@ -78,7 +78,10 @@ impl CarefulOperator<'_> {
                 let is_served = contents.iter().any(|content| response.body == content.bytes());
                 if is_served { Outcome::Served } else { Outcome::Differs }
             }
-            Ok(_) | Err(_) => Outcome::Failed,
+            Ok(_) | Err(_) => {
+                self.note_failed_read();
+                Outcome::Failed
+            }
         }
     }
 

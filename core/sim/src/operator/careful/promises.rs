@@ -30,9 +30,8 @@ pub(super) const NOTICE_TIME: Duration = Duration::from_secs(20);
 const SAMPLED_READS: usize = 3;
 
 /// The problems that can explain why requests fail. `failed-requests` only repeats that they do.
-const CAUSES: [Code; 15] = [
+const CAUSES: [Code; 9] = [
     code::NO_QUORUM,
-    code::UNREACHABLE_BLOCKS,
     code::NODE_DOWN,
     code::RELAY_DOWN,
     code::NODE_BANNED,
@@ -40,12 +39,17 @@ const CAUSES: [Code; 15] = [
     code::FORK,
     code::DISK_FULL,
     code::DISK_MISSING,
+    code::NODE_DRAINING,
+];
+
+/// Missing data explains only why reads fail.
+const CAUSES_OF_READS: [Code; 6] = [
+    code::UNREACHABLE_BLOCKS,
     code::FAILED_BLOCKS,
     code::UNREADABLE_OBJECTS,
     code::DATA_LOSS,
     code::RECENT_WRITES_LOST,
     code::HELD_ROWS,
-    code::NODE_DRAINING,
 ];
 
 /// The requests that a host has served before a step.
@@ -211,7 +215,11 @@ impl CarefulOperator<'_> {
             if !self.operator.list_serving().contains(&host) {
                 return Ok(());
             }
-            let is_cause = |it: &&ProblemResp| CAUSES.iter().any(|code| code.name == it.code);
+            let mut codes = CAUSES.to_vec();
+            if matches!(failed, Probe::Read(..)) {
+                codes.extend(CAUSES_OF_READS);
+            }
+            let is_cause = |it: &&ProblemResp| codes.iter().any(|code| code.name == it.code);
             let causes: Vec<&ProblemResp> = status.problems.iter().filter(is_cause).collect();
             let claims_writes = health.partitions_writable == health.partitions;
             let is_denied = claims_writes && matches!(failed, Probe::Write(..));

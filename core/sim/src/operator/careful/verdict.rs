@@ -15,6 +15,13 @@ use crate::{host::Host, operator::remains::Remains, planted::NAMES_ITS_LOSSES};
 /// A zone works alone with this many of three copies.
 const PRIMARY_ZONE_COPIES: usize = 2;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Readability {
+    All,
+    /// Some objects still exist, but cannot be read.
+    SomeLost,
+}
+
 impl CarefulOperator<'_> {
     /// Checks that all members have one layout, and that its nodes have the wanted copies on their disks, in the wanted zones.
     pub(super) fn check_wish(&mut self) -> Result<(), String> {
@@ -101,27 +108,29 @@ impl CarefulOperator<'_> {
         Ok(self.operator.ledger.find_short_of(zones, &remains).map(str::to_owned))
     }
 
-    pub(super) fn check_outcome(&mut self) -> Result<(), String> {
+    pub(super) fn check_outcome(&mut self) -> Result<Readability, String> {
         self.operator.record("is done");
         self.operator.stress.cluster.world.is_split_brain = false;
         self.operator.check_objects()?;
         self.operator.ledger.withdraw_silent_excuses();
         self.operator.check_objects().map_err(|error| format!("{NAMES_ITS_LOSSES}: {error}"))?;
-        self.check_unreadable_are_listed()?;
         for host in &self.operator.stress.cluster.hosts {
             let Some(keyring) = host.keyring() else { continue };
             if let Some(thief) = self.banned.iter().find(|node| !keyring.locks_out(**node)) {
                 return Err(format!("host {} still accepts the stolen node {thief}", host.number));
             }
         }
-        Ok(())
+        self.check_unreadable_are_listed()
     }
 
     /// A general warning covers only the objects of which no trace is left. `mews lost` must name each of the others.
-    fn check_unreadable_are_listed(&mut self) -> Result<(), String> {
+    fn check_unreadable_are_listed(&mut self) -> Result<Readability, String> {
         let host = *self.operator.list_serving().first().ok_or("no host serves clients")?;
         let mut unreadable = self.operator.ledger.list_excused();
         unreadable.retain(|key| self.read_object(host, key, &[]) == Outcome::Failed);
+        if unreadable.is_empty() {
+            return Ok(Readability::All);
+        }
         let mut after = None;
         while let Some(key) = unreadable.first().cloned() {
             let request = json!({ "after": after });
@@ -134,6 +143,6 @@ impl CarefulOperator<'_> {
                 return Err(format!("{NAMES_ITS_LOSSES}: {key} is unreadable, and not listed"));
             }
         }
-        Ok(())
+        Ok(Readability::SomeLost)
     }
 }
