@@ -69,7 +69,8 @@ pub(super) fn merge_pages(
     // An entry does not name its shard, so it needs the largest quorum.
     let copies_needed = match list.filter {
         ListFilter::Live { .. } => list.shards.iter().map(|shard| need(*shard)).max().unwrap_or(1),
-        ListFilter::All | ListFilter::Only(_) => 1,
+        // Pages with tombstones decide on every row, also on a placeholder that no replica has replaced.
+        ListFilter::All | ListFilter::Only(_) => 0,
     };
     let placeholder = placeholder_row();
     let count_sound = |entry: &ListEntry| usize::from(!has_value(entry, &placeholder));
@@ -81,12 +82,10 @@ pub(super) fn merge_pages(
             sound_copies += count_sound(&other);
             entry = merge_entries(list.table, entry, other)?;
         }
-        // A page that includes tombstones needs one copy, and lists a placeholder that no replica has replaced.
-        let copies = sound_copies.max(1);
         let certain = match &mut entry {
             ListEntry::Row { value, .. } if is_listable(list.table, value)? => {
-                uncertain_rows += usize::from(copies < copies_needed);
-                copies >= copies_needed
+                uncertain_rows += usize::from(sound_copies < copies_needed);
+                sound_copies >= copies_needed
             }
             ListEntry::Row { .. } => continue,
             ListEntry::CommonPrefix { witnesses, .. } => {

@@ -54,10 +54,11 @@ impl ListedBlock {
     /// loads it from any other node.
     pub(super) async fn rescue(self, cx: &Cx, len: u32) -> Option<Payload> {
         let block = self.block;
-        if let Err(error) = self.restore_reference(&cx.for_deletion()).await {
+        match self.restore_reference(&cx.for_deletion()).await {
+            Ok(_) => {}
             // The holders are out of reach, which explains the failure.
-            log::debug!("cannot check the reference to block {block}: {error}");
-            return None;
+            Err(PeerError::Unreachable) => return None,
+            Err(error) => log::debug!("cannot check the reference to block {block}: {error}"),
         }
         let others = cx.view().list_unexpected_sources(Position::of_block(block));
         let on_failure = |node, error| log::debug!("block {block} at node {node}: {error}");

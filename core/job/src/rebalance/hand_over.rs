@@ -80,6 +80,7 @@ pub(crate) struct HandOverProgress {
     /// Not zero while the node [withholds](withheld) damaged rows. The pass then proves nothing.
     #[serde(rename = "d", default)]
     pub damaged: u64,
+    /// The beginning of the pass, if the clocks of a majority were known.
     #[serde(rename = "b", default)]
     pub began: Option<Timestamp>,
 }
@@ -115,7 +116,8 @@ impl HandOver<'_> {
     /// Continues table by table, first those that others refer to. Returns false if the time slice ends first.
     pub(super) async fn run(&self, progress: &mut HandOverProgress) -> Result<bool, PeerError> {
         if progress.tables_done == 0 && progress.after.is_empty() {
-            progress.began = Some(self.cx.view().median_time(self.cx.now()));
+            // A time in the future would vouch for holders that lose rows until then.
+            progress.began = self.cx.view().agreed_time(self.cx.now());
         }
         let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();
         while let Some(table) = tables.get(progress.tables_done).copied() {
@@ -255,7 +257,6 @@ impl HandOver<'_> {
         let has = self.send_rows(table, &full_rows, &answers).await;
         let all_answered =
             sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
-        let judge = self.judged_since.map_or(self.judge, |since| self.judge.after_hand_over(since));
         let mut deleted = Vec::new();
         let mut doubtful = Vec::new();
         for (at, row) in full_rows.iter().enumerate() {
@@ -283,7 +284,7 @@ impl HandOver<'_> {
                 progress.waiting += 1;
             } else if digest::is_tombstone(table, &row.value).unwrap_or(false) {
                 // It deletes nothing that the holders have.
-            } else if self.judge_row(judge, row, &answers) == Verdict::Deleted {
+            } else if self.judge_row(self.choose_judge(row), row, &answers) == Verdict::Deleted {
                 deleted.push(row);
             } else {
                 progress.has_kept_rows = true;
@@ -301,6 +302,18 @@ impl HandOver<'_> {
         doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
         Ok(())
+    }
+
+    /// A write that began under the old layout can arrive after the earlier pass, which then proves nothing about its row.
+    /// An eighth of the tombstone delay is for clocks that differ.
+    fn choose_judge(&self, row: &PendingRow) -> Judge {
+        let margin = self.cx.view().config.tombstone_delay / 8;
+        match (self.judged_since, row.written) {
+            (Some(since), Some(written)) if written.after(margin) <= since => {
+                self.judge.after_hand_over(since)
+            }
+            _ => self.judge,
+        }
     }
 
     fn judge_row(

@@ -405,7 +405,9 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     let mut ended = quorum::get_local(cx, keys).await?;
     let witness = Witness::decode(ended.pop().flatten().as_ref()).unwrap_or_default();
     // A loss may have taken references, and their files are kept for only a week. The repair skips younger data.
-    let restoration_due = witness.since.after(ORPHAN_AGE_MIN);
+    // The losses of other nodes count too, because the block lists of their references may be here.
+    let lost_at = witness.since.max(witness.compared);
+    let restoration_due = lost_at.after(ORPHAN_AGE_MIN);
     let is_trusted = watch::assess_clock(cx).await? == watch::ClockState::Trusted;
     let now = cx.now().wall;
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
@@ -415,7 +417,7 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
                 if now >= ended.after(every) {
                     launch(cx, repair).await?;
                 } else if repair == Repair::BlockRefs
-                    && witness.since.is_set()
+                    && lost_at.is_set()
                     && ended < restoration_due
                     && restoration_due <= now
                 {
