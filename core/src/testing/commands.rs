@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Host;
 use crate::{
+    job::keep::KeepMemory,
     node::{Node, Setup, control::*, uplink::Admission},
     rpc::Origin,
     service::Service,
@@ -69,6 +70,8 @@ impl Host {
             |ReportRefusedSnapshot| self.faults.lacks_room = true,
             |ReadStatus| self.create_node().status(self.now),
             |Tune(tuning)| self.view_mut().config.tuning = tuning,
+            |Remember::<KeepMemory>(memory)| self.keep_memory = memory,
+            |_: Recall<KeepMemory>| self.keep_memory,
             |ReportMissing(_)| (),
             |ReportWithheldRow| (),
             |StartJob(_)| (),

@@ -95,6 +95,7 @@ pub struct Host {
     quotas: QuotaWatch,
     pacer: Pacer,
     load_scheduler: LoadScheduler,
+    keep_memory: crate::job::keep::KeepMemory,
 }
 
 /// Injected faults. Numbers count down to the effect that fails; it fails once.
@@ -165,6 +166,7 @@ impl Host {
             turnover: TurnoverLimiter::default(),
             quotas: QuotaWatch::default(),
             load_scheduler: LoadScheduler::default(),
+            keep_memory: crate::job::keep::KeepMemory::default(),
             pacer: Pacer::new(Instant(0)),
         };
         host.elapse(Duration::ZERO);

@@ -14,10 +14,13 @@ mod release;
 mod restore;
 mod write_back;
 
+use std::time::Duration;
+
 use inventory::Inventory;
 use mews_base::{
     id::{BucketId, NodeId},
     level::Feature,
+    time::Instant,
 };
 use mews_cluster::{
     effect::PeerError,
@@ -45,6 +48,9 @@ const REQUEST_ROW: MetaRow<KeepRequest> = MetaRow::new(MetaKey::KeepRequest);
 /// Generations until old data is released. Another node may be one round ahead, and that round may have begun before the
 /// data was kept. The round after it began later on all nodes, and has ended when the third one begins.
 const GENERATIONS_KEPT: u64 = 3;
+
+/// A site that keeps up may miss one run by a moment. Only the next run, half a minute later, calls the site behind.
+const WAIT_BEFORE_REPORT: Duration = Duration::from_secs(20);
 
 const WAITS_FOR_NODES: &str = "restoring old contents needs all remaining storage nodes";
 
@@ -93,6 +99,12 @@ pub enum KeepRequest {
 
 mews_store::impl_decode!(KeepState, KeepRequest);
 
+/// What the job remembers between its runs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeepMemory {
+    waiting_since: Option<Instant>,
+}
+
 /// One run of the job.
 struct Keeper<'a> {
     cx: &'a Cx,
@@ -135,8 +147,21 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         }
     };
     let inventory = keeper.take_inventory().await?;
-    inventory.report(cx, progress == Progress::Waiting, keeper.has_tried_all_offers()).await;
+    let is_behind = measure_wait(cx, progress).await >= WAIT_BEFORE_REPORT;
+    inventory.report(cx, is_behind, keeper.has_tried_all_offers()).await;
     Ok(outcome)
+}
+
+/// Records the progress of this run, and returns for how long the runs have been waiting.
+async fn measure_wait(cx: &Cx, progress: Progress) -> Duration {
+    let now = cx.now().mono;
+    let memory = cx.ask(control::Recall::<KeepMemory>::default()).await;
+    let waiting_since = match progress {
+        Progress::Waiting => Some(memory.waiting_since.unwrap_or(now)),
+        Progress::Made | Progress::Stopped => None,
+    };
+    cx.ask(control::Remember(KeepMemory { waiting_since })).await;
+    waiting_since.map_or(Duration::ZERO, |since| now.since(since))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
