@@ -122,8 +122,19 @@ impl CarefulOperator<'_> {
         for _ in 1..JOINS_MAX {
             answer = answer.or_else(|_| self.request_role(host, &progress));
         }
+        if answer.is_err() && self.is_split(inviter) {
+            // A node that has not yet noticed a failure takes a minute to accept that the failed node is gone.
+            self.operator.wait(MINUTE)?;
+            answer = self.request_role(host, &progress);
+        }
         self.operator.record(&format!("reads: {}", answer?.replace('\n', " ")));
         Ok(())
+    }
+
+    /// Whether a host is connected to nodes whose layouts it does not accept.
+    fn is_split(&self, host: usize) -> bool {
+        let cluster = &self.operator.stress.cluster;
+        cluster.hosts[host].status(&cluster.world).is_some_and(|status| status.fork.is_some())
     }
 
     /// One that has been used before, or a new one. It stands at its predecessor's site, on the inviter's side of a cut.
