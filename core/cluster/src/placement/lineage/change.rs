@@ -220,6 +220,16 @@ mod tests {
     }
 
     #[test]
+    fn a_lost_zone_stays_wanted_when_a_cluster_with_a_primary_zone_keeps_two_copies() {
+        let chosen = Parameters { primary_zone: Some("a".to_owned()), ..Parameters::default() };
+        let mut history = build_history("aab", chosen);
+        apply_change(&mut history, &lose_node(2));
+        assert_eq!(find_gap(&history), Some((1, 2)));
+        apply_change(&mut history, &Change { wanted_copies: Some(2), ..Change::default() });
+        assert_eq!(find_gap(&history), Some((1, 2)));
+    }
+
+    #[test]
     fn a_lost_zone_stays_wanted_until_a_node_is_in_a_third_zone_again() {
         let mut history = build_history("aabc", Parameters::default());
         apply_change(&mut history, &lose_node(3));

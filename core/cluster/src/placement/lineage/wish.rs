@@ -36,12 +36,23 @@ impl ZoneGap {
     }
 }
 
+/// The zones over which the `wanted` parameters spread each object, if so many `zones` have storage. A wanted primary zone
+/// does not count with too few copies: the layout then does without it, and spreads the copies.
+fn count_wanted_spread(wanted: &Parameters, zones: usize) -> usize {
+    let mut wanted = wanted.clone();
+    if wanted.replication < PRIMARY_ZONE_COPIES_MIN {
+        wanted.primary_zone = None;
+    }
+    zone_redundancy(&wanted, zones)
+}
+
 impl Layout {
     pub fn find_zone_gap(&self) -> Option<ZoneGap> {
         let copies = self.parameters.replication;
         let wanted = self.parameters.to_wanted();
         let zones = zone_redundancy(&self.parameters, self.list_storage_zones().len());
-        let wanted_zones = zone_redundancy(&wanted, self.count_wanted_zones()).min(copies.into());
+        let wanted_zones =
+            count_wanted_spread(&wanted, self.count_wanted_zones()).min(copies.into());
         let lacks_primary =
             self.parameters.primary_zone.is_none() && copies >= PRIMARY_ZONE_COPIES_MIN;
         let primary_zone = if lacks_primary { wanted.primary_zone } else { None };
@@ -110,7 +121,7 @@ impl Lineage {
         let is_shrunk = zones < base.list_storage_zones().len() && !occasion.is_loss;
         let is_chosen_anew = wanted.redundancy != base.parameters.to_wanted().redundancy;
         let goal = base.count_wanted_zones();
-        let is_short = zone_redundancy(&wanted, zones) < zone_redundancy(&wanted, goal);
+        let is_short = count_wanted_spread(&wanted, zones) < count_wanted_spread(&wanted, goal);
         if is_short && !is_shrunk && !is_chosen_anew {
             next.wanted_zones = u16::try_from(goal).ok();
         }
