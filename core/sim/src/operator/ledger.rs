@@ -92,11 +92,21 @@ impl Ledger {
         lost.map(|(key, _)| key.clone()).collect()
     }
 
-    /// An owed key of which the disks have fewer copies.
+    /// Whether a fork lasts, of which only one side may have the owed contents of this key.
+    pub(super) fn may_differ_by_side(&self, key: &str) -> bool {
+        let owed = self.writes.get(key).and_then(|writes| find_owed(writes));
+        self.is_forked && owed.is_some_and(|owed| owed.iter().any(|write| write.is_apart))
+    }
+
+    /// An owed key of which the disks have fewer copies. During a fork, a key that only the other side has is left out.
     pub(super) fn find_short_of(&self, copies: usize, remains: &Remains) -> Option<&str> {
         let is_short = |key: &str, owed: &[Write]| {
-            let mut contents = owed.iter().filter_map(|write| write.content);
-            contents.all(|content| remains.count_copies(key, content.len) < Some(copies))
+            let contents = owed.iter().filter_map(|write| write.content);
+            let most = contents.filter_map(|content| remains.count_copies(key, content.len)).max();
+            match most {
+                Some(found) => found < copies,
+                None => !self.may_differ_by_side(key),
+            }
         };
         let mut keys = self.writes.iter();
         let found =

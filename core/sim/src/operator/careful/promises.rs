@@ -98,7 +98,7 @@ impl CarefulOperator<'_> {
         let count = if self.operator.rng.one_in(8) { untried.len() } else { untried.len().min(1) };
         for _ in 0..count {
             let next = untried.swap_remove(self.operator.rng.index(untried.len()));
-            self.try_without(&next, &survival)?;
+            self.try_without(host, &next, &survival)?;
             if !self.wait_for_same_promise(host, &survival)? {
                 break;
             }
@@ -150,7 +150,12 @@ impl CarefulOperator<'_> {
     }
 
     /// Cuts the power, reads each object, and writes at each remaining node.
-    fn try_without(&mut self, unit: &Dispensable, survival: &SurvivalResp) -> Result<(), String> {
+    fn try_without(
+        &mut self,
+        promiser: usize,
+        unit: &Dispensable,
+        survival: &SurvivalResp,
+    ) -> Result<(), String> {
         let name = &unit.name;
         self.operator.record(&format!("tries without {name}"));
         let mut remaining = self.operator.list_serving();
@@ -158,7 +163,9 @@ impl CarefulOperator<'_> {
             let id = self.node_of(*host).to_string();
             !unit.hosts.contains(host) && !survival.cut_off_nodes.contains(&id)
         });
-        // Beside a cut, the promise is only about this side.
+        // Beside a fork or a cut, the promise is only about this side.
+        let layout = self.read_layout(promiser).ok_or("a healthy node has no layout")?;
+        remaining.retain(|host| layout.roles.contains_key(&self.node_of(*host)));
         remaining.retain(|host| unit.hosts.iter().all(|other| self.has_route(*host, *other)));
         if remaining.is_empty() && survival.is_safe {
             return Err(format!("{KEEPS_PROMISES}: no node is left without {name}"));
@@ -169,7 +176,10 @@ impl CarefulOperator<'_> {
         for host in &remaining {
             probes.push((*host, self.choose_write()));
         }
-        for read in self.choose_reads(usize::MAX) {
+        let mut reads = self.choose_reads(usize::MAX);
+        let ledger = &self.operator.ledger;
+        reads.retain(|read| !matches!(read, Probe::Read(key, _) if ledger.may_differ_by_side(key)));
+        for read in reads {
             probes.push((self.operator.rng.pick(&remaining), read));
         }
         if unit.keeps_bucket_changes {
