@@ -325,6 +325,26 @@ fn an_object_that_is_deleted_while_rows_are_held_raises_no_second_question() {
     assert_eq!((cluster.count_held(0), cluster.hosts[0].count(Table::Object)), (0, 0));
 }
 
+/// A write that began under the old layout has reached only the skipped node, after its pass over all rows.
+#[test]
+fn a_row_that_arrives_while_rows_are_held_is_not_discarded_with_them() {
+    let mut cluster = Cluster::with_old_layout();
+    let version = version_now(&cluster, 1);
+    cluster.write_to_old_quorum(&[object_op(b"in doubt", version, inline_content())]);
+    cluster.elapse(DAY);
+    cluster.apply_forced_layout();
+    cluster.sync_all();
+    cluster.run_jobs_for_hours(3);
+    assert_eq!(cluster.count_held(0), 1);
+    let version = version_now(&cluster, 2);
+    cluster.hosts[0].apply_ops(vec![object_op(b"late", version, inline_content())]);
+    cluster.elapse(DAY);
+    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
+    assert_eq!(discarded, Ok(1));
+    cluster.run_jobs_for_hours(3);
+    assert_eq!(cluster.count_held(0), 1, "the late row gets a question of its own");
+}
+
 /// The holders have the object, but all copies of its block were on the skipped nodes.
 #[test]
 fn an_old_reference_of_a_listed_object_is_handed_over() {
