@@ -188,7 +188,11 @@ impl Stress {
         self.wipe_unconfirmed_hosts()?;
         if self.disks.may_have_postponed_work() {
             self.converge_within_days()?;
-        } else {
+        } else if let Err(error) = self.converge() {
+            // After a long outage, a removed host may begin its hand-over only now, and ask about old rows.
+            if !self.wipe_unconfirmed_hosts()? {
+                return Err(error);
+            }
             self.converge()?;
         }
         self.wait_for_level()?;

@@ -39,11 +39,12 @@ impl Stress {
     }
 
     /// Wipes the removed hosts that keep unconfirmed rows, as their operator would. That must lose no acknowledged
-    /// object.
-    pub(super) fn wipe_unconfirmed_hosts(&mut self) -> Result<(), String> {
+    /// object. Returns whether there were any.
+    pub(super) fn wipe_unconfirmed_hosts(&mut self) -> Result<bool, String> {
         let status = self.cluster.hosts[self.members[0]]
             .status(&self.cluster.world)
             .ok_or("a host is down")?;
+        let mut has_wiped = false;
         for host in 0..self.cluster.hosts.len() {
             let id = self.cluster.hosts[host].node;
             let has_doubts =
@@ -52,9 +53,10 @@ impl Stress {
                 self.stop_host(host, Crash::Kill);
                 self.cluster.hosts[host].wipe(&mut self.cluster.world);
                 self.boot(host)?;
+                has_wiped = true;
             }
         }
-        Ok(())
+        Ok(has_wiped)
     }
 
     /// Waits for a claim of health, unless a host needs its operator. Then reads every object at every host.
