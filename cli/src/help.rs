@@ -12,6 +12,7 @@ const TOP_COMMANDS: Commands = &[
     ("node", "Invite, replace, remove, set, list or ban nodes"),
     ("backup", "Copy objects to a folder"),
     ("restore", "Bring objects back from a backup"),
+    ("undo", "Bring deleted objects back"),
     ("alert", "Get a message when something fails"),
     ("history", "Show who deleted or changed what"),
     ("settings", "List or change copies, rates and hours"),

@@ -7,7 +7,7 @@ use mews_admin_api::{api, call};
 use mews_base::{date, span, time::Timestamp};
 use mews_cluster::history::{ActorKind, EntryKind};
 
-use super::{Client, Failure, Output, undo::advise_undo, value::format_time};
+use super::{Client, Failure, Output, undo::advise_after_history, value::format_time};
 use crate::page::Page;
 
 /// Show who has deleted or changed what, and why requests were slow.
@@ -55,7 +55,7 @@ pub(super) fn read_clock() -> Timestamp {
     Timestamp(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-fn parse_time(text: &str) -> Result<String, String> {
+pub(super) fn parse_time(text: &str) -> Result<String, String> {
     let now = read_clock();
     let time =
         date::parse_iso8601(text.as_bytes()).or(span::parse(text).map(|age| now.before(age)));
@@ -66,8 +66,18 @@ fn parse_time(text: &str) -> Result<String, String> {
 /// `mews history`.
 pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure> {
     let HistoryArgs { bucket, key, prefix, by: actor, kind, since, until, before, limit } = args;
-    let request =
-        api::ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit };
+    let request = api::ListHistoryRequest {
+        kind,
+        bucket,
+        key,
+        prefix,
+        actor,
+        since,
+        until,
+        before,
+        limit,
+        group: false,
+    };
     let json = client.post(call::ListHistory, &request)?;
     let answer = json.parse()?;
     // Lines instead of a table, which would shorten keys and details.
@@ -79,12 +89,7 @@ pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure
         }
         Some(_) => page,
     };
-    let is_deletion = |entry: &&api::HistoryEntry| entry.kind == EntryKind::Deletion.name();
-    let advice = answer.entries.iter().rfind(is_deletion).and_then(|last| {
-        let bucket = last.bucket.as_ref().or(last.bucket_id.as_ref())?;
-        Some(advise_undo(client, bucket, &last.time))
-    });
-    let page = page.lines(advice.unwrap_or_default());
+    let page = page.lines(advise_after_history(client, &request, &answer.entries));
     let failure = (!answer.missing_nodes.is_empty())
         .then(|| "the history is incomplete; try again when all nodes are up".to_owned());
     Ok(Output::with_page(json, answer.warnings.iter().fold(page, Page::warning))

@@ -20,7 +20,7 @@ enum MetaCommand {
     Snapshot(MetaSnapshot),
 }
 
-/// Create a snapshot of the metadata database. For three days, it can also undo deletions, with `mewsd export --at`.
+/// Create a snapshot of the metadata database. For three days, `mews undo` can also bring deleted objects back from it.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "snapshot")]
 struct MetaSnapshot {

@@ -37,7 +37,7 @@ mod tests;
 pub mod tls;
 pub mod token;
 mod trust;
-mod undo;
+pub mod undo;
 pub mod value;
 mod wait;
 pub mod worker;

@@ -11,7 +11,7 @@ const INTRODUCTION: &str = "\
 
 `mews` manages a cluster through its [Admin API](admin-api.md), and [`mewsd`](#mewsd) runs a node. A test creates this page from their `--help`.
 
-* `mews --help` shows the twelve everyday commands. This page has all, as `mews help all` does.
+* `mews --help` shows the thirteen everyday commands. This page has all, as `mews help all` does.
 * `mews` accepts any unique prefix of a name or ID. If a command grants access by such a prefix, it asks at a terminal, and warns elsewhere.
 * `--json` prints the answer of the Admin API.
 * Destructive commands ask for confirmation; `--yes` skips it.

@@ -20,13 +20,13 @@ use mews_admin_api::{
     },
     call::{self, Call, NoBody, TypedCall},
 };
-use mews_base::{date, shell};
+use mews_base::shell;
 use serde_json::{Map, Value, json};
 pub use show::{format_grant, format_quotas};
 
 use super::{
     Client, Failure, INFO_PAGE_SIZE, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
-    confirm::require_confirmation, find, value::shorten_id,
+    confirm::require_confirmation, find, history::read_clock, undo, value::shorten_id,
 };
 use crate::{page::Page, terminal};
 
@@ -166,14 +166,20 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
     }
     require_confirmation(args.yes, &effect)?;
     let delete = || client.call(call::DeleteBucket, &[("id", &bucket.id)]);
-    let begun = date::to_iso8601(super::history::read_clock());
+    let since = undo::subtract_margin(read_clock());
     let mut advice = Vec::new();
     // The first attempt shows every other reason for a refusal, before any object is deleted.
     let json = match delete() {
         Err(reason) if reason.is_refusal(api::Refusal::HasObjects) && args.force => {
             empty::delete_contents(client, &bucket.id, has_object_lock)?;
             let json = delete()?;
-            advice = super::undo::advise_undo(client, &bucket.id, &begun);
+            let accident = undo::Accident {
+                bucket_id: &bucket.id,
+                bucket_name: bucket.names.first().map(String::as_str),
+                since: &since,
+                prefix: None,
+            };
+            advice = undo::advise_undo(client, accident);
             json
         }
         Err(reason) if reason.is_refusal(api::Refusal::HasObjects) => {

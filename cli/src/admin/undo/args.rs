@@ -1,0 +1,44 @@
+//! The arguments of `mews undo`.
+
+use argh::{ArgsInfo, FromArgs};
+
+use crate::admin::history::parse_time;
+
+/// Bring deleted or overwritten objects back, from the daily snapshots of all nodes.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "undo",
+    example = "Undo the deletions of the last two hours:\n  {command_name} photos --since 2h",
+    example = "Undo an attack that has overwritten objects:\n  {command_name} documents --since \
+               8h --overwrite",
+    note = "An object that is older than a day can come back for two days after its deletion. The \
+            command shows its plan first, and can be repeated. The exit code is 1 if an object is \
+            left out, or if a node with data is missing."
+)]
+pub struct UndoArgs {
+    /// full name or ID of a bucket, also of a deleted one
+    #[argh(positional)]
+    pub bucket: String,
+    /// a time before the deletion: an age such as 2h, or 2026-01-31T12:00:00Z (default at a terminal: choose from the last deletions)
+    #[argh(option, from_str_fn(parse_time))]
+    pub since: Option<String>,
+    /// only objects whose keys begin like this, such as 2026/
+    #[argh(option)]
+    pub prefix: Option<String>,
+    /// put the objects into this bucket, which is created if necessary
+    #[argh(option, arg_name = "bucket")]
+    pub to: Option<String>,
+    /// also bring back the earlier contents of overwritten objects
+    #[argh(switch)]
+    pub overwrite: bool,
+    /// keep public ACLs, and bring back objects that get new readers
+    #[argh(switch)]
+    pub allow_access: bool,
+    /// only show the plan
+    #[argh(switch)]
+    pub dry_run: bool,
+    /// skip the confirmation; this gives no access
+    #[argh(switch)]
+    pub yes: bool,
+}

@@ -1,0 +1,248 @@
+//! `mews undo`: brings deleted objects back, from the snapshots of all nodes.
+//!
+//! The command reads all pages of `UndoDeletions` twice: as a dry run for the plan, and then for
+//! the work. It keeps no state, so an interrupted undo is simply repeated.
+
+mod advice;
+mod args;
+mod deletions;
+mod former_bucket;
+mod pages;
+mod plan;
+
+pub(super) use advice::{Accident, advise_after_history, advise_undo, describe_reach};
+pub use args::UndoArgs;
+pub(super) use deletions::subtract_margin;
+use mews_admin_api::api::{ErrorCode, UndoRequest, UndoTargetState};
+use pages::{Printer, Sums, read_pages};
+use serde_json::json;
+
+use super::{
+    Client, Failure, Output,
+    confirm::{ask_yes_or_no, can_ask, require_confirmation},
+    find::fetch_status,
+    value::format_count,
+};
+use crate::{page::Page, terminal::StatusLine};
+
+/// The characters of the progress bar.
+const BAR_WIDTH: u64 = 20;
+
+/// `mews undo`.
+pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output, Failure> {
+    let printer = Printer { as_json };
+    let since = match args.since {
+        Some(since) => since,
+        None => deletions::ask_for_time(client, &args.bucket)?,
+    };
+    let mut request = UndoRequest {
+        bucket: Some(args.bucket.clone()),
+        bucket_id: None,
+        since,
+        prefix: args.prefix,
+        to: args.to,
+        overwrite: args.overwrite,
+        allow_access: args.allow_access,
+        dry_run: true,
+        cursor: None,
+    };
+    let plan = make_plan(client, &request, printer)
+        .map_err(|failure| add_export_advice(failure, &args.bucket, &request.since))?;
+    printer.print(&plan::describe_plan(&plan, &request))?;
+    printer.print(&warn_of_missing_nodes(client, &plan, &Sums::default()))?;
+
+    let mut work = None;
+    if !args.dry_run {
+        let total = prepare_work(&mut request, &plan);
+        if total == 0 {
+            printer.print(&Page::new().line("There is nothing to bring back."))?;
+        } else {
+            let objects = format_count(total, "object", "objects");
+            let effect = format!("this brings {objects} back into the bucket {}", plan.target.name);
+            require_confirmation(args.yes, &effect)?;
+            let done = run_work(client, &request, &plan, total, printer)?;
+            printer.print(&warn_of_missing_nodes(client, &done, &plan))?;
+            let back = format_count(done.restored.objects, "object is", "objects are");
+            printer.print(&Page::new().line(format!("{back} back.")))?;
+            work = Some(done);
+        }
+        // Also without work: an earlier undo may have been interrupted before this step.
+        let target = &work.as_ref().unwrap_or(&plan).target;
+        if let (Some(former), Some(id)) = (&plan.former_bucket, &target.id) {
+            let has_former_name = request.to.is_none();
+            former_bucket::offer_access(
+                client,
+                former,
+                id,
+                &target.name,
+                has_former_name,
+                printer,
+            )?;
+        }
+    }
+    let failure = find_failure(client, &plan, work.as_ref());
+    let json = json!({ "since": request.since, "plan": plan, "work": work });
+    Ok(Output::with_page(json, Page::new()).with_failure(failure))
+}
+
+fn make_plan(client: &Client, request: &UndoRequest, printer: Printer) -> Result<Sums, Failure> {
+    let status = StatusLine::new();
+    let mut plan = Sums::default();
+    read_pages(client, request, |page| {
+        printer.print_omissions(&page.omitted, &[])?;
+        plan.add_page(page);
+        status.update(|| format!("Reading the snapshots: {} deleted so far", plan.deleted.objects));
+        Ok(())
+    })?;
+    Ok(plan)
+}
+
+/// A cluster with a node before 0.6.0 has only the export. The error names the node to upgrade.
+fn add_export_advice(failure: Failure, bucket: &str, since: &str) -> Failure {
+    let is_too_old = matches!(failure, Failure::Api { status: 501, .. })
+        || failure.has_code(ErrorCode::NoSuchCall);
+    if !is_too_old {
+        return failure;
+    }
+    let advice = advice::format_export(bucket, since).join("\n");
+    failure.map_reason(|reason| format!("{reason}\n{advice}"))
+}
+
+/// Turns the request of the plan into that of the work. Returns the number of objects to bring back.
+fn prepare_work(request: &mut UndoRequest, plan: &Sums) -> u64 {
+    // `--yes` does not answer this question.
+    if plan.exposed + plan.public_acls > 0 && !request.allow_access && can_ask() {
+        request.allow_access = ask_yes_or_no(&plan::format_access_question(plan));
+    }
+    let exposed = if request.allow_access { plan.exposed } else { 0 };
+    let overwritten = if request.overwrite { plan.overwritten.objects } else { 0 };
+    // A request with `overwrite` costs each node a snapshot. Exposed objects may be overwritten ones.
+    request.overwrite &= overwritten + exposed > 0;
+    request.dry_run = false;
+    request.bucket = None;
+    request.bucket_id = Some(plan.bucket_id.clone());
+    plan.deleted.objects + overwritten + exposed
+}
+
+fn run_work(
+    client: &Client,
+    request: &UndoRequest,
+    plan: &Sums,
+    total: u64,
+    printer: Printer,
+) -> Result<Sums, Failure> {
+    let status = StatusLine::new();
+    let mut done = Sums::default();
+    let replaces_objects = request.overwrite && plan.target.state == UndoTargetState::Same;
+    let result = read_pages(client, request, |page| {
+        if page.is_waiting {
+            status
+                .update(|| "Waiting for a snapshot, so that this undo can be reversed".to_owned());
+            return Ok(());
+        }
+        // This page precedes the first write, so an interrupted undo has the line, too.
+        if replaces_objects && done.reversal_time.is_none() {
+            let command =
+                advice::format_undo(&page.target.name, &page.time, request.prefix.as_deref());
+            let line = format!("To get the present contents again: {command} --overwrite");
+            printer.print(&Page::new().line(line))?;
+            done.reversal_time = Some(page.time.clone());
+        }
+        printer.print_omissions(&page.omitted, &plan.omitted)?;
+        done.add_page(page);
+        status.update(|| format_progress(done.restored.objects, total));
+        Ok(())
+    });
+    if let Err(failure) = result {
+        // An age such as `2h` would mean a later time by then.
+        let advice = format!(
+            "Back so far: {} of {total}. To go on, repeat the command with --since {}",
+            done.restored.objects, request.since
+        );
+        return Err(failure.map_reason(|reason| format!("{reason}\n{advice}")));
+    }
+    Ok(done)
+}
+
+/// Objects that were deleted since the plan can make `done` greater than `total`.
+fn format_progress(done: u64, total: u64) -> String {
+    let filled = done.min(total) * BAR_WIDTH / total.max(1);
+    let bar: String = (0..BAR_WIDTH).map(|at| if at < filled { '#' } else { '-' }).collect();
+    format!("[{bar}] {done} of {total} objects")
+}
+
+/// Leaves out the nodes that are missing in `known`, too.
+fn warn_of_missing_nodes(client: &Client, sums: &Sums, known: &Sums) -> Page {
+    let missing =
+        sums.missing_nodes.iter().filter(|(id, _)| !known.missing_nodes.contains_key(*id));
+    missing.fold(Page::new(), |page, (id, reason)| {
+        page.warning(client.name_nodes(&format!(
+            "warning: the snapshots of {id} are missing ({reason}). They may have further or \
+             newer objects."
+        )))
+    })
+}
+
+/// The reason for an exit code of 1.
+fn find_failure(client: &Client, plan: &Sums, work: Option<&Sums>) -> Option<String> {
+    let last = work.unwrap_or(plan);
+    if last.omitted_objects > 0 {
+        let objects = format_count(last.omitted_objects, "object is", "objects are");
+        return Some(format!("{objects} left out; the lines with `!` say why"));
+    }
+    let is_missing =
+        |id: &str| plan.missing_nodes.contains_key(id) || last.missing_nodes.contains_key(id);
+    if plan.missing_nodes.is_empty() && last.missing_nodes.is_empty() {
+        return None;
+    }
+    // A token without the status cannot tell gateways from nodes with data.
+    let lacks_data = fetch_status(client).ok().is_none_or(|status| {
+        let mut missing = status.nodes.iter().filter(|node| is_missing(&node.id));
+        missing.any(|node| node.role.as_ref().is_some_and(|role| role.capacity.is_some()))
+    });
+    if lacks_data {
+        return Some("the undo may be incomplete; repeat it when all nodes are up".to_owned());
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_bar_fills_and_never_overflows() {
+        assert_eq!(format_progress(0, 8), "[--------------------] 0 of 8 objects");
+        assert_eq!(format_progress(2, 8), "[#####---------------] 2 of 8 objects");
+        assert_eq!(format_progress(9, 8), "[####################] 9 of 8 objects");
+    }
+
+    #[test]
+    fn work_overwrites_only_if_the_plan_has_an_overwritten_object() {
+        for (overwritten, is_wanted, expected) in
+            [(0, true, (5, false)), (2, true, (7, true)), (2, false, (5, false))]
+        {
+            let mut plan = Sums { bucket_id: "ab".to_owned(), ..Sums::default() };
+            plan.deleted.objects = 5;
+            plan.overwritten.objects = overwritten;
+            let mut request =
+                UndoRequest { overwrite: is_wanted, dry_run: true, ..UndoRequest::default() };
+            let total = prepare_work(&mut request, &plan);
+            assert_eq!((total, request.overwrite), expected);
+            assert!(!request.dry_run && request.bucket_id.as_deref() == Some("ab"));
+        }
+    }
+
+    #[test]
+    fn only_the_refusal_of_an_earlier_release_advises_the_export() {
+        for (status, code, is_advised) in [
+            (501, ErrorCode::NotImplemented, true),
+            (400, ErrorCode::NoSuchCall, true),
+            (404, ErrorCode::NoSuchBucket, false),
+        ] {
+            let failure = Failure::Api { status, code, refusal: None, message: "no".to_owned() };
+            let text = add_export_advice(failure, "photos", "2026-03-02T12:00:00Z").to_string();
+            assert_eq!(text.contains("mewsd export DIR --at 2026"), is_advised, "{text}");
+        }
+    }
+}

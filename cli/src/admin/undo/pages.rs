@@ -1,0 +1,194 @@
+//! Reads the pages of an undo, and adds them up in bounded memory.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    thread,
+    time::{Duration, Instant},
+};
+
+use mews_admin_api::{
+    api::{
+        BucketRecord, ObjectCount, OmissionReason, UndoOmission, UndoPage, UndoRequest, UndoTarget,
+    },
+    call,
+};
+use serde::Serialize;
+
+use crate::{
+    admin::{Client, Failure, follow_pages},
+    page::{Page, Screen},
+    terminal,
+};
+
+/// The omissions that are kept for `--json`. All of them are printed as they arrive.
+const OMISSIONS_KEPT: usize = 1000;
+
+/// How long a page is repeated after a 503. A node restarts within that time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The sums of all pages of the plan, or of the work. [`UndoPage`] describes most fields.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Sums {
+    pub bucket_id: String,
+    pub target: UndoTarget,
+    pub former_bucket: Option<BucketRecord>,
+    pub deleted: ObjectCount,
+    pub overwritten: ObjectCount,
+    pub restored: ObjectCount,
+    pub public_acls: u64,
+    pub exposed: u64,
+    pub expired: u64,
+    pub outdated: u64,
+    pub deleted_earlier: u64,
+    pub last_earlier_deletion: Option<String>,
+    pub public_settings: BTreeSet<String>,
+    /// The first [`OMISSIONS_KEPT`] omissions.
+    pub omitted: Vec<UndoOmission>,
+    /// The number of all omissions.
+    pub omitted_objects: u64,
+    /// The number of omitted objects that no snapshot has.
+    pub too_new: u64,
+    pub missing_nodes: BTreeMap<String, String>,
+    pub oldest_snapshot: Option<String>,
+    pub is_shortened: bool,
+    pub has_versions: bool,
+    /// The `--since` of a second undo that brings back the contents that this one has replaced.
+    pub reversal_time: Option<String>,
+}
+
+impl Sums {
+    pub fn add_page(&mut self, page: UndoPage) {
+        self.bucket_id = page.bucket_id;
+        self.target = page.target;
+        self.former_bucket = self.former_bucket.take().or(page.former_bucket);
+        add_count(&mut self.deleted, page.deleted);
+        add_count(&mut self.overwritten, page.overwritten);
+        add_count(&mut self.restored, page.restored);
+        self.public_acls += page.public_acls;
+        self.exposed += page.exposed;
+        self.expired += page.expired;
+        self.outdated += page.outdated;
+        self.deleted_earlier += page.deleted_earlier;
+        // The times have one format, so their texts sort like them.
+        self.last_earlier_deletion =
+            self.last_earlier_deletion.take().max(page.last_earlier_deletion);
+        self.public_settings.extend(page.public_settings);
+        for omission in page.omitted {
+            self.omitted_objects += 1;
+            self.too_new += u64::from(omission.reason == OmissionReason::TooNew);
+            if self.omitted.len() < OMISSIONS_KEPT {
+                self.omitted.push(omission);
+            }
+        }
+        self.missing_nodes.extend(page.missing_nodes);
+        self.oldest_snapshot = self.oldest_snapshot.take().or(page.oldest_snapshot);
+        self.is_shortened |= page.is_shortened;
+        self.has_versions |= page.has_versions;
+    }
+}
+
+fn add_count(sum: &mut ObjectCount, count: ObjectCount) {
+    sum.objects += count.objects;
+    sum.bytes += count.bytes;
+}
+
+/// Visits each page of a plan, or of the work.
+pub(super) fn read_pages(
+    client: &Client,
+    request: &UndoRequest,
+    mut visit: impl FnMut(UndoPage) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut request = request.clone();
+    let result = follow_pages(|cursor: Option<String>| {
+        request.cursor = cursor;
+        let mut page = fetch_page(client, &request)?;
+        // Another bucket may take the name between two pages.
+        request.bucket = None;
+        request.bucket_id = Some(page.bucket_id.clone());
+        let next = page.next.take();
+        visit(page)?;
+        Ok(next)
+    });
+    terminal::clear_status_line();
+    result
+}
+
+/// A page may be repeated: the objects that are back by then stay as they are.
+fn fetch_page(client: &Client, request: &UndoRequest) -> Result<UndoPage, Failure> {
+    let until = Instant::now() + RETRY_TIMEOUT;
+    let mut has_warned = false;
+    loop {
+        match client.post(call::UndoDeletions, request) {
+            Err(Failure::Api { status: 503, message, .. }) if Instant::now() < until => {
+                if !has_warned {
+                    terminal::clear_status_line();
+                    terminal::print_warning(&format!("trying again for a minute: {message}"));
+                    has_warned = true;
+                }
+                thread::sleep(RETRY_DELAY);
+            }
+            answer => return answer?.parse(),
+        }
+    }
+}
+
+/// Prints lines while the command runs. With `--json`, stdout is only for the document.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Printer {
+    pub as_json: bool,
+}
+
+impl Printer {
+    pub fn print(self, page: &Page) -> Result<(), Failure> {
+        terminal::clear_status_line();
+        if self.as_json {
+            terminal::print_to_stderr(page);
+            return Ok(());
+        }
+        terminal::print_escaped(&page.render(Screen::of_stdout()))
+            .map_err(|error| Failure::Failed(format!("cannot write the output: {error}")))
+    }
+
+    /// Leaves out the omissions in `printed`.
+    pub fn print_omissions(
+        self,
+        omissions: &[UndoOmission],
+        printed: &[UndoOmission],
+    ) -> Result<(), Failure> {
+        let new = omissions.iter().filter(|omission| !printed.contains(omission));
+        let lines: Vec<String> = new.map(|it| format!("! {}: {}", it.key, it.message)).collect();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        self.print(&Page::new().lines(lines))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::admin::value::sample;
+
+    #[test]
+    fn sums_count_all_omissions_and_keep_only_the_first() {
+        let omitted = vec![json!({ "key": "k", "reason": "too-new" }); 600];
+        let mut sums = Sums::default();
+        sums.add_page(sample(&json!({
+            "deleted": { "objects": 2, "bytes": 10 }, "omitted": omitted, "formerBucket": { "id": "ab" },
+            "lastEarlierDeletion": "2026-03-02T12:00:00.000Z", "missingNodes": { "aa": "down" },
+        })));
+        sums.add_page(sample(&json!({
+            "deleted": { "objects": 3, "bytes": 5 }, "omitted": omitted,
+            "lastEarlierDeletion": "2026-03-01T12:00:00.000Z",
+        })));
+        assert_eq!(sums.deleted, ObjectCount { objects: 5, bytes: 15 });
+        assert_eq!((sums.omitted.len(), sums.omitted_objects, sums.too_new), (1000, 1200, 1200));
+        assert_eq!(sums.last_earlier_deletion.as_deref(), Some("2026-03-02T12:00:00.000Z"));
+        assert!(sums.former_bucket.is_some() && sums.missing_nodes.contains_key("aa"));
+    }
+}

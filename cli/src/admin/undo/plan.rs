@@ -1,0 +1,186 @@
+//! The plan of an undo in sentences.
+
+use mews_admin_api::api::{ObjectCount, UndoRequest, UndoTargetState};
+use mews_cluster::placement::explain::BinarySize;
+
+use super::pages::Sums;
+use crate::{
+    admin::value::{format_count, format_time},
+    page::Page,
+};
+
+fn count_objects(number: u64) -> String {
+    format_count(number, "object", "objects")
+}
+
+fn format_amount(count: ObjectCount) -> String {
+    format!("{}, {}", count_objects(count.objects), BinarySize(count.bytes))
+}
+
+pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest) -> Page {
+    Page::new()
+        .lines(describe_changes(plan, request))
+        .lines(describe_exceptions(plan))
+        .lines(describe_limits(plan, &request.since))
+}
+
+/// The objects that come back, and their bucket.
+fn describe_changes(plan: &Sums, request: &UndoRequest) -> Vec<String> {
+    let since = format_time(&request.since);
+    let mut lines = Vec::new();
+    if plan.deleted.objects > 0 {
+        let amount = format_amount(plan.deleted);
+        lines.push(format!("Deleted since {since}: {amount}. They come back."));
+    } else {
+        lines.push(format!("No object that was deleted since {since} comes back."));
+    }
+    if plan.overwritten.objects > 0 {
+        let fate = if request.overwrite {
+            "Their earlier contents come back."
+        } else {
+            "They stay as they are; --overwrite brings back their earlier contents."
+        };
+        lines.push(format!("Overwritten since then: {}. {fate}", format_amount(plan.overwritten)));
+    }
+    let name = &plan.target.name;
+    let has_objects =
+        plan.deleted.objects > 0 || (request.overwrite && plan.overwritten.objects > 0);
+    if has_objects && plan.target.state == UndoTargetState::Existing {
+        lines.push(format!("They go into the bucket {name}. Nothing is replaced there."));
+    }
+    if has_objects && plan.target.id.is_none() {
+        lines.push(format!("The bucket {name} is created: private, and without permissions."));
+    }
+    lines
+}
+
+/// The objects that do not come back, or not as they last were.
+fn describe_exceptions(plan: &Sums) -> Vec<String> {
+    let last_deletion = match &plan.last_earlier_deletion {
+        Some(time) => format!("The last of these deletions was at {}. ", format_time(time)),
+        None => String::new(),
+    };
+    let earlier = format!("{last_deletion}For them, use an earlier --since.");
+    let exceptions = [
+        (
+            plan.too_new,
+            "Deleted, but in no snapshot",
+            "They are listed above, and cannot come back.",
+        ),
+        (
+            plan.outdated,
+            "Changed since then, before their deletion",
+            "They come back as they were before. For their last contents, use a later --since.",
+        ),
+        (plan.deleted_earlier, "Deleted before then", earlier.as_str()),
+        (
+            plan.expired,
+            "Expired by a lifecycle rule",
+            "They do not come back. If the rule is a mistake, remove it first.",
+        ),
+        (plan.public_acls, "With a public ACL", "They come back private; --allow-access keeps it."),
+        (
+            plan.exposed,
+            "Would get new readers",
+            "They are listed above, and come back only with --allow-access, or --to a new bucket.",
+        ),
+    ];
+    let mut lines = Vec::new();
+    for (number, label, consequence) in exceptions {
+        if number > 0 {
+            lines.push(format!("{label}: {}. {consequence}", count_objects(number)));
+        }
+    }
+    lines.extend(plan.public_settings.iter().map(|setting| format!("  The reason: {setting}.")));
+    lines
+}
+
+fn describe_limits(plan: &Sums, since: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    if plan.is_shortened {
+        let line = "A nearly full disk has shortened the undo, so some objects may have lost their \
+                    data.";
+        lines.push(line.to_owned());
+    }
+    // The times have one format, so their texts sort like them.
+    if let Some(oldest) = plan.oldest_snapshot.as_deref().filter(|oldest| *oldest > since) {
+        let oldest = format_time(oldest);
+        lines.push(format!(
+            "The oldest snapshot is from {oldest}. Earlier deletions cannot be undone."
+        ));
+    }
+    if plan.has_versions {
+        lines.push("Only the current version of each object comes back.".to_owned());
+    }
+    lines
+}
+
+pub(super) fn format_access_question(plan: &Sums) -> String {
+    let mut effects = Vec::new();
+    if plan.public_acls > 0 {
+        effects.push(format!("keep the public ACL of {}", count_objects(plan.public_acls)));
+    }
+    if plan.exposed > 0 {
+        effects.push(format!("bring back {} for new readers", count_objects(plan.exposed)));
+    }
+    format!("Give access: {}?", effects.join(", and "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::{admin::value::sample, page::Screen};
+
+    fn render_plan(page: &Value) -> String {
+        let mut plan = Sums::default();
+        plan.add_page(sample(page));
+        let since = "2026-03-02T12:00:00.000Z".to_owned();
+        describe_plan(&plan, &UndoRequest { since, ..UndoRequest::default() })
+            .render(Screen::default())
+    }
+
+    #[test]
+    fn plain_plan_is_one_line() {
+        let text = render_plan(&json!({
+            "target": { "name": "photos", "id": "ab", "state": "same" },
+            "deleted": { "objects": 2, "bytes": 2048 }, "oldestSnapshot": "2026-03-01T03:00:00.000Z",
+        }));
+        assert_eq!(
+            text,
+            "Deleted since 2026-03-02T12:00:00Z: 2 objects, 2.0 KiB. They come back.\n"
+        );
+    }
+
+    #[test]
+    fn plan_names_each_exception_and_limit() {
+        let text = render_plan(&json!({
+            "target": { "name": "photos", "state": "new" },
+            "deleted": { "objects": 2 }, "overwritten": { "objects": 3 },
+            "omitted": [{ "key": "k", "reason": "too-new" }], "outdated": 4, "deletedEarlier": 5,
+            "lastEarlierDeletion": "2026-03-02T11:59:00.000Z", "expired": 6, "publicAcls": 7,
+            "exposed": 8, "publicSettings": ["it is a website"], "isShortened": true,
+            "oldestSnapshot": "2026-03-03T03:00:00.000Z", "hasVersions": true,
+        }));
+        let parts = [
+            "2 objects, 0 B. They come back.",
+            "--overwrite brings back",
+            "The bucket photos is created",
+            "in no snapshot: 1 object.",
+            "before their deletion: 4 objects",
+            "5 objects. The last of these deletions was at 2026-03-02T11:59:00Z",
+            "lifecycle rule: 6 objects",
+            "public ACL: 7 objects",
+            "new readers: 8 objects",
+            "it is a website",
+            "nearly full disk",
+            "oldest snapshot is from 2026-03-03T03:00:00Z",
+            "current version",
+        ];
+        assert_eq!(text.lines().count(), parts.len(), "{text}");
+        for (line, part) in text.lines().zip(parts) {
+            assert!(line.contains(part), "`{line}` lacks `{part}`");
+        }
+    }
+}
