@@ -46,6 +46,8 @@ for (const [given, sentence] of [
   [entry("CreateKey", String.raw`name="a\" name=\"{bucket}" accessKeyId="GK1"`), 'admin created the key a" name="{bucket}'],
   [entry("CreateKey", 'name="cut off'), "admin created the key cut off"],
   [entry("DeleteObjects", null, { actorKind: "client", actorId: "GK1", actorName: "tablet", bucket: "b", key: "k" }), "The key tablet deleted b/k"],
+  [entry("DeleteObjects", null, { bucket: "photos", key: "k", count: 48210 }), "admin deleted 48,210 objects in photos"],
+  [entry("UndoDeletions", null, { bucket: "photos", count: 49 }), "admin undid deletions in the bucket photos"],
   [entry("OfALaterRelease", null), "admin called OfALaterRelease"],
 ]) equal(describeEntry(given).join(""), sentence);
 // A token that outlives its creator is no sign-in, whatever its name.
@@ -437,6 +439,69 @@ check(/<DeleteMarker><Key>draft</.test(left), "the locked version of a deleted o
 await button("Cancel").click();
 step("empty the bucket, except for locked versions");
 
+const callAdmin = async (method, call, body) => {
+  const response = await fetch(`${ADMIN}v2/${call}`, { method, headers: { authorization: `Bearer ${ADMIN_TOKEN}` }, body: JSON.stringify(body) });
+  check(response.ok, `${call} has status ${response.status}`);
+  return response.json();
+};
+const waitUntil = async (what, isDone) => {
+  for (let attempt = 0; !(await isDone()); attempt += 1) {
+    check(attempt < 600, what);
+    await new Promise((resolve) => setTimeout(resolve, 200));
+  }
+};
+const undone = `undone-${process.pid}`;
+const { id: undoneId } = await callAdmin("POST", "CreateBucket", { globalAlias: undone });
+const LETTERS = [["a.txt", "text/plain", "short"], ["b.txt", "text/plain", "long ".repeat(9000)], ["<i>c.txt", "text/plain", "odd"]];
+await page.evaluate((id) => (location.hash = `#/files/${id}`), undoneId);
+await listed();
+await upload(LETTERS);
+for (const [letter] of LETTERS) await button(letter).waitFor();
+const [{ number: baseline }] = Object.values((await callAdmin("POST", "RequestSnapshot?node=self")).success);
+await waitUntil("the snapshot is made", async () => {
+  const [{ snapshots }] = Object.values((await callAdmin("GET", "ListSnapshots?node=self")).success);
+  return snapshots.some(({ number }) => number > baseline);
+});
+await waitUntil("the status tells about the snapshot", async () => {
+  const { undo } = await callAdmin("GET", "GetClusterStatus");
+  return undo.since || undo.nearlyFullNodes.length > 0;
+});
+// If this machine's disk is nearly full, no snapshot is offered. The data still stays for 20 minutes.
+await page.route(/GetClusterStatus/, async (route) => {
+  const status = await (await route.fetch()).json();
+  status.undo.since ??= "2020-01-01T00:00:00.000Z";
+  await route.fulfill({ json: status });
+});
+await page.reload();
+await listed();
+await page.getByLabel("Select all").check();
+await selected("Delete");
+await dialog.getByText("can come back for two days").waitFor();
+await dialog.getByRole("button", { name: "Delete" }).click();
+await page.getByText("This folder is empty").waitFor();
+await waitUntil("the history has the deletions", async () => (await callAdmin("POST", "ListHistory", { kind: "deletion", bucket: undone })).entries.length === 3);
+await open("History");
+await page.getByRole("rowheader", { name: `admin deleted 3 objects in ${undone}` }).getByRole("button", { name: "Undo" }).click();
+await dialog.getByRole("heading", { name: `Undo deletions in ${undone}` }).waitFor();
+await button("Cancel").click();
+equal(await page.getByRole("rowheader", { name: `deleted ${undone}/` }).count(), 0);
+await page.evaluate((id) => (location.hash = `#/bucket/${id}`), undoneId);
+await button("Undo: Undo deletions").click();
+await button("Show the plan").click();
+await page.getByText(/: 3 objects, .* They come back/).waitFor();
+await button("Bring them back").click();
+await page.getByText("3 objects are back.").waitFor();
+await page.getByRole("link", { name: "Files", exact: true }).click();
+await listed();
+for (const [letter, , content] of LETTERS) {
+  await button(letter).click();
+  const file = await download(() => button("Download").click());
+  check(readFileSync(await file.path(), "utf8") === content, `${letter} is back with its contents`);
+  await close();
+}
+await page.unrouteAll({ behavior: "wait" });
+step("a deletion is one line in the history, and is undone on the bucket's page");
+
 await open("Nodes");
 await page.getByText("Change the layout by hand").click();
 await page.locator(".layout").getByRole("button", { name: "Change " }).first().click();
@@ -462,6 +527,7 @@ await signedIn.first().waitFor();
 await page.getByLabel("Kind").selectOption("deletion");
 await button("Search").click();
 await reverted.waitFor({ state: "detached" });
+await page.getByLabel("List each deleted object").check();
 await page.getByRole("rowheader", { name: `deleted ${name}/` }).first().waitFor();
 await open("Activity");
 await page.getByRole("cell", { name: /^not begun yet$|checked, 0 bad$/ }).first().waitFor();

@@ -1,12 +1,13 @@
 // The settings of a bucket.
 
-import { elements, endpoints, get, post, s3, sendXml, text, xml } from "./api.js";
-import { audience, bucketName, size } from "./buckets.js";
+import { elements, endpoints, post, s3, sendXml, text, xml } from "./api.js";
+import { audience, bucketName, loadBucket, size } from "./buckets.js";
 import { bytes, count, givenBytes, parseBytes, time } from "./format.js";
 import { addGrant, grantButtons } from "./grants.js";
 import { deleteAllVersions } from "./operations.js";
 import { ruleSettings } from "./rules.js";
 import { badge, button, checkbox, confirm, confirmWork, dialog, field, h, link, section, setting, table, toast } from "./ui.js";
+import { describeWayBack, findDeletions, undoDeletions } from "./undo.js";
 
 const lines = (value) => value.split("\n").map((line) => line.trim()).filter(Boolean);
 
@@ -240,9 +241,17 @@ function emptySetting(context, bucket) {
     await post("CleanupIncompleteUploads", { bucketId: bucket.id, olderThanSecs: 0 });
     toast(`The bucket is empty: ${count(await deleteAllVersions(bucket.id, progress), "version")} deleted.`);
   };
-  const text = `All objects are deleted with all their versions, and unfinished uploads are aborted. ${bucket.objectLock ? "Locked versions stay, and so does the current version of their objects. " : ""}This cannot be undone.`;
+  const versions = bucket.versioning && bucket.undoReach ? " Their old versions cannot." : "";
+  const text = `All objects are deleted with all their versions, and unfinished uploads are aborted. ${bucket.objectLock ? "Locked versions stay, and so does the current version of their objects. " : ""}${describeWayBack(bucket.undoReach)}${versions}`;
   const ask = () => confirmWork({ title: `Empty the bucket ${name}`, text, action: "Empty", name, work }).then(() => hasBegun && context.refresh());
   return setting("Empty the bucket", "Deletes all objects, old versions and unfinished uploads.", "Empty", ask);
+}
+
+function undoSetting(context, bucket) {
+  const undo = async () => {
+    if (await undoDeletions(bucket.id, bucketName(bucket), await findDeletions(bucket.id, bucket.undoReach))) context.refresh();
+  };
+  return setting("Undo deletions", `Objects that were deleted or overwritten since ${time(bucket.undoReach)} can come back.`, "Undo", undo);
 }
 
 function remove(bucket) {
@@ -258,7 +267,7 @@ function remove(bucket) {
 }
 
 export async function show(context) {
-  const [bucket, reach] = await Promise.all([get("GetBucketInfo", { id: context.path[0] }, context), endpoints(context)]);
+  const [bucket, reach] = await Promise.all([loadBucket(context.path[0], context), endpoints(context)]);
   const name = bucketName(bucket);
   context.setTitle(name);
   const [retention, ...rules] = await ruleSettings(context, bucket);
@@ -269,6 +278,7 @@ export async function show(context) {
       link("Files", `#/files/${bucket.id}`, { class: "button" })),
     h("p", { class: "hint" }, `${count(bucket.objects, "object")}, ${bytes(bucket.bytes)}. Created ${time(bucket.created)}. ID `, h("code", {}, bucket.id)),
     keys(context, bucket),
+    bucket.undoReach && group("Recovery", "", null, undoSetting(context, bucket)),
     group("Settings", "", null, versioning(context, bucket), rules, quotas(context, bucket), cors(context, bucket), aliases(context, bucket)),
     group("Access without a key", "apart warning", "These can open the bucket to everybody.",
       publicAccess(context, bucket), website(context, bucket, reach), policy(context, bucket)),

@@ -3,6 +3,7 @@
 import { describeKey, get, getAll, keySession, post, readSetting, s3, text } from "./api.js";
 import { bytes, describeGrants, givenBytes, number } from "./format.js";
 import { badge, button, checkbox, dialog, field, h, link, meter, select, table, toast } from "./ui.js";
+import { loadReach } from "./undo.js";
 
 /** The name of a bucket for people: an alias, or its ID if no global alias exists. */
 export function bucketName(bucket) {
@@ -11,9 +12,12 @@ export function bucketName(bucket) {
   return bucket.globalAliases[0] ?? local[0] ?? bucket.id.slice(0, 16);
 }
 
-/** A bucket for the page of its files. An access key knows it by its name, and has `grants` for it. */
+/** A bucket for its pages. A token also gets the `undoReach`. An access key knows it by its name, and has `grants` for it. */
 export async function loadBucket(id, options) {
-  if (!keySession.get()) return get("GetBucketInfo", { id }, options);
+  if (!keySession.get()) {
+    const [bucket, undoReach] = await Promise.all([get("GetBucketInfo", { id }, options), loadReach(options)]);
+    return { ...bucket, undoReach };
+  }
   if (!/^[\w.-]{3,}$/.test(id)) throw new Error(`“${id}” is not the name of a bucket.`);
   // A policy may hide settings.
   const read = (name) => readSetting(id, name, options).catch((error) => (error.code === "AccessDenied" ? null : Promise.reject(error)));

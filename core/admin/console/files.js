@@ -7,6 +7,7 @@ import { drawIcon, guessKind } from "./icons.js";
 import { openObject } from "./object.js";
 import { archiveEntries, deleteEntries, folderEntry, listPages, restoreEntries } from "./operations.js";
 import { badge, button, checkbox, confirmWork, dialog, failed, field, h, link, showWork, toast } from "./ui.js";
+import { describeWayBack } from "./undo.js";
 import { upload } from "./upload.js";
 
 /** The entries that are loaded without asking. S3 sorts only by name, so other orders need all of them. */
@@ -153,7 +154,7 @@ class Folder {
     if (chosen.length === 0) return toast("These are deleted already.", "warning");
     const what = chosen.length === 1 ? `“${chosen[0].name}”` : count(chosen.length, "entry", "entries");
     const inFolders = chosen.some(({ isFolder }) => isFolder) ? "All objects in these folders are deleted, too. " : "";
-    const kept = this.bucket.versioning === "Enabled" ? "Old versions stay. To restore them, turn on “Show deleted”." : "This cannot be undone.";
+    const kept = this.bucket.versioning === "Enabled" ? "Old versions stay. To restore them, turn on “Show deleted”." : describeWayBack(this.bucket.undoReach);
     let hasBegun = false;
     const work = async (progress) => {
       hasBegun = true;

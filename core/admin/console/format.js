@@ -146,7 +146,7 @@ export function localHint(endpoint) {
 }
 
 /** Quotes a text, so that a shell takes it as one word, unchanged. */
-const quoteForShell = (text) => (/^[\w+/=.:@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+export const quoteForShell = (text) => (/^[\w+/=.:@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /** Settings for clients, by the name of the program. */
 export function clientSettings({ endpoint, region, id, secret, bucket = "BUCKET" }) {

@@ -2,12 +2,13 @@
 
 import { post } from "./api.js";
 import { describeEntry, isSignIn } from "./sentences.js";
-import { badge, checkbox, failed, field, h, select, table } from "./ui.js";
+import { badge, button, checkbox, failed, field, h, select, table } from "./ui.js";
+import { isUndoable, loadReach, undoDeletions } from "./undo.js";
 
-const LIMIT = 200;
+const SHOWN = 200;
 
-/** The most requests of one search, if sign-ins fill its pages. */
-const PAGES_MAX = 10;
+/** The greatest limit of the call. Sign-ins may fill most of its answer, and groups have no further pages. */
+const LIMIT = 2000;
 
 const KINDS = [["", "All"], ["deletion", "Deletions"], ["change", "Changes"], ["object-setting", "Settings of objects"], ["slow", "Slow requests"]];
 
@@ -16,35 +17,30 @@ const hint = (text) => text && h("div", { class: "hint" }, text);
 /** Names are bold, so that none passes for a part of the sentence. */
 const formatSentence = (entry) => describeEntry(entry).map((part, at) => (at % 2 ? h("strong", {}, h("bdi", {}, part)) : part));
 
-function formatEvent(entry) {
-  const { kind, failure, detail } = entry;
+function formatEvent(entry, reach) {
+  const { kind, failure, detail, bucket, bucketId } = entry;
   return [
     h("span", { class: "sentence" }, formatSentence(entry)), " ",
     failure && badge(`failed: ${failure}`, "bad"),
+    isUndoable(entry, reach) && button("Undo", () => undoDeletions(bucketId, bucket ?? bucketId, [entry]), { class: "small" }),
     failure && kind !== "slow" && hint("It may have taken effect nevertheless."),
     kind === "slow" && hint(detail),
     h("details", {}, h("summary", {}, "Raw entry"), h("pre", {}, JSON.stringify(entry, null, 2))),
   ];
 }
 
-const COLUMNS = [
-  { label: "Event", main: true, cell: formatEvent },
+const listColumns = (reach) => [
+  { label: "Event", main: true, cell: (entry) => formatEvent(entry, reach) },
   { label: "From", cell: ({ client, nodeName }) => [client ?? "–", hint(`on ${nodeName}`)] },
   { label: "Time", cell: ({ time }) => new Date(time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" }) },
 ];
 
 /** The newest matches, newest first. */
-async function findEntries({ signIns, until, ...filter }, options) {
-  const request = { ...filter, until: until && new Date(until).toISOString(), limit: LIMIT };
-  const found = { entries: [], hasMore: true, warnings: new Set() };
-  for (let page = 0; page < PAGES_MAX && found.hasMore && found.entries.length < LIMIT; page += 1) {
-    const { entries, hasMore, warnings } = await post("ListHistory", request, {}, options);
-    request.before = entries[0]?.cursor;
-    found.entries.push(...entries.filter((entry) => signIns || !isSignIn(entry)).reverse());
-    found.hasMore = hasMore;
-    for (const text of warnings) found.warnings.add(text);
-  }
-  return found;
+async function findEntries({ signIns, eachObject, until, ...filter }, options) {
+  const request = { ...filter, until: until && new Date(until).toISOString(), limit: LIMIT, group: eachObject ? undefined : true };
+  const { entries, hasMore, warnings } = await post("ListHistory", request, {}, options);
+  const wanted = entries.filter((entry) => signIns || !isSignIn(entry)).reverse();
+  return { entries: wanted.slice(0, SHOWN), hasMore: hasMore || wanted.length > SHOWN, warnings };
 }
 
 export async function show({ signal }) {
@@ -52,11 +48,11 @@ export async function show({ signal }) {
   let latest = null;
   const search = async (filter) => {
     latest = filter;
-    const { entries, hasMore, warnings } = await findEntries(filter, { signal });
+    const [{ entries, hasMore, warnings }, reach] = await Promise.all([findEntries(filter, { signal }), loadReach({ signal })]);
     if (latest !== filter) return;
     results.replaceChildren(
-      ...Array.from(warnings, (text) => h("p", { class: "notice warning", role: "status" }, text)),
-      table(COLUMNS, entries, { empty: "No entries match." }),
+      ...warnings.map((text) => h("p", { class: "notice warning", role: "status" }, text)),
+      table(listColumns(reach), entries, { empty: "No entries match." }),
       hint(hasMore ? "These are the newest matches. For older ones, narrow the search." : ""));
   };
   const onsubmit = (event) => {
@@ -74,6 +70,7 @@ export async function show({ signal }) {
       field("Key or token", input("actor")),
       field("Until", input("until", "datetime-local")),
       checkbox("Show sign-ins", "signIns", false, ({ target }) => target.form.requestSubmit()),
+      checkbox("List each deleted object", "eachObject", false, ({ target }) => target.form.requestSubmit()),
       h("button", { type: "submit", class: "primary" }, "Search")),
     results,
   ];

@@ -7,6 +7,7 @@ import { guessKind } from "./icons.js";
 import { copyObject, listVersions, restoreEntries } from "./operations.js";
 import { protectionSettings } from "./protection.js";
 import { badge, button, confirm, copyable, dialog, field, h, select, showWork, table, toast } from "./ui.js";
+import { describeWayBack } from "./undo.js";
 
 const VERSIONS_SHOWN = 200;
 
@@ -124,7 +125,7 @@ async function describeObject(bucket, entry, changed, redraw) {
   const mayWrite = isGranted(bucket, "write", key);
   const remove = () => confirm({
     title: `Delete “${name}”?`,
-    text: bucket.versioning === "Enabled" ? "It stays as an old version. To restore it, turn on “Show deleted”." : "This cannot be undone.",
+    text: bucket.versioning === "Enabled" ? "It stays as an old version. To restore it, turn on “Show deleted”." : describeWayBack(bucket.undoReach),
     action: "Delete",
     submit: () => s3("DELETE", bucket.id, { key }),
   }).then((done) => {

@@ -141,11 +141,10 @@ function describeCopies({ wanted, complete, beingChecked, reachable }) {
 }
 
 function describeUndo(undo, nameOf) {
-  if (undo?.since) {
-    return h("p", { class: "hint" }, `Deletions can be undone from snapshots since ${time(undo.since)}: `, formatCommands("see `mewsd export --help`."));
-  }
-  const full = undo?.nearlyFullNodes ?? [];
-  return full.length > 0 && h("p", { class: "hint" }, `Deletions cannot be undone: a disk of ${full.map((id) => nameOf(id)).join(", ")} is nearly full.`);
+  const full = (undo?.nearlyFullNodes ?? []).map((id) => nameOf(id)).join(", ");
+  if (!undo?.since) return full !== "" && h("p", { class: "hint" }, `Deletions cannot be undone: a disk of ${full} is nearly full.`);
+  const way = undo.isAvailable ? ", on the page of their bucket." : formatCommands(" with `mewsd export --at`. `mews undo` needs 0.6.0 on all nodes.");
+  return h("p", { class: "hint" }, `Deletions since ${time(undo.since)} can be undone`, way, full && ` A nearly full disk of ${full} has shortened that.`);
 }
 
 function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo }, stored, context) {

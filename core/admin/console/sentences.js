@@ -21,7 +21,10 @@ function describeRemoval({ isDestroyed, isReplaced }) {
   return isReplaced === "true" ? "invited a replacement for {nodeName}" : "removed {nodeName}";
 }
 
-const describeDeletion = ({ version }) => (version ? "deleted a version of {object}" : "deleted {object}");
+function describeDeletion({ groupSize, version }) {
+  if (groupSize) return "deleted {groupSize} objects in {bucket}";
+  return version ? "deleted a version of {object}" : "deleted {object}";
+}
 
 /**
  * The predicate for each operation: a text, or a function from the fields of the entry to one. `{a|b}` is the first of
@@ -57,6 +60,7 @@ const PREDICATES = {
   LaunchRepairOperation: ({ cancel }) => (cancel === "true" ? "cancelled a repair on {node}" : "ordered a repair on {node}"),
   SetWorkerVariable: "set {variable} to {value} on {node}",
   CreateMetadataSnapshot: "took a snapshot of the metadata on {node}",
+  RequestSnapshot: "requested a snapshot of the metadata on {node}",
   ConfirmNodeWarning: ({ warning }) => WARNINGS[warning] ?? "confirmed a warning of {node}",
   ClearDiskErrors: "reset the disk errors of {node}",
   InitializeDisk: "declared {path} on {node} a new disk",
@@ -77,6 +81,7 @@ const PREDICATES = {
   AddBucketAlias: "gave the bucket {bucket} the name {globalAlias|localAlias}",
   RemoveBucketAlias: "took the name {globalAlias|localAlias} from the bucket {bucket}",
   CleanupIncompleteUploads: "aborted unfinished uploads in the bucket {bucket}",
+  UndoDeletions: "undid deletions in the bucket {bucket}",
   CreateShareLink: "shared {object}",
   ReportBackup: ({ failure }) => (failure ? "reported a failure of the backup {name}" : "reported a run of the backup {name}"),
   ForgetBackup: "forgot the backup {name}",
@@ -149,7 +154,7 @@ function parseDetail(detail) {
   return values;
 }
 
-function listFields({ operation, nodeName, bucket, bucketId, key, detail }) {
+function listFields({ operation, nodeName, bucket, bucketId, key, detail, count }) {
   const values = parseDetail(detail);
   const bucketName = bucket ?? bucketId;
   return {
@@ -158,6 +163,7 @@ function listFields({ operation, nodeName, bucket, bucketId, key, detail }) {
     node: new Map([["self", nodeName], ["*", "all nodes"]]).get(values.node ?? "self") ?? values.node,
     bucket: bucketName,
     object: [bucketName, key].filter(Boolean).join("/"),
+    groupSize: count > 1 && count.toLocaleString("en"),
     version: detail?.startsWith("version "),
   };
 }

@@ -147,14 +147,14 @@ export function dialog({ title, body, action, cancel = "Cancel", isDangerous, su
   });
 }
 
-/** Asks before something is lost. With `name`, the operator must type it. */
-export function confirm({ title, text, action, name, submit }) {
+/** Asks before something is lost. With `name`, the operator must type it. `details` are elements above the text. */
+export function confirm({ title, details, text, action, name, submit }) {
   const typed = name && h("input", { name: "typed", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const check = ({ typed }) => {
     if (name && typed !== name) throw new Error(`Type “${name}” to confirm.`);
     return submit?.();
   };
-  const body = [h("p", {}, text), name && field(`Type “${name}” to confirm`, typed)];
+  const body = [details, h("p", {}, text), name && field(`Type “${name}” to confirm`, typed)];
   return dialog({ title, body, action, isDangerous: true, submit: check });
 }
 

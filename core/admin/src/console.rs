@@ -61,6 +61,7 @@ files! {
     "sign.js" SCRIPT,
     "step.js" SCRIPT,
     "ui.js" SCRIPT,
+    "undo.js" SCRIPT,
     "upload.js" SCRIPT,
     "zip.js" SCRIPT,
 }

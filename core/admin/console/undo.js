@@ -1,0 +1,236 @@
+// Brings deleted and overwritten objects back from the snapshots, as `mews undo` does: a choice, a plan, and the work.
+
+import { get, post } from "./api.js";
+import { bytes, count, nameNodes, number, quoteForShell, time } from "./format.js";
+import { checkbox, confirmWork, dialog, field, h, select, showWork, toast } from "./ui.js";
+
+/** The deletions of a request can be older than its entry in the history, and the clocks of nodes differ. */
+const MARGIN_MS = 60 * 1000;
+
+const CHOICES_MAX = 5;
+
+/** A bucket may have millions of objects that cannot come back. `mews undo` prints all. */
+const OMISSIONS_SHOWN = 100;
+
+/** How often a page is repeated after a 503, at intervals of a second. */
+const RETRIES_MAX = 30;
+
+const COUNTERS = ["publicAcls", "exposed", "expired", "outdated", "deletedEarlier"];
+
+/** Resolves with the time since which the console can undo deletions, or with null. A token may lack the status. */
+export async function loadReach(options) {
+  try {
+    const { undo } = await get("GetClusterStatus", {}, options);
+    return undo?.isAvailable ? undo.since : null;
+  } catch (error) {
+    if (error.name === "AbortError" || error.isSignedOut) throw error;
+    console.info(error);
+    return null;
+  }
+}
+
+/** For the question before a deletion. */
+export const describeWayBack = (reach) => (reach ? "Objects that are older than a day can come back for two days." : "This cannot be undone.");
+
+/** Whether an entry of the history is a deletion that the snapshots reach. The work of a lifecycle rule is no accident. */
+export function isUndoable({ kind, actorKind, bucketId, time }, reach) {
+  return Boolean(reach && bucketId) && kind === "deletion" && actorKind !== "lifecycle" && Date.parse(time) >= Date.parse(reach);
+}
+
+/** The newest groups of deletions in a bucket, newest first. Without the history, the operator enters a time. */
+export async function findDeletions(bucketId, reach) {
+  try {
+    const { entries } = await post("ListHistory", { kind: "deletion", bucket: bucketId, group: true });
+    return entries.filter((entry) => isUndoable(entry, reach)).slice(-CHOICES_MAX).reverse();
+  } catch (error) {
+    if (error.refusal !== "OutOfScope") throw error;
+    return [];
+  }
+}
+
+function describeChoice(entry) {
+  const begun = entry.firstTime ?? entry.time;
+  const actor = entry.actorName ?? entry.actorId ?? "somebody without a key";
+  return [new Date(Date.parse(begun) - MARGIN_MS).toISOString(), `${time(begun)}: ${count(entry.count ?? 1, "object")}, by ${actor}`];
+}
+
+/** Resolves with the body of `UndoDeletions`, or with undefined if the dialog was cancelled. */
+function askForRequest(bucketId, name, deletions) {
+  const input = (name, type = "text") => h("input", { name, type, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const choices = [...deletions.map(describeChoice), ["", "Another time"]];
+  const choice = select("choice", choices, choices[0][0]);
+  const ownTime = input("ownTime", "datetime-local");
+  ownTime.disabled = deletions.length > 0;
+  choice.addEventListener("change", () => (ownTime.disabled = choice.value !== ""));
+  const body = [
+    deletions.length > 0 && field("Deletion", choice, "Later deletions are undone, too."),
+    field("Deleted since", ownTime),
+    field("Only below the prefix", input("prefix"), "Empty: all objects."),
+    checkbox("Also bring back the earlier contents of overwritten objects", "overwrite"),
+    field("Into another bucket", input("to"), "Empty: the same bucket. A bucket that does not exist is created."),
+  ];
+  const submit = ({ choice, ownTime, prefix, overwrite, to }) => {
+    if (!choice && !ownTime) throw new Error("Enter a time before the deletion.");
+    const since = choice || new Date(ownTime).toISOString();
+    return { bucketId, since, prefix: prefix || undefined, to: to.trim() || undefined, overwrite: Boolean(overwrite) };
+  };
+  return dialog({ title: `Undo deletions in ${name}`, action: "Show the plan", body, submit });
+}
+
+async function fetchPage(request, signal) {
+  for (let retries = 0; ; retries += 1) {
+    try {
+      return await post("UndoDeletions", request, {}, { signal });
+    } catch (error) {
+      if (error.status !== 503 || retries === RETRIES_MAX) throw error;
+      await new Promise((resolve) => setTimeout(resolve, 1000));
+    }
+  }
+}
+
+function addPage(sums, page) {
+  for (const name of ["deleted", "overwritten", "restored"]) {
+    sums[name].objects += page[name].objects;
+    sums[name].bytes += page[name].bytes;
+  }
+  for (const name of COUNTERS) sums[name] += page[name];
+  for (const text of page.publicSettings) sums.publicSettings.add(text);
+  sums.omittedObjects += page.omitted.length;
+  sums.tooNew += page.omitted.filter(({ reason }) => reason === "too-new").length;
+  sums.omitted.push(...page.omitted.slice(0, OMISSIONS_SHOWN - sums.omitted.length));
+  Object.assign(sums.missingNodes, page.missingNodes);
+  // The times have one format, so their texts sort like them.
+  if (page.lastEarlierDeletion > sums.lastEarlierDeletion) sums.lastEarlierDeletion = page.lastEarlierDeletion;
+  sums.isShortened ||= page.isShortened;
+  sums.hasVersions ||= page.hasVersions;
+  sums.oldestSnapshot ??= page.oldestSnapshot;
+  sums.formerBucket ??= page.formerBucket;
+  sums.target = page.target;
+}
+
+/** Requests all pages, and resolves with their sums. `visit` gets the sums and the page after each. */
+async function sumPages(request, signal, visit) {
+  const createAmount = () => ({ objects: 0, bytes: 0 });
+  const sums = {
+    ...Object.fromEntries(COUNTERS.map((name) => [name, 0])),
+    deleted: createAmount(),
+    overwritten: createAmount(),
+    restored: createAmount(),
+    publicSettings: new Set(),
+    omitted: [],
+    omittedObjects: 0,
+    tooNew: 0,
+    missingNodes: {},
+    lastEarlierDeletion: "",
+  };
+  let cursor;
+  do {
+    const page = await fetchPage({ ...request, cursor }, signal);
+    addPage(sums, page);
+    visit(sums, page);
+    cursor = page.next;
+  } while (cursor);
+  return sums;
+}
+
+function describePlan(plan, { since, overwrite }) {
+  const { deleted, overwritten, target } = plan;
+  const formatAmount = (amount) => `${count(amount.objects, "object")}, ${bytes(amount.bytes)}`;
+  const fate = overwrite ? "Their earlier contents come back." : "They stay as they are.";
+  return [
+    deleted.objects > 0 ? `Deleted since ${time(since)}: ${formatAmount(deleted)}. They come back.` : `No object that was deleted since ${time(since)} comes back.`,
+    overwritten.objects > 0 && `Overwritten since then: ${formatAmount(overwritten)}. ${fate}`,
+    target.state === "new" && `The bucket ${target.name} is created for them: private, and without permissions.`,
+    target.state === "other" && `They go into the bucket ${target.name}. Nothing is replaced there.`,
+    plan.tooNew > 0 && `In no snapshot: ${count(plan.tooNew, "deleted object")}. They cannot come back.`,
+    plan.outdated > 0 && `Changed after that time, and then deleted: ${count(plan.outdated, "object")}. They come back as they were before. For their last contents, choose a later time.`,
+    plan.deletedEarlier > 0 && `Deleted before that time: ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${time(plan.lastEarlierDeletion)}`}. For them, choose an earlier time.`,
+    plan.expired > 0 && `Expired by a lifecycle rule: ${count(plan.expired, "object")}. They do not come back. If the rule is a mistake, remove it first.`,
+    plan.publicAcls > 0 && `With a public ACL: ${count(plan.publicAcls, "object")}. They come back private, unless you allow the access below.`,
+    plan.exposed > 0 && `Would get new readers: ${count(plan.exposed, "object")}. They do not come back, unless you allow the access below.`,
+    ...Array.from(plan.publicSettings, (text) => `The reason: ${text}.`),
+    plan.isShortened && "A nearly full disk has shortened the undo, so some objects may have lost their data.",
+    Date.parse(plan.oldestSnapshot) > Date.parse(since) && `The oldest snapshot is from ${time(plan.oldestSnapshot)}. Earlier deletions cannot be undone.`,
+    plan.hasVersions && "Only the current version of each object comes back.",
+  ].filter(Boolean).map((text) => h("p", {}, text));
+}
+
+/** The objects that do not come back, and the nodes whose snapshots are missing. */
+async function describeGaps({ omitted, omittedObjects, missingNodes }) {
+  const missing = Object.entries(missingNodes);
+  // Without the status, the IDs identify the nodes as well.
+  const nameOf = nameNodes(missing.length > 0 ? await get("GetClusterStatus").then(({ nodes }) => nodes, () => []) : []);
+  const items = omitted.map(({ key, message }) => h("li", {}, h("code", {}, h("bdi", {}, key)), `: ${message}`));
+  return [
+    ...missing.map(([id, reason]) => h("p", { class: "warning" }, `The snapshots of ${nameOf(id)} are missing (${reason}). They may have further or newer objects.`)),
+    items.length > 0 && h("details", { open: items.length <= 10 },
+      h("summary", {}, `Left out: ${count(omittedObjects, "object")}`),
+      h("ul", {}, items),
+      omittedObjects > items.length && h("p", { class: "hint" }, `These are the first ${number(items.length)}. `, h("code", {}, "mews undo"), " lists all.")),
+  ].filter(Boolean);
+}
+
+/** The command that reverses an undo with `overwrite`. A field for a time has no milliseconds. */
+function formatReversal(page, prefix) {
+  return `mews undo ${quoteForShell(page.target.name)} --since ${page.time} --overwrite${prefix ? ` --prefix ${quoteForShell(prefix)}` : ""}`;
+}
+
+async function runWork(request, total, { signal, report }) {
+  let reversal = null;
+  const done = await sumPages(request, signal, ({ restored }, page) => {
+    if (page.isWaiting) return report("Waiting for a snapshot, so that this undo can be reversed.");
+    if (request.overwrite && page.target.state === "same") reversal ??= formatReversal(page, request.prefix);
+    report(`${number(restored.objects)} of ${count(total, "object")}.${reversal ? ` To reverse this: ${reversal}` : ""}`);
+  });
+  return { ...done, reversal };
+}
+
+function describeFormerBucket({ target, formerBucket }) {
+  if (target.state !== "new") return [];
+  const keys = formerBucket?.grants.map(({ accessKeyId }) => accessKeyId) ?? [];
+  return [
+    h("p", {}, `The bucket ${target.name} is private, and has no permissions, lifecycle rules, events or default retention. Set them on its page.`),
+    keys.length > 0 && h("p", {}, `These access keys could use it: ${keys.join(", ")}.`),
+  ].filter(Boolean);
+}
+
+async function showResult(plan, done) {
+  const title = `${count(done.restored.objects, "object is", "objects are")} back.`;
+  const body = [
+    ...await describeGaps(done),
+    ...describeFormerBucket(plan),
+    done.reversal && h("p", {}, "To reverse this: ", h("code", {}, done.reversal)),
+  ].filter(Boolean);
+  if (body.length === 0) return toast(title);
+  await dialog({ title, body, cancel: "Close", isWide: true });
+}
+
+/** Leads through an undo. `deletions` are the entries of the history to choose from. Resolves with true if the work has begun. */
+export async function undoDeletions(bucketId, name, deletions) {
+  const request = await askForRequest(bucketId, name, deletions);
+  if (!request) return false;
+  const plan = await showWork("Reading the snapshots", ({ signal, report }) =>
+    sumPages({ ...request, dryRun: true }, signal, ({ deleted }) => report(`${count(deleted.objects, "deleted object")} so far.`)));
+  const title = `Undo deletions in ${name}`;
+  const details = [...describePlan(plan, request), ...await describeGaps(plan)];
+  const planned = plan.deleted.objects + (request.overwrite ? plan.overwritten.objects : 0);
+  if (planned + plan.exposed === 0) {
+    await dialog({ title, body: details, cancel: "Close", isWide: true });
+    return false;
+  }
+  const access = checkbox("Allow this access: keep public ACLs, and bring back the objects that get new readers", "allowAccess", false);
+  if (plan.publicAcls + plan.exposed > 0) details.push(access);
+  let hasBegun = false;
+  const work = (progress) => {
+    const allowAccess = access.querySelector("input").checked;
+    const exposed = allowAccess ? plan.exposed : 0;
+    if (planned + exposed === 0) throw new Error("Without this access, no object comes back.");
+    hasBegun = true;
+    // Each request with `overwrite` costs a snapshot.
+    const overwrite = request.overwrite && plan.overwritten.objects + exposed > 0;
+    return runWork({ ...request, overwrite, allowAccess }, planned + exposed, progress);
+  };
+  const done = await confirmWork({ title, details, action: "Bring them back", work });
+  if (done) await showResult(plan, done);
+  return hasBegun;
+}
