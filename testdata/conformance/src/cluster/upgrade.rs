@@ -68,6 +68,18 @@ impl Cluster {
         }
     }
 
+    /// Until all nodes are upgraded, `mews undo` fails with this text, and names the export.
+    fn expect_refused_undo(&self, node: usize, reason: &str) {
+        let admin = format!("http://{}", self.nodes[node].admin());
+        let mut command = Command::new(programs::mews());
+        command.args(["--admin", &admin, "--token", ADMIN_TOKEN]);
+        let output = command.args(["undo", "before-objects", "--since", "1h", "--yes"]).output();
+        let output = output.expect("mews runs");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{text}");
+        assert!(text.contains(reason) && text.contains("mewsd export DIR --at"), "{text}");
+    }
+
     fn read_level(&self, node: usize) -> Value {
         self.call_admin(node, "GetClusterStatus")["level"].clone()
     }
@@ -141,6 +153,8 @@ fn a_rolling_upgrade_fails_no_request() {
     cluster.run_commands(&programs::mews(), 1);
     cluster.run_commands(&built.join("mews"), 0);
     assert_eq!(cluster.read_level(0)["current"], old_level.0);
+    cluster.expect_refused_undo(0, "(501)");
+    cluster.expect_refused_undo(1, "upgrade it");
     let status = cluster.run_cli(0, &["status", "--verbose"]);
     let waits =
         format!("({:.16}) runs {}; upgrade it first", cluster.id(1), PREVIOUS_RELEASE.version());

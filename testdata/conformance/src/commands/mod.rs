@@ -16,6 +16,7 @@ mod terminal;
 mod tls;
 mod tokens;
 mod trust;
+mod undo;
 mod words;
 
 use std::{

@@ -25,7 +25,7 @@ pub struct Feature {
     verify: fn(&BucketClient<'_>),
 }
 
-const FEATURES: [Feature; 15] = [
+const FEATURES: [Feature; 16] = [
     Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
     Feature { name: "uploads", level: Level(1), store: store_uploads, verify: verify_uploads },
     Feature { name: "website", level: Level(1), store: store_website, verify: verify_website },
@@ -56,6 +56,7 @@ const FEATURES: [Feature; 15] = [
     Feature { name: "key-quota", level: Level(4), store: store_quota, verify: verify_quota },
     Feature { name: "backups", level: Level(4), store: store_report, verify: verify_report },
     Feature { name: "absence", level: Level(6), store: store_absence, verify: verify_absence },
+    Feature { name: "undo", level: Level(6), store: store_undone, verify: verify_undone },
 ];
 
 /// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for the Admin API.
@@ -436,4 +437,24 @@ fn verify_absence(bucket: &BucketClient<'_>) {
         thread::sleep(Duration::from_millis(500));
     }
     panic!("no node may be away: {:?}", list_members(bucket));
+}
+
+fn store_undone(bucket: &BucketClient<'_>) {
+    for size in [100, 9000] {
+        bucket.put(&size.to_string(), make_content(size));
+    }
+    bucket.call("POST CreateMetadataSnapshot?node=*", None);
+    for size in [100, 9000] {
+        bucket.expect(204, "DELETE", &size.to_string(), &[], b"");
+    }
+    let info = bucket.call(&format!("GET GetBucketInfo?globalAlias={}", bucket.name), None);
+    let request = json!({ "bucketId": info["id"], "since": info["created"] });
+    let page = bucket.call("POST UndoDeletions", Some(request));
+    assert_eq!(page["restored"]["objects"], 2, "{page}");
+}
+
+fn verify_undone(bucket: &BucketClient<'_>) {
+    for size in [100, 9000] {
+        bucket.check_body(&size.to_string(), &make_content(size));
+    }
 }
