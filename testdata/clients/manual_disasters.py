@@ -18,7 +18,7 @@ def take_steps(*parts):
     return [PAGE.take(part) for part in parts]
 
 
-UNDELETE = take_steps("mewsd export")
+UNDO, EXPORT = take_steps("mews undo", "mewsd export")
 FIX, RESTORE_KEPT, LIST_LOST = take_steps("mews fix", "kept list", "mews lost")
 REBUILD = take_steps("mewsd --adopt-data", "mewsd join")
 # manual.py runs these, at the end of the life of its cluster.
@@ -82,7 +82,7 @@ def wait_for_daily_snapshot(machine):
 
 
 def undelete_bucket(folder, programs):
-    export, restore = UNDELETE[0].splitlines()
+    export, restore = EXPORT.splitlines()
     with Network(folder, programs, HOMES) as machines:
         home = machines[0]
         create_cluster(machines, ROLES)
@@ -93,9 +93,14 @@ def undelete_bucket(folder, programs):
             return home.query("GetClusterStatus")["undo"]
 
         wait_until("the status tells about the snapshot", lambda: (undo := read_undo())["since"] or undo["nearlyFullNodes"])
-        # If this machine's disk is nearly full, no snapshot is offered. The data still stays for 20 minutes.
-        advice = "" if read_undo()["nearlyFullNodes"] else "mewsd export DIR --at"
-        home.run("mews bucket delete photos --force --yes", expect=advice)
+        # If this machine's disk is nearly full, the data still stays for 20 minutes.
+        home.run("mews bucket delete photos --force --yes", expect="mews undo photos --since")
+        # The snapshot is on another node.
+        printed = machines[1].run(f"{UNDO.strip()} --yes", expect="1 object is back.")
+        home.run("\n".join(line for line in printed.splitlines() if "mews bucket allow" in line))
+        wait_for_photo(machines[2])
+
+        home.run("mews bucket delete photos --force --yes")
         home.run(export.replace("/mnt/usb/rescue", "rescue").replace("2h", "0s") + " --config /etc/mews/mews.toml")
         home.run(restore.replace("/mnt/usb/rescue", "rescue") + " --yes")
         wait_for_photo(machines[2])
