@@ -21,7 +21,7 @@ use mews_store::{
     },
 };
 
-use crate::{get_row, malformed_key, page_limit, snapshot::hold::SnapshotHold};
+use crate::{get_row, malformed_key, page_limit, snapshot::blocks::SnapshotHold};
 
 /// The pages of versions, and those about deleted data, that a measurement reads. An operator waits for it.
 const PAGES_MAX: u32 = 1000;

@@ -57,7 +57,7 @@ pub const HOLD_ADVICE: &str = "If data is missing: a node deletes that of a snap
      days, or when a disk is nearly full. `mews status` says how far back deletions can be \
      undone. Another node may have more.";
 
-/// Whether an export of this size would fill a data disk, or make it so full that the snapshot gives up its blocks.
+/// Whether an export of this size would fill a data disk, or make it so full that the snapshot gives up blocks.
 pub fn would_fill_disk(used: u64, available: u64, bytes: u64) -> bool {
     available.checked_sub(bytes).is_none_or(|left| {
         is_nearly_full(used.saturating_add(bytes), left) && !is_nearly_full(used, available)
@@ -83,10 +83,10 @@ mod tests {
     }
 
     #[test]
-    fn export_must_not_end_the_hold_that_it_reads() {
+    fn export_must_not_evict_the_held_blocks_that_it_reads() {
         assert!(!would_fill_disk(50, 50, 35));
         assert!(would_fill_disk(50, 50, 36));
-        assert!(!would_fill_disk(90, 10, 5), "the holds have ended already");
+        assert!(!would_fill_disk(90, 10, 5), "the held blocks have yielded already");
         assert!(would_fill_disk(90, 10, 11));
     }
 }

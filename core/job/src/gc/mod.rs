@@ -7,5 +7,5 @@ pub(super) mod orphans;
 pub(super) mod queue;
 pub(super) mod reference_check;
 pub(super) mod tombstones;
-mod unlink;
+pub(super) mod unlink;
 pub(super) mod upload_cleanup;

@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use mews_base::{
     backoff::Backoff,
-    id::{Hash, Position, VersionId},
+    id::{Position, VersionId},
     time::Timestamp,
 };
 use mews_cluster::{
     effect::PeerError,
-    flow::Window,
+    flow::{self, Window},
     node::pace::WorkKind,
     problem::format_duration,
     quorum::{self, ClaimQuorum},
@@ -31,11 +31,12 @@ use mews_store::{
 use super::{
     drop_replicated::DataRef,
     tombstones::{self, Tombstone},
-    unlink::commit_reaps,
+    unlink::{ReapEntry, reap_entries},
 };
 use crate::{
     JobOutcome, commit_local, get_value, parse_position, remove_op, rest_after_page, scan_meta,
-    snapshot::hold::postpone_held_blocks, watch,
+    snapshot::{blocks::postpone_held_blocks, earlier::adopt_earlier_holds, parked},
+    watch,
 };
 
 /// Concurrent jobs: enough to share commits, few enough that their pages (256 rows of some 100 bytes each) stay small.
@@ -60,9 +61,18 @@ const CLOCK_SLACK: Duration = Duration::from_secs(24 * 3600);
 /// A queued job, with the key of its row.
 type QueueEntry = (Vec<u8>, QueueItem);
 
+/// Processes the jobs that are due, and then deletes the parked blocks that need not stay.
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let processed = process_due_jobs(cx).await;
+    // Also after an error, which a full disk may have caused.
+    let freed = parked::free_blocks(cx).await;
+    Ok(processed?.and(freed?))
+}
+
 /// Processes all jobs that are due. A job that fails is postponed, and does not block the others. If even that cannot
 /// be committed, the row stays as it is, and the run fails.
-pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    adopt_earlier_holds(cx).await?;
     resolve_claims(cx).await?;
     let now = cx.now().wall;
     let until = key::queue_from(now.after(Duration::from_millis(1)));
@@ -77,7 +87,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::BACKOFF.max);
     let longest = longest.max(config.tuning.snapshot_hold);
     let beyond = now.after(longest).after(CLOCK_SLACK);
-    Ok(due.and(process_range(cx, (key::queue_from(beyond), None)).await?))
+    // The due times of parked blocks are no dates.
+    let misdated = (key::queue_from(beyond), Some(key::queue_from(key::PARKED_FROM)));
+    Ok(due.and(process_range(cx, misdated).await?))
 }
 
 /// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
@@ -88,11 +100,10 @@ async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
     let mut pager = Pager::local(cx, Table::Claim, key::ALL);
     while let Some(rows) = pager.next_page().await? {
         let mut forgotten = if rows.is_empty() { None } else { read_forgotten(cx).await? };
+        let mut store_forgotten = None;
+        let mut removable = Vec::new();
         for (key, value) in rows {
-            let mut ops = vec![remove_op(Table::Claim, key.clone())];
-            if is_damaged(Table::Claim, &value) {
-                ops.push(claim::suspend_claims(now));
-            } else {
+            if !is_damaged(Table::Claim, &value) {
                 match check_claim(cx, &key, &value).await {
                     Err(PeerError::Store(StoreError::Damaged { .. })) => {
                         // The claim stays until the repair of tables has restored the row.
@@ -113,15 +124,39 @@ async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
                     // If it is unfinished, this node is a former holder, and the present ones complete it.
                     Ok(ClaimState::Unfinished | ClaimState::Finished) => {
                         let row: ClaimRow = table::decode(Table::Claim, &value)?;
-                        ops.extend(claim::forget_promise(&mut forgotten, row.promised, now));
+                        store_forgotten = claim::forget_promise(&mut forgotten, row.promised, now);
                     }
                 }
             }
-            // A new claim may have replaced it meanwhile.
-            let unchanged = Guard::Unchanged { table: Table::Claim, key, value };
-            cx.commit(cx.view().node, Batch::new(now, ops).with_guard(unchanged)).await?;
+            removable.push((key, value));
         }
+        remove_claims(cx, removable, store_forgotten).await?;
     }
+    Ok(())
+}
+
+/// Removes each of these claims in a batch of its own, because a new claim may have replaced any of them. The batches are
+/// sent together, so that they share a sync.
+///
+/// `store_forgotten` stores the greatest ballot of all these claims. Each batch has it, so their order does not matter.
+async fn remove_claims(
+    cx: &Cx,
+    claims: Vec<(Vec<u8>, Vec<u8>)>,
+    store_forgotten: Option<Op>,
+) -> Result<(), PeerError> {
+    let now = cx.now().wall;
+    let mut commits = Vec::new();
+    for (key, value) in claims {
+        let mut ops = vec![remove_op(Table::Claim, key.clone())];
+        if is_damaged(Table::Claim, &value) {
+            ops.push(claim::suspend_claims(now));
+        } else {
+            ops.extend(store_forgotten.clone());
+        }
+        let unchanged = Guard::Unchanged { table: Table::Claim, key, value };
+        commits.push(cx.commit(cx.view().node, Batch::new(now, ops).with_guard(unchanged)));
+    }
+    flow::try_join_bounded(commits).await?;
     Ok(())
 }
 
@@ -144,6 +179,10 @@ async fn check_claim(cx: &Cx, row_key: &[u8], claim: &[u8]) -> Result<ClaimState
         let key = row_key.to_vec();
         let ballot = claim.promised.next(claim.promised);
         commit_local(cx, vec![Op::Claim { key, ballot, proposal: None, writer: None }]).await?;
+        return Ok(ClaimState::InProgress);
+    }
+    if claim.at.after(claim::WRITE_DURATION_MAX) > cx.now().wall {
+        // The object row does not matter yet. An undo leaves hundreds of such claims each second.
         return Ok(ClaimState::InProgress);
     }
     let row = get_value(cx, Table::Object, row_key).await?;
@@ -217,21 +256,12 @@ async fn remove_repeated_promotions(
     Ok(others)
 }
 
-/// Deletes unreferenced blocks in one transaction. If a row is damaged, tries each block alone to find it.
-async fn reap_blocks(cx: &Cx, entries: Vec<(Vec<u8>, Hash)>) -> Result<(), PeerError> {
-    let entries = postpone_held_blocks(cx, entries).await?;
-    let ops = |(row_key, block): &(Vec<u8>, Hash)| {
-        [Op::Reap { block: *block }, remove_op(Table::Queue, row_key.clone())]
-    };
-    match commit_reaps(cx, entries.iter().flat_map(ops).collect()).await {
-        Err(PeerError::Store(StoreError::Damaged { .. })) => {}
-        done => return done,
-    }
-    for entry in entries {
-        if let Err(error) = commit_reaps(cx, ops(&entry).to_vec()).await {
-            let (row_key, block) = entry;
-            postpone_entry(cx, row_key, QueueItem::Reap { block }, error).await?;
-        }
+/// Deletes the blocks that no snapshot holds, and postpones the others.
+async fn reap_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<(), PeerError> {
+    let free = postpone_held_blocks(cx, entries).await?;
+    let reaped = reap_entries(cx, free).await?;
+    for ((row_key, block), error) in reaped.failed {
+        postpone_entry(cx, row_key, QueueItem::Reap { block }, error).await?;
     }
     Ok(())
 }

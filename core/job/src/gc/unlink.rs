@@ -5,22 +5,59 @@ use mews_base::id::Hash;
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Batch, Op, Outcome, Table,
+    Batch, Op, Outcome, StoreError, Table,
     block::{chore::BlockChore, status::DiskState},
     table::key::{self, UNLINK_PREFIX},
 };
 
-use crate::{commit_local, remove_op, rest_after_page};
+use crate::{commit_local, is_database_failure, remove_op, rest_after_page};
 
-/// Commits changes that [reap](Op::Reap) blocks, and then unlinks these.
-pub(super) async fn commit_reaps(cx: &Cx, ops: Vec<Op>) -> Result<(), PeerError> {
-    if ops.is_empty() {
-        return Ok(());
+/// The entry of a block in the queue: the key of its row, and the block.
+pub(crate) type ReapEntry = (Vec<u8>, Hash);
+
+/// The result of [`reap_entries`]. A block that is in use again, or that a lagging site keeps, is in neither list.
+#[derive(Default)]
+pub(crate) struct Reaped {
+    pub(crate) deleted: Vec<Hash>,
+    /// These entries are still in the queue. The caller postpones them.
+    pub(crate) failed: Vec<(ReapEntry, PeerError)>,
+}
+
+/// Deletes unreferenced blocks and their entries in one transaction. If a row is damaged, tries each block alone to find it.
+pub(crate) async fn reap_entries(cx: &Cx, entries: Vec<ReapEntry>) -> Result<Reaped, PeerError> {
+    match commit_reaps(cx, &entries).await {
+        Ok(deleted) => return Ok(Reaped { deleted, failed: Vec::new() }),
+        Err(PeerError::Store(StoreError::Damaged { .. })) => {}
+        Err(error) => return Err(error),
     }
-    match cx.commit(cx.view().node, Batch::new(cx.now().wall, ops)).await? {
-        Outcome::Applied(applied) => unlink_files(cx, applied.reaped).await,
+    let mut reaped = Reaped::default();
+    for entry in entries {
+        let committed = commit_reaps(cx, std::slice::from_ref(&entry)).await;
+        match committed {
+            Ok(deleted) => reaped.deleted.extend(deleted),
+            Err(error) if is_database_failure(&error) => return Err(error),
+            Err(error) => reaped.failed.push((entry, error)),
+        }
+    }
+    Ok(reaped)
+}
+
+/// [Reaps](Op::Reap) the blocks, removes their entries, and then unlinks their files. Returns the reaped blocks.
+async fn commit_reaps(cx: &Cx, entries: &[ReapEntry]) -> Result<Vec<Hash>, PeerError> {
+    if entries.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut ops = Vec::new();
+    for (row_key, block) in entries {
+        ops.push(Op::Reap { block: *block });
+        ops.push(remove_op(Table::Queue, row_key.clone()));
+    }
+    let reaped = match cx.commit(cx.view().node, Batch::new(cx.now().wall, ops)).await? {
+        Outcome::Applied(applied) => applied.reaped,
         Outcome::Refused { .. } => unreachable!("the batch has no guard"),
-    }
+    };
+    unlink_files(cx, reaped.clone()).await?;
+    Ok(reaped)
 }
 
 /// Repeats the unlinks that have failed, unless a directory is still out of reach.

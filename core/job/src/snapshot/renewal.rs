@@ -1,18 +1,19 @@
-//! A day without a changed replicated row renews the newest daily snapshot, instead of copying the database again.
+//! Decides whether the newest daily snapshot can stand for today. Such a *renewal* saves a copy of the database on each day
+//! without a changed replicated row.
 //!
 //! **Invariant:** a renewed snapshot is equivalent to a new one. It has the same replicated rows and layout, its file is
-//! sound, and its hold begins again. The database's rows are verified too, as a copy would. Any doubt makes a new one.
+//! sound, and its hold begins again. The database's rows are verified too, as a copy would. Any doubt makes a new snapshot.
 //!
-//! The reports of backups are the exception: each run of `mews backup` replaces its report, also one that copies nothing.
+//! A changed report of a backup is no change, because each run of `mews backup` replaces its report, even if it copies nothing.
 
 use std::time::Duration;
 
 use mews_base::{date, id::Position, time::Timestamp};
 use mews_cluster::{
     effect::{PeerError, SnapshotCommand},
-    node::control,
     quorum,
     task::Cx,
+    view::Pace,
 };
 use mews_domain::backup;
 use mews_store::{
@@ -22,21 +23,33 @@ use mews_store::{
     table::key,
 };
 
-use super::{choose_rest, daily, edit_own, hold, to_id};
+use super::{
+    hold,
+    own::{edit_own, to_id},
+};
 
 /// After a longer gap, the snapshot's name may be from a clock that was behind. Exports choose by that name.
 const GAP_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The present state of the database. `None` during a layout change, and if it cannot be read.
+/// How long the host rests during a copy or a verification, in multiples of the time that it works.
+pub(super) fn choose_rest(cx: &Cx) -> u32 {
+    match cx.view().config.tuning.pace {
+        Pace::Idle => 9,
+        Pace::Normal => 1,
+        Pace::Fast => 0,
+    }
+}
+
+/// The present state of the database. `None` during a layout change, and if the fingerprints cannot be read.
 pub(super) async fn read_state(cx: &Cx, now: Timestamp) -> Option<CopiedState> {
-    let layout_version = daily::create_hold(cx.view()).layout_version;
+    let layout_version = hold::create_daily_hold(cx.view()).layout_version;
     if layout_version == 0 {
         return None;
     }
     let tables = SHARDED_TABLES.into_iter().chain(FULL_COPY_TABLES);
     let ranges = tables.map(|table| (table, Position(0), Position(u16::MAX))).collect();
     let all = sum_fingerprints(cx, CompareQuery::Positions(ranges)).await?;
-    // A report that changes between the two reads gives a state that equals no other.
+    // If a report changes between the two reads, the state equals no other state, and the next day makes a snapshot.
     let (from, until) = key::prefix_range(backup::REPORTS.key(""));
     let ranges = vec![(from.into(), until.map(RowKey::from))];
     let reports = CompareQuery::Ranges { table: Table::Setting, ranges, rows: None };
@@ -51,15 +64,13 @@ async fn sum_fingerprints(cx: &Cx, question: CompareQuery) -> Option<Fingerprint
     Some(each.into_iter().fold(Fingerprint::default(), Fingerprint::plus))
 }
 
-/// Lets the newest daily snapshot stand for today, if it can. Returns whether it does.
+/// Renews the newest of these daily snapshots, which are oldest first. Returns false if a new snapshot is needed instead.
 pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<bool, PeerError> {
     let now = cx.now().wall;
-    let dailies = || own.iter().filter(|own| own.is_daily);
-    let Some(last @ &OwnSnapshot { state: Some(copied), .. }) = dailies().next_back() else {
-        return Ok(false);
-    };
+    let Some(last) = own.last() else { return Ok(false) };
+    let Some(copied) = last.state else { return Ok(false) };
     let is_dated_right = (copied.seen_at..copied.seen_at.after(GAP_MAX)).contains(&now)
-        && dailies().all(|other| other.at <= last.at);
+        && own.iter().all(|other| other.at <= last.at);
     let renewed = CopiedState { seen_at: now, ..copied };
     if !is_dated_right
         || read_state(cx, now).await != Some(renewed)
@@ -83,12 +94,15 @@ pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<b
     Ok(true)
 }
 
-/// Whether the hold has ended, or keeps deleted blocks, which only a later snapshot frees. That does not matter while a new
-/// hold would end at once.
+/// Whether the hold of the daily snapshot named `at` differs from the hold that a new snapshot would get.
+///
+/// A hold differs once it keeps deleted blocks, or has given some up. Only a later snapshot ends such a hold, so a renewal
+/// would keep its blocks for ever. With a hold of `0s`, no snapshot has a hold, so nothing differs.
 async fn needs_new_hold(cx: &Cx, at: Timestamp) -> Result<bool, PeerError> {
-    let fresh = Some(daily::create_hold(cx.view()));
-    let holds = hold::list_holds(cx).await?;
-    Ok(!holds.iter().any(|hold| hold.at == at && hold.row.daily == fresh)
-        && !cx.view().config.tuning.snapshot_hold.is_zero()
-        && !cx.ask(control::CheckLackOfRoom).await)
+    if cx.view().config.tuning.snapshot_hold.is_zero() {
+        return Ok(false);
+    }
+    let fresh = hold::create_daily_hold(cx.view());
+    let holds = hold::list_daily_holds(cx).await?;
+    Ok(!holds.iter().any(|hold| hold.at == at && hold.daily() == fresh))
 }

@@ -1,6 +1,6 @@
-//! The holds of daily snapshots: their end, and how they yield to a full disk.
+//! The holds of daily snapshots: what they keep, and when they end.
 
-use mews_cluster::{node::gossip::HoldSummary, problem::code};
+use mews_cluster::node::gossip::HoldSummary;
 use mews_core::testing::{CommitFault, YEAR};
 
 use super::{
@@ -13,7 +13,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A host with a daily snapshot for each of these days. The block with the number of a day was deleted after its snapshot.
-fn host_after_days(days: u8) -> Host {
+pub(super) fn host_after_days(days: u8) -> Host {
     let mut host = bare_host(1);
     for day in 1..=days {
         host.put_data(POSITION, test_id(day.into()), &[test_block(day.into())]);
@@ -33,7 +33,7 @@ pub(super) fn run_jobs(host: &mut Host) -> HoldSummary {
 }
 
 /// Returns the numbers of offered snapshots and of blocks, after a change.
-fn pass_time(host: &mut Host, time: Duration) -> (usize, usize) {
+pub(super) fn pass_time(host: &mut Host, time: Duration) -> (usize, usize) {
     change_a_row(host);
     host.elapse(time);
     (run_jobs(host).offered.len(), host.blocks().len())
@@ -61,33 +61,6 @@ fn daily_snapshot_holds_until_two_days_after_the_next_one_however_late_that_is()
     assert_eq!(pass_time(&mut host, 2 * HOUR), (3, 0));
     run_jobs(&mut host);
     assert!(!host.snapshots.contains(&first), "{:?}", host.snapshots);
-}
-
-#[test]
-fn holds_yield_one_by_one_and_oldest_first_while_a_disk_lacks_room() {
-    let mut host = host_after_days(3);
-    host.faults.lacks_room = true;
-    assert_eq!(pass_time(&mut host, Duration::ZERO), (2, 2));
-    assert!(!host.blocks().contains(&test_block(1).hash()));
-    assert_eq!(pass_time(&mut host, MINUTE / 6), (2, 2), "the disk is not measured yet");
-    assert_eq!(pass_time(&mut host, MINUTE), (1, 1));
-    host.faults.lacks_room = false;
-    assert_eq!(pass_time(&mut host, MINUTE), (1, 1));
-    host.faults.lacks_room = true;
-    assert_eq!(pass_time(&mut host, MINUTE), (0, 0));
-    assert!(run_jobs(&mut host).is_yielding);
-    assert_eq!(host.snapshots.len(), 1, "the newest stays for a lost database");
-    assert_eq!(host.watch_report.unwrap().problems, []);
-}
-
-#[test]
-fn snapshot_without_room_ends_the_oldest_hold_before_it_is_a_problem() {
-    let mut host = host_after_days(2);
-    host.faults.snapshot = Some(PeerError::Full);
-    assert_eq!(pass_time(&mut host, DAY), (1, 1));
-    assert_eq!(host.find_problem(code::SNAPSHOT_FAILING), None);
-    assert_eq!(host.run(Job::Snapshot), JobOutcome::Failed);
-    assert!(host.find_problem(code::SNAPSHOT_FAILING).is_some());
 }
 
 #[test]

@@ -29,6 +29,7 @@ mod shared_variables;
 mod snapshot;
 mod sync;
 mod sync_cost;
+mod tight_disks;
 mod tombstones;
 mod unchanged_days;
 mod unlink;

@@ -62,8 +62,8 @@ fn run_job_after(host: &mut Host, time: Duration) -> Vec<SnapshotId> {
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);
     // Ends the holds that are over, and removes their snapshots.
     host.run_flow(|cx| async move {
-        let review = crate::snapshot::daily::review_holds(&cx).await.unwrap();
-        review.end_withdrawn(&cx).await.unwrap()
+        let review = crate::snapshot::expiry::review_holds(&cx).await.unwrap();
+        review.end_withdrawn(&cx).await.unwrap();
     });
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);
     host.snapshots.iter().copied().filter(|id| id.is_daily).collect()

@@ -119,13 +119,21 @@ fn snapshot_of_damaged_rows_is_replaced_after_their_repair() {
 }
 
 #[test]
-fn hold_that_has_yielded_is_replaced_once_there_is_room() {
+fn tight_disk_alone_makes_no_snapshot() {
     let mut host = host_with_snapshot();
-    host.faults.lacks_room = true;
+    host.faults.shortage.bytes = u64::MAX;
     assert_eq!(count_new_snapshots(&mut host, 3), 0);
-    host.faults.lacks_room = false;
-    assert_eq!(count_new_snapshots(&mut host, 3), 1);
     assert_eq!(run_jobs(&mut host).offered.len(), 1);
+}
+
+#[test]
+fn snapshot_without_a_hold_is_replaced_as_soon_as_holds_are_wanted() {
+    let mut host = host_with_snapshot();
+    host.view_mut().config.tuning.snapshot_hold = Duration::ZERO;
+    assert_eq!(run_jobs(&mut host).offered.len(), 0);
+    host.view_mut().config.tuning.snapshot_hold = 3 * DAY;
+    assert_eq!(run_jobs(&mut host).offered.len(), 1);
+    assert_eq!(count_new_snapshots(&mut host, 3), 0);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use mews_domain::{
 use mews_store::{Op, Table, claim, key_use, table::names::MetaKey};
 
 use crate::{
-    JobOutcome, PAGE_ROWS, commit_local, keep, repair, scan_meta, snapshot::daily,
+    JobOutcome, PAGE_ROWS, commit_local, keep, repair, scan_meta, snapshot::expiry,
     sync::doubtful_rows, variables,
 };
 
@@ -107,15 +107,17 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let held_rows = doubtful_rows::count_rows(cx).await?;
     notices.doubt = crate::rebalance::offload::assess_doubt(cx, held_rows).await?;
     // A failure must not hide the other findings.
-    let holds = daily::review_holds(cx).await;
+    let holds = expiry::review_holds(cx).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();
     cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
     // A failure must not keep the other steps from running.
     let marked = store_ban_mark(cx).await;
-    let outcome = async { holds?.end_withdrawn(cx).await }.await;
+    let ended = async { holds?.end_withdrawn(cx).await }.await;
     disks::store_errors(cx).await?;
     variables::adopt_shared_values(cx).await?;
-    marked.and(outcome)
+    marked?;
+    ended?;
+    Ok(JobOutcome::Done)
 }
 
 /// Snapshots take it along, so a node that is restored from one knows of the ban.

@@ -1,0 +1,225 @@
+//! Decides whether a hold keeps a block whose deletion is due, and postpones the blocks that are held.
+//!
+//! Each deletion of a block passes this check, so no snapshot loses a block unnoticed.
+
+use std::time::Duration;
+
+use mews_base::{id::Hash, time::Timestamp};
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_store::{
+    Batch, Outcome, Table,
+    block::chore::{BlockChore, ChoreReport},
+    snapshots::{DailyHold, HoldRow},
+    table::block::BlockCountRow,
+};
+
+use super::{
+    entries::{read_counts, reschedule_ops, to_parked_due},
+    hold::{StoredHold, list_holds, select_daily_holds},
+};
+use crate::{commit_local, gc::unlink::ReapEntry, remove_op, watch::salvage::read_salvage};
+
+/// The wait of a block whose hold has no known end, or has ended by this node's clock but not by the agreed time.
+const RECHECK_DELAY: Duration = Duration::from_secs(600);
+
+/// The files that are measured for each page of the queue. Each costs a seek.
+const FILES_SAMPLED: usize = 16;
+
+/// The holds that are in force now.
+pub(crate) struct SnapshotHold {
+    /// The holds of explicit snapshots, and of snapshots before upgrades. They never yield.
+    firm_holds: Vec<HoldRow>,
+    /// Oldest first. Each lasts until the job `watch` removes its row.
+    pub(super) daily_holds: Vec<StoredHold>,
+    /// A salvage holds every block: any snapshot may be restored, and the lost rows may refer to any block.
+    holds_all: bool,
+    /// How long a firm hold lasts.
+    duration: Duration,
+    now: Timestamp,
+}
+
+/// The holds on one block.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cover {
+    /// A hold that never yields keeps the block. Judge the block again at this time.
+    pub(super) firm_until: Option<Timestamp>,
+    /// The newest daily hold that keeps the block, as an index into [`SnapshotHold::daily_holds`].
+    pub(super) newest_daily: Option<usize>,
+}
+
+impl SnapshotHold {
+    /// Reads the holds. A firm hold that a wrong clock has dated in the future begins again.
+    pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
+        let view = cx.view();
+        let now = cx.now();
+        let duration = view.config.tuning.snapshot_hold;
+        let corrected = view.corrected_time(now);
+        let stored = list_holds(cx).await?;
+        let mut firm_holds = Vec::new();
+        let mut corrections = Vec::new();
+        for hold in &stored {
+            let mut row = hold.row;
+            if row.daily.is_some() {
+                continue;
+            }
+            if row.since.is_ahead_of(corrected) {
+                row.since = corrected;
+                corrections.push(hold.set_op(&row));
+            }
+            if !duration.is_zero() && !view.has_reached(row.since.after(duration), now) {
+                firm_holds.push(row);
+            }
+        }
+        commit_local(cx, corrections).await?;
+        let daily_holds = select_daily_holds(stored);
+        let holds_all = read_salvage(cx).await?.is_some();
+        Ok(Self { firm_holds, daily_holds, holds_all, duration, now: now.wall })
+    }
+
+    /// The due times of the blocks that wait for the end of a firm hold.
+    pub(crate) fn list_ends(&self) -> Vec<Timestamp> {
+        self.firm_holds.iter().map(|hold| hold.since.after(self.duration)).collect()
+    }
+
+    /// An estimate of the bytes of the parked blocks.
+    pub(crate) fn count_daily_bytes(&self) -> u64 {
+        self.daily_holds.iter().map(|hold| hold.daily().bytes).fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn is_holding(&self, count: &BlockCountRow) -> bool {
+        let cover = self.find_cover(count);
+        cover.firm_until.is_some() || cover.newest_daily.is_some()
+    }
+
+    pub(super) fn find_cover(&self, count: &BlockCountRow) -> Cover {
+        let newest_daily = self.daily_holds.iter().rposition(|hold| hold.row.covers(count));
+        Cover { firm_until: self.find_firm_end(count), newest_daily }
+    }
+
+    fn find_firm_end(&self, count: &BlockCountRow) -> Option<Timestamp> {
+        let soon = self.now.after(RECHECK_DELAY);
+        if self.holds_all && count.refs == 0 {
+            return Some(soon);
+        }
+        let holds = self.firm_holds.iter().filter(|hold| hold.covers(count));
+        let end = holds.map(|hold| hold.since).max()?.after(self.duration);
+        // If this node's clock is far behind, the queue would take an entry at `end` for a misdated one.
+        let is_near = end.is_pending(self.now, self.duration);
+        Some(if is_near { end.max(soon) } else { soon })
+    }
+}
+
+/// What happens to a block whose deletion is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BlockVerdict {
+    /// The block has references again, so only its entry is removed. Its next deletion queues a new entry.
+    InUse,
+    /// No hold keeps the block.
+    Free,
+    /// A hold that never yields keeps the block until this time.
+    WaitsUntil(Timestamp),
+    /// Only daily holds keep the block. Its bytes count for the newest of them, which has this index.
+    Parked { hold: usize },
+}
+
+fn judge_block(count: &BlockCountRow, cover: Cover) -> BlockVerdict {
+    if count.refs > 0 {
+        return BlockVerdict::InUse;
+    }
+    match (cover.firm_until, cover.newest_daily) {
+        (Some(until), _) => BlockVerdict::WaitsUntil(until),
+        (None, Some(hold)) => BlockVerdict::Parked { hold },
+        (None, None) => BlockVerdict::Free,
+    }
+}
+
+/// Postpones the entries of held blocks, and returns the entries of the blocks that may be deleted.
+pub(crate) async fn postpone_held_blocks(
+    cx: &Cx,
+    entries: Vec<ReapEntry>,
+) -> Result<Vec<ReapEntry>, PeerError> {
+    if entries.is_empty() {
+        return Ok(entries);
+    }
+    let held = SnapshotHold::load(cx).await?;
+    if held.firm_holds.is_empty() && held.daily_holds.is_empty() && !held.holds_all {
+        return Ok(entries);
+    }
+    let counts = read_counts(cx, &entries).await?;
+    let mut free = Vec::new();
+    let mut batch = Batch::new(held.now, Vec::new());
+    let mut parked_by_hold: Vec<Vec<Hash>> = vec![Vec::new(); held.daily_holds.len()];
+    for ((row_key, block), count) in entries.into_iter().zip(counts) {
+        let Some(count) = count else {
+            free.push((row_key, block));
+            continue;
+        };
+        match judge_block(&count, held.find_cover(&count)) {
+            // A reap would delete this block without a look at the holds, if the block lost its references meanwhile.
+            BlockVerdict::InUse => batch.ops.push(remove_op(Table::Queue, row_key)),
+            BlockVerdict::Free => free.push((row_key, block)),
+            BlockVerdict::WaitsUntil(due) => {
+                batch.ops.extend(reschedule_ops((row_key, block), due));
+            }
+            BlockVerdict::Parked { hold } => {
+                parked_by_hold[hold].push(block);
+                batch.ops.extend(reschedule_ops((row_key, block), to_parked_due(&count)));
+            }
+        }
+    }
+    for (hold, parked) in held.daily_holds.iter().zip(parked_by_hold) {
+        if parked.is_empty() {
+            continue;
+        }
+        // At least one byte: a hold with 0 bytes is renewed on days without a change, and would keep its blocks for ever.
+        let added = estimate_bytes(cx, parked).await.max(1);
+        let daily = DailyHold { bytes: hold.daily().bytes.saturating_add(added), ..hold.daily() };
+        batch.ops.push(hold.set_op(&HoldRow { daily: Some(daily), ..hold.row }));
+        batch.guards.push(hold.guard_unchanged());
+    }
+    if !batch.ops.is_empty()
+        && let Outcome::Refused { .. } = cx.commit(cx.view().node, batch).await?
+    {
+        log::debug!("a hold has changed or ended, so the next run judges its blocks again");
+    }
+    Ok(free)
+}
+
+/// The size of the files of these blocks, from a sample. It is 0 if their disk fails, because that space will not become free.
+async fn estimate_bytes(cx: &Cx, mut blocks: Vec<Hash>) -> u64 {
+    let count = blocks.len() as u64;
+    blocks.truncate(FILES_SAMPLED);
+    let sampled = blocks.len() as u64;
+    measure_files(cx, blocks).await.unwrap_or(0).saturating_mul(count) / sampled.max(1)
+}
+
+/// The size of the files of these blocks. `None` if their disk fails.
+pub(super) async fn measure_files(cx: &Cx, blocks: Vec<Hash>) -> Option<u64> {
+    match cx.run_chore(BlockChore::Measure(blocks)).await {
+        Ok(ChoreReport::Bytes(bytes)) => Some(bytes),
+        other => {
+            log::debug!("cannot measure the blocks that a snapshot holds: {other:?}");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn block_is_parked_only_if_daily_holds_alone_keep_it() {
+        let until = Timestamp(5);
+        for (refs, firm_until, newest_daily, verdict) in [
+            (1, Some(until), Some(2), BlockVerdict::InUse),
+            (0, None, None, BlockVerdict::Free),
+            (0, Some(until), None, BlockVerdict::WaitsUntil(until)),
+            (0, Some(until), Some(2), BlockVerdict::WaitsUntil(until)),
+            (0, None, Some(2), BlockVerdict::Parked { hold: 2 }),
+        ] {
+            let count = BlockCountRow { refs, ..BlockCountRow::default() };
+            assert_eq!(judge_block(&count, Cover { firm_until, newest_daily }), verdict);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Decides where a held block waits in the queue.
+//!
+//! The hold of an explicit snapshot has a known end, which is the due time of its blocks. The end of a daily hold is not
+//! known in advance. So its blocks are *parked*: their due times are beyond any real date, in the order of the deletions.
+//! Both the end of a hold and a tight disk then delete blocks from the front of the parked range.
+
+use std::time::Duration;
+
+use mews_base::{id::Hash, time::Timestamp};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Op, Table,
+    table::{
+        self,
+        block::BlockCountRow,
+        key::{self, RowRange},
+        queue::QueueItem,
+    },
+};
+
+use crate::{commit_local, gc::unlink::ReapEntry, remove_op};
+
+/// The low bits of a parked due time, which have the time of the deletion. They wrap every 17 years, and the deletions of
+/// that one day are then out of order.
+const TIME_BITS: u32 = 39;
+
+/// The greatest epoch that fits between the top bit and the time of the deletion.
+const EPOCH_MAX: u64 = (1 << (63 - TIME_BITS)) - 1;
+
+/// The due time of a parked block: the top bit, then the epoch of the deletion, then the time of the deletion.
+///
+/// The epoch comes first, so no wrong clock moves a block past a snapshot.
+pub(super) fn to_parked_due(count: &BlockCountRow) -> Timestamp {
+    let epoch = count.last_epoch.unwrap_or(0).min(EPOCH_MAX);
+    let time = count.unreferenced_at.unwrap_or_default().0 % (1 << TIME_BITS);
+    Timestamp(key::PARKED_FROM.0 | (epoch << TIME_BITS) | time)
+}
+
+/// Whether the entry with this key is due at exactly this time.
+pub(super) fn is_due_at(row_key: &[u8], due: Timestamp) -> bool {
+    row_key.starts_with(&key::queue_from(due))
+}
+
+/// The entries of all parked blocks.
+pub(super) fn to_parked_range() -> RowRange {
+    (key::queue_from(key::PARKED_FROM), None)
+}
+
+pub(super) async fn has_parked_blocks(cx: &Cx) -> Result<bool, PeerError> {
+    Pager::local(cx, Table::Queue, to_parked_range()).has_rows().await
+}
+
+/// The changes that give the entry of a block another due time.
+pub(super) fn reschedule_ops((row_key, block): ReapEntry, due: Timestamp) -> [Op; 2] {
+    [remove_op(Table::Queue, row_key), Op::Enqueue { due, job: QueueItem::Reap { block } }]
+}
+
+/// The count of each block, in the order of the entries. A damaged count is `None`, like a missing one: the transaction
+/// that reaps a block checks the count again.
+pub(super) async fn read_counts(
+    cx: &Cx,
+    entries: &[ReapEntry],
+) -> Result<Vec<Option<BlockCountRow>>, PeerError> {
+    if entries.is_empty() {
+        return Ok(Vec::new());
+    }
+    let keys = entries.iter().map(|(_, block)| (Table::BlockCount, key::block_count(*block)));
+    let values = quorum::get_local(cx, keys.collect()).await?.into_iter();
+    Ok(values.map(|value| table::decode(Table::BlockCount, &value?).ok()).collect())
+}
+
+/// Makes the blocks due now whose entries are due at `from`, so that the queue judges them again.
+pub(super) async fn advance_blocks(cx: &Cx, from: Timestamp) -> Result<(), PeerError> {
+    let delay = cx.view().config.block_delay;
+    let until = key::queue_from(from.after(Duration::from_millis(1)));
+    let mut pager = Pager::local(cx, Table::Queue, (key::queue_from(from), Some(until)));
+    while let Some(rows) = pager.next_page().await? {
+        let mut entries: Vec<ReapEntry> = Vec::new();
+        for (row_key, value) in rows {
+            if let Some(block) = decode_reap(&value) {
+                entries.push((row_key, block));
+            }
+        }
+        let counts = read_counts(cx, &entries).await?;
+        let now = cx.now().wall;
+        let mut ops = Vec::new();
+        for (entry, count) in entries.into_iter().zip(counts) {
+            // A block that has just lost its last reference keeps its delay, because a download may still read the block.
+            let due = match count.and_then(|count| count.unreferenced_at) {
+                Some(unreferenced_at) => unreferenced_at.min(now).after(delay).max(now),
+                None => now,
+            };
+            if due < from {
+                ops.extend(reschedule_ops(entry, due));
+            }
+        }
+        commit_local(cx, ops).await?;
+    }
+    Ok(())
+}
+
+/// The block of an entry in the queue. `None` for any other job.
+fn decode_reap(value: &[u8]) -> Option<Hash> {
+    let job = table::decode::<QueueItem>(Table::Queue, value);
+    if let Ok(QueueItem::Reap { block }) = job { Some(block) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parked_blocks_are_ordered_by_epoch_and_then_by_time() {
+        let present = 1_700_000_000_000;
+        let oldest_first =
+            [(None, present), (Some(2), 0), (Some(2), present), (Some(3), 0), (Some(u64::MAX), 0)];
+        let dues = oldest_first.map(|(last_epoch, time)| {
+            let unreferenced_at = Some(Timestamp(time));
+            to_parked_due(&BlockCountRow { last_epoch, unreferenced_at, ..Default::default() })
+        });
+        assert!(dues[0] >= key::PARKED_FROM);
+        assert!(dues.windows(2).all(|pair| pair[0] < pair[1]), "{dues:?}");
+    }
+}

@@ -1,0 +1,351 @@
+//! Decides which parked blocks are deleted: those whose holds have ended, and as many others as a tight disk needs.
+//!
+//! A block that only daily snapshots hold is *parked* at the far end of the queue, in the order of the deletions. The blocks of
+//! an ended hold are the oldest, so they are in front. A tight disk takes further blocks from the front, which is called a
+//! *yield*. So a yield costs a few old objects as a whole, and not a few blocks of every object.
+//!
+//! **Invariant:** a yield ends no hold. Before a block yields, each hold on the block records the time of the block's
+//! deletion in `shortened_until`, and the status then promises only later deletions.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use mews_base::{date, id::Hash, time::Timestamp};
+use mews_cluster::{
+    effect::PeerError,
+    node::{control, pace::WorkKind},
+    task::Cx,
+};
+use mews_domain::pager::{PAGE_ROWS, Pager};
+use mews_store::{
+    Op, Rows, Table, is_damaged,
+    table::{self, block::BlockCountRow, queue::QueueItem},
+};
+
+use super::{
+    blocks::{Cover, SnapshotHold, measure_files},
+    entries::{is_due_at, read_counts, reschedule_ops, to_parked_due, to_parked_range},
+    hold::{edit_daily, list_daily_holds},
+};
+use crate::{
+    JobOutcome, TimeSlice, commit_local,
+    gc::unlink::{ReapEntry, reap_entries},
+    remove_op, rest_after_page,
+};
+
+/// The blocks that are measured together. A yield exceeds the shortage by less than one such group.
+const GROUP_LEN: usize = 16;
+
+/// The wait of a block whose deletion has met a damaged row. A repair may replace the row meanwhile.
+const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(3600);
+
+/// What happens to the entry at the front of the parked range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    /// The block is gone, or has references again, so only its entry is removed. Its next deletion queues a new entry.
+    Forget,
+    /// The entry does not match the block's count, so the block is judged again after the delay of a deletion. Either the
+    /// block was deleted a second time, or a repair has rebuilt its count, and then the block has no other entry.
+    Delay,
+    /// A hold that never yields keeps the block until this time.
+    WaitUntil(Timestamp),
+    /// The holds on the block have ended, so the block is deleted.
+    Release,
+    /// A daily hold keeps the block, but a disk needs the room, so the block is deleted.
+    Yield,
+    /// A daily hold keeps the block. The blocks behind it were deleted later, so they stay too.
+    Stop,
+}
+
+/// `is_short` says that the disks need more room than the blocks in front of this one free.
+fn judge_parked(
+    row_key: &[u8],
+    count: Option<BlockCountRow>,
+    cover: Cover,
+    is_short: bool,
+) -> Verdict {
+    let Some(count) = count else { return Verdict::Forget };
+    if count.refs > 0 {
+        return Verdict::Forget;
+    }
+    if !is_due_at(row_key, to_parked_due(&count)) {
+        return Verdict::Delay;
+    }
+    let has_daily_hold = cover.newest_daily.is_some();
+    if has_daily_hold && !is_short {
+        return Verdict::Stop;
+    }
+    match cover.firm_until {
+        Some(until) => Verdict::WaitUntil(until),
+        None if has_daily_hold => Verdict::Yield,
+        None => Verdict::Release,
+    }
+}
+
+/// Deletes blocks from the front of the parked range, until the first block that may stay.
+///
+/// Call only after the queue has parked all blocks that are due. Blocks that become due together are parked in the order of
+/// their hashes, so a yield in between would take blocks of many objects.
+pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let slice = TimeSlice::begin(cx);
+    let mut outcome = JobOutcome::Done;
+    let mut has_found_entries = false;
+    // The queue runs each second, and usually the first block stays. So the first page has only one row.
+    let mut pager = Pager::local(cx, Table::Queue, to_parked_range()).limit(1);
+    while let Some(rows) = pager.next_page().await? {
+        if rows.is_empty() {
+            break;
+        }
+        has_found_entries = true;
+        let page = decode_page(rows, cx.now().wall);
+        if page.has_invalid_entry {
+            outcome = JobOutcome::Failed;
+        }
+        commit_local(cx, page.repairs).await?;
+        let bytes_needed = read_bytes_needed(cx).await;
+        let held = SnapshotHold::load(cx).await?;
+        let plan = plan_page(cx, &held, page.entries, bytes_needed).await?;
+        let has_stopped = plan.has_stopped;
+        carry_out(cx, &held, plan).await?;
+        if has_stopped {
+            return Ok(outcome);
+        }
+        if pager.has_more() && slice.is_over(cx) {
+            return Ok(outcome.and(JobOutcome::Paused));
+        }
+        if bytes_needed == 0 {
+            rest_after_page(&pager, WorkKind::Backlog).await;
+        }
+        pager = pager.limit(PAGE_ROWS);
+    }
+    if has_found_entries {
+        // No block is parked any more.
+        clear_estimates(cx).await?;
+    }
+    Ok(outcome)
+}
+
+/// The bytes that a yield must free now.
+///
+/// While an undo runs, only a refusal of writes counts. After a mass overwrite, the disk stays at the limit, and the undo's
+/// own rows would evict the blocks that the undo needs next.
+async fn read_bytes_needed(cx: &Cx) -> u64 {
+    let shortage = cx.ask(control::MeasureShortage).await;
+    if shortage.is_undo_running && shortage.refusing_for.is_none() { 0 } else { shortage.bytes }
+}
+
+/// The rows of one page of the parked range.
+#[derive(Default)]
+struct ParkedPage {
+    entries: Vec<ReapEntry>,
+    /// The changes that take damaged rows and other jobs out of the range.
+    repairs: Vec<Op>,
+    /// A row is sound, but does not decode. It cannot be queued again, so it stays.
+    has_invalid_entry: bool,
+}
+
+fn decode_page(rows: Rows, now: Timestamp) -> ParkedPage {
+    let mut page = ParkedPage::default();
+    for (row_key, value) in rows {
+        match table::decode::<QueueItem>(Table::Queue, &value) {
+            Ok(QueueItem::Reap { block }) => page.entries.push((row_key, block)),
+            // Only an absurd clock gives another job such a due time.
+            Ok(job) => {
+                page.repairs.push(remove_op(Table::Queue, row_key));
+                page.repairs.push(Op::Enqueue { due: now, job });
+            }
+            Err(error) if is_damaged(Table::Queue, &value) => {
+                log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
+                page.repairs.push(remove_op(Table::Queue, row_key));
+            }
+            Err(error) => {
+                log::error!("invalid queue entry {}: {error}", hex::encode(&row_key));
+                page.has_invalid_entry = true;
+            }
+        }
+    }
+    page
+}
+
+/// A parked block that is to be deleted.
+struct Deletion {
+    entry: ReapEntry,
+    count: BlockCountRow,
+    /// The size of its file. It is measured only while the disks need room, and is 0 otherwise.
+    bytes: u64,
+}
+
+/// The verdicts on one page.
+#[derive(Default)]
+struct Plan {
+    /// The changes that remove or move the entries of the blocks that stay.
+    ops: Vec<Op>,
+    deletions: Vec<Deletion>,
+    /// A block has got [`Verdict::Stop`], so no later page needs a look.
+    has_stopped: bool,
+}
+
+/// Judges the entries in their order. Held blocks yield until the deletions add up to `bytes_needed`.
+async fn plan_page(
+    cx: &Cx,
+    held: &SnapshotHold,
+    entries: Vec<ReapEntry>,
+    bytes_needed: u64,
+) -> Result<Plan, PeerError> {
+    let counts = read_counts(cx, &entries).await?;
+    let blocks: Vec<(ReapEntry, Option<BlockCountRow>)> = entries.into_iter().zip(counts).collect();
+    let after_delay = cx.now().wall.after(cx.view().config.block_delay);
+    let mut plan = Plan::default();
+    let mut bytes_planned = 0_u64;
+    for group in blocks.chunks(GROUP_LEN) {
+        let is_short = bytes_planned < bytes_needed;
+        let mut deletions = Vec::new();
+        for (entry, count) in group.iter().cloned() {
+            let row = count.unwrap_or_default();
+            match judge_parked(&entry.0, count, held.find_cover(&row), is_short) {
+                Verdict::Forget => plan.ops.push(remove_op(Table::Queue, entry.0)),
+                Verdict::Delay => plan.ops.extend(reschedule_ops(entry, after_delay)),
+                Verdict::WaitUntil(due) => plan.ops.extend(reschedule_ops(entry, due)),
+                Verdict::Release | Verdict::Yield => {
+                    deletions.push(Deletion { entry, count: row, bytes: 0 });
+                }
+                Verdict::Stop => {
+                    plan.has_stopped = true;
+                    break;
+                }
+            }
+        }
+        if is_short && !deletions.is_empty() {
+            bytes_planned += measure_deletions(cx, &mut deletions).await;
+        }
+        plan.deletions.extend(deletions);
+        if plan.has_stopped {
+            break;
+        }
+    }
+    Ok(plan)
+}
+
+/// Gives each of these deletions the average size of their files, and returns the sum. `deletions` must not be empty.
+async fn measure_deletions(cx: &Cx, deletions: &mut [Deletion]) -> u64 {
+    let blocks: Vec<Hash> = deletions.iter().map(|deletion| deletion.entry.1).collect();
+    let count = blocks.len() as u64;
+    let average = match measure_files(cx, blocks).await {
+        Some(bytes) => bytes.div_ceil(count),
+        // With a size of 0, a failing disk would let all blocks yield.
+        None => u64::from(cx.view().config.block_size),
+    };
+    for deletion in deletions {
+        deletion.bytes = average;
+    }
+    average * count
+}
+
+async fn carry_out(cx: &Cx, held: &SnapshotHold, plan: Plan) -> Result<(), PeerError> {
+    commit_local(cx, plan.ops).await?;
+    shorten_holds(cx, held, &plan.deletions).await?;
+    let entries = plan.deletions.iter().map(|deletion| deletion.entry.clone()).collect();
+    let reaped = reap_entries(cx, entries).await?;
+    // A block that a lagging site still keeps is not among the deleted blocks, and frees nothing.
+    let deleted: BTreeSet<Hash> = reaped.deleted.into_iter().collect();
+    let mut bytes_freed = 0;
+    for deletion in &plan.deletions {
+        if deleted.contains(&deletion.entry.1) {
+            bytes_freed += deletion.bytes;
+        }
+    }
+    if bytes_freed > 0 {
+        // The disks are measured only every ten seconds. Without the report, the next run would free the same bytes again.
+        cx.ask(control::ReportFreed(bytes_freed)).await;
+    }
+    let retry_at = cx.now().wall.after(DAMAGED_RETRY_DELAY);
+    let mut retries = Vec::new();
+    for (entry, error) in reaped.failed {
+        log::error!("cannot delete block {}: {error}; retrying in an hour", entry.1);
+        retries.extend(reschedule_ops(entry, retry_at));
+    }
+    commit_local(cx, retries).await
+}
+
+/// Records in each daily hold which of its blocks are about to yield.
+async fn shorten_holds(
+    cx: &Cx,
+    held: &SnapshotHold,
+    deletions: &[Deletion],
+) -> Result<(), PeerError> {
+    let now = cx.view().corrected_time(cx.now());
+    for (index, hold) in held.daily_holds.iter().enumerate() {
+        let mut last_deleted_at = None;
+        let mut bytes = 0;
+        for deletion in deletions {
+            if hold.row.covers(&deletion.count) {
+                last_deleted_at = last_deleted_at.max(deletion.count.unreferenced_at);
+            }
+            // The bytes of a block count only for its newest hold.
+            if held.find_cover(&deletion.count).newest_daily == Some(index) {
+                bytes += deletion.bytes;
+            }
+        }
+        let Some(last_deleted_at) = last_deleted_at else { continue };
+        if hold.daily().shortened_until.is_none() {
+            log::warn!(
+                "a disk is nearly full, so the daily snapshot of {} gives up the data of its \
+                 oldest deletions",
+                date::to_iso8601(hold.at)
+            );
+        }
+        // A deletion in the future is from a clock that was ahead.
+        let until = Some(last_deleted_at.min(now));
+        edit_daily(cx, hold.at, move |daily| {
+            daily.bytes = daily.bytes.saturating_sub(bytes);
+            daily.shortened_until = daily.shortened_until.max(until);
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// Sets the estimated bytes of each daily hold to 0. The estimates still count the blocks that have got references again.
+async fn clear_estimates(cx: &Cx) -> Result<(), PeerError> {
+    for hold in list_daily_holds(cx).await? {
+        if hold.daily().bytes > 0 {
+            edit_daily(cx, hold.at, |daily| daily.bytes = 0).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_store::table::key;
+
+    use super::*;
+
+    #[test]
+    fn parked_block_is_deleted_only_without_a_hold_or_for_room() {
+        let dropped =
+            BlockCountRow { unreferenced_at: Some(Timestamp(1)), ..BlockCountRow::default() };
+        let dropped_again = BlockCountRow { unreferenced_at: Some(Timestamp(2)), ..dropped };
+        let in_use = BlockCountRow { refs: 1, ..BlockCountRow::default() };
+        let row_key = key::queue_from(to_parked_due(&dropped));
+        let until = Timestamp(9);
+        let free = Cover::default();
+        let daily = Cover { newest_daily: Some(0), ..free };
+        let firm = Cover { firm_until: Some(until), ..free };
+        let both = Cover { firm_until: Some(until), ..daily };
+        for (count, cover, is_short, verdict) in [
+            (None, free, false, Verdict::Forget),
+            (Some(in_use), free, true, Verdict::Forget),
+            (Some(dropped_again), free, false, Verdict::Delay),
+            (Some(dropped_again), daily, true, Verdict::Delay),
+            (Some(dropped), free, false, Verdict::Release),
+            (Some(dropped), daily, false, Verdict::Stop),
+            (Some(dropped), daily, true, Verdict::Yield),
+            (Some(dropped), firm, false, Verdict::WaitUntil(until)),
+            (Some(dropped), both, false, Verdict::Stop),
+            (Some(dropped), both, true, Verdict::WaitUntil(until)),
+        ] {
+            let judged = judge_parked(&row_key, count, cover, is_short);
+            assert_eq!(judged, verdict, "{count:?} under {cover:?}, short: {is_short}");
+        }
+    }
+}
