@@ -1,11 +1,17 @@
 //! The daily snapshots that the status of a host offers for an export, and the check of [`EXPORTS_WHOLE`].
 //!
 //! The check reads no row of a hold. It compares the files on the disk with those that were there for the snapshot.
+//!
+//! Only a tight disk excuses the loss of a block or of the file of an offered snapshot, and the status must then admit the
+//! yield. Whether a disk is tight is read from the simulated disk, not from the node.
 
 use std::{cell::RefCell, collections::BTreeSet, ops::Range, time::Duration};
 
 use mews_core::{
-    block::chore::BlockChore,
+    block::{
+        chore::BlockChore,
+        disk::{Disk, is_nearly_full},
+    },
     daemon::export::rows::Replica,
     effect::SnapshotId,
     id::Hash,
@@ -20,6 +26,15 @@ use crate::{database::DatabaseDisk, export, planted::EXPORTS_WHOLE, world::World
 const EXPORTED_TABLES: [Table; 5] =
     [Table::Bucket, Table::Object, Table::Inline, Table::Manifest, Table::BlockList];
 
+/// A disk excuses losses for this long after it was tight. A node remembers a refused block for 15 seconds.
+const EXCUSE_TIME: Duration = Duration::from_secs(60);
+
+/// A running host must admit a yield within this time. The job `watch` reports every five seconds.
+const REPORT_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A longer gap between two checks means that the host was suspended, and could not report.
+const CHECK_GAP_MAX: Duration = Duration::from_secs(1);
+
 /// A daily snapshot on the disk. The status offers it a moment after it was made, and withdraws it before its removal.
 pub(super) struct Offer {
     /// The true times at which the database had its rows: when it was made, and at each renewal.
@@ -29,6 +44,29 @@ pub(super) struct Offer {
     blocks: BTreeSet<Hash>,
     /// The first of them that the node has deleted.
     deleted: Option<Hash>,
+    /// When a data disk of the host was last seen tight.
+    tight_at: Option<Instant>,
+    unreported_yield: Option<UnreportedYield>,
+}
+
+/// An excused loss that the status has not admitted yet.
+#[derive(Clone, Copy)]
+struct UnreportedYield {
+    checked_at: Instant,
+    /// How long the status has offered the snapshot since the loss.
+    offered_for: Duration,
+}
+
+impl Offer {
+    /// Whether a tight disk excuses a loss now. If so, the status must admit the yield from now on.
+    fn excuse_loss(&mut self, now: Instant) -> bool {
+        let is_excused = self.tight_at.is_some_and(|at| now.since(at) <= EXCUSE_TIME);
+        if is_excused && self.unreported_yield.is_none() {
+            self.unreported_yield =
+                Some(UnreportedYield { checked_at: now, offered_for: Duration::ZERO });
+        }
+        is_excused
+    }
 }
 
 impl Host {
@@ -40,8 +78,15 @@ impl Host {
         match copy.read_copy(self.deletion_delays(), read_snapshot) {
             Ok((rows, mut blocks)) => {
                 blocks.retain(|block| self.has_sound_file(*block));
-                self.offers
-                    .insert(id, Offer { current_at: vec![world.now], rows, blocks, deleted: None });
+                let offer = Offer {
+                    current_at: vec![world.now],
+                    rows,
+                    blocks,
+                    deleted: None,
+                    tight_at: self.offers.values().filter_map(|other| other.tight_at).max(),
+                    unreported_yield: None,
+                };
+                self.offers.insert(id, offer);
             }
             Err(error) => world.errors.push(self.describe_breach(id, &error)),
         }
@@ -60,10 +105,41 @@ impl Host {
 
     /// Call when a snapshot is removed.
     pub(super) fn forget_offer(&mut self, world: &mut World, id: SnapshotId) {
-        if self.offers.contains_key(&id) && self.list_offered(world).contains(&id) {
+        self.note_tight_disk(world);
+        let Some(mut offer) = self.offers.remove(&id) else { return };
+        if !self.list_offered(world).contains(&id) {
+            return;
+        }
+        if offer.excuse_loss(world.now) {
+            // The empty offer stays, for the check that the status admits the yield.
+            offer.current_at.clear();
+            offer.rows = MapStore::default();
+            offer.blocks.clear();
+            self.offers.insert(id, offer);
+        } else {
             world.errors.push(self.describe_breach(id, "it removes the snapshot"));
         }
-        self.offers.remove(&id);
+    }
+
+    /// Notes the time if a data disk is over 85 % full. A simulated disk that refuses a block is that full, too.
+    pub(super) fn note_tight_disk(&mut self, world: &World) {
+        if self.offers.is_empty() {
+            return;
+        }
+        let is_tight = self.list_data_dirs().iter().any(|dir| {
+            self.disk.space(&dir.path).is_ok_and(|space| {
+                is_nearly_full(space.total.saturating_sub(space.available), space.available)
+            })
+        });
+        if is_tight {
+            self.offers.values_mut().for_each(|offer| offer.tight_at = Some(world.now));
+        }
+    }
+
+    /// Whether the status says that the holds of this host yield to a tight disk.
+    pub(crate) fn reports_yield(&self, world: &World) -> bool {
+        let Some(status) = self.status(world) else { return false };
+        status.find_node(self.node).is_some_and(|node| node.notices.holds.is_yielding)
     }
 
     /// The snapshots that the status offers now.
@@ -106,16 +182,48 @@ impl Host {
         let BlockChore::Unlink(unlinked) = chore else { return };
         let mut offers = std::mem::take(&mut self.offers);
         for offer in offers.values_mut().filter(|offer| offer.deleted.is_none()) {
-            let is_lost =
-                |block: &Hash| offer.blocks.contains(block) && !self.has_sound_file(*block);
-            offer.deleted = unlinked.iter().copied().find(is_lost);
+            for block in unlinked {
+                if !offer.blocks.contains(block) || self.has_sound_file(*block) {
+                    continue;
+                }
+                if offer.excuse_loss(world.now) {
+                    offer.blocks.remove(block);
+                } else {
+                    offer.deleted = Some(*block);
+                    break;
+                }
+            }
         }
         self.offers = offers;
         self.check_withdrawal(world);
     }
 
-    /// A snapshot must be withdrawn before its first block goes, and stay so. Call whenever the status may have changed.
+    /// The status must not go on offering a snapshot that has lost data to a tight disk, unless it admits the yield.
+    fn check_yield_report(&mut self, world: &mut World) {
+        if self.offers.values().all(|offer| offer.unreported_yield.is_none()) {
+            return;
+        }
+        if self.reports_yield(world) {
+            self.offers.values_mut().for_each(|offer| offer.unreported_yield = None);
+            return;
+        }
+        for id in self.list_offered(world) {
+            let Some(offer) = self.offers.get_mut(&id) else { continue };
+            let Some(unreported) = &mut offer.unreported_yield else { continue };
+            unreported.offered_for += world.now.since(unreported.checked_at).min(CHECK_GAP_MAX);
+            unreported.checked_at = world.now;
+            if unreported.offered_for > REPORT_TIME_MAX {
+                world.errors.push(self.describe_breach(id, "it does not report its yield"));
+                self.offers.remove(&id);
+            }
+        }
+    }
+
+    /// Without a tight disk, a snapshot must be withdrawn before its first block goes, and stay so. Call whenever the status
+    /// may have changed.
     pub(super) fn check_withdrawal(&mut self, world: &mut World) {
+        self.note_tight_disk(world);
+        self.check_yield_report(world);
         if self.offers.values().all(|offer| offer.deleted.is_none()) {
             return;
         }

@@ -17,7 +17,7 @@ const KEYS: u64 = 12;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A write may be refused for this long while four holds yield, one by one. The scenarios delay deletions for longer.
+/// A write may be refused for this long until held blocks have yielded. The scenarios delay deletions for longer.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(150);
 
 type Objects = BTreeMap<String, TestContent>;
@@ -166,7 +166,7 @@ fn fill_small_disks(stress: &mut Stress) -> Result<(), String> {
         let percent = stress.rng.range(240, 330);
         stress.cluster.hosts[host].disk().mem.set_capacity(generation_len * percent / 100);
     }
-    let mut has_held = false;
+    let mut has_held_after_yield = false;
     for generation in 0..6 {
         let written = write_objects(stress, generation, RELEASE_TIME_MAX);
         written.map_err(|error| format!("{FITS_WITH_HOLDS}: on day {generation}, {error}"))?;
@@ -177,11 +177,17 @@ fn fill_small_disks(stress: &mut Stress) -> Result<(), String> {
         // Each holder must also get the blocks that it has refused.
         wait(stress, SYNC_TIME)?;
         stress.converge().map_err(|error| format!("{FITS_WITH_HOLDS}: {error}"))?;
-        has_held |= stress.list_unreferenced_blocks()?.iter().any(|held| !held.is_empty());
+        let world = &stress.cluster.world;
+        let yields: Vec<bool> =
+            stress.cluster.hosts.iter().map(|host| host.reports_yield(world)).collect();
+        // After this day, the delays of the deletions are over, so only a hold keeps a block without references.
         pass_time(stress, DAY)?;
+        for (held, has_yielded) in stress.list_unreferenced_blocks()?.iter().zip(yields) {
+            has_held_after_yield |= has_yielded && !held.is_empty();
+        }
     }
-    if !has_held {
-        return Err("no snapshot has held a block, so the run proves nothing".to_owned());
+    if !has_held_after_yield {
+        return Err("no host has both yielded and kept some held blocks".to_owned());
     }
     stress.switch_holds_off()?;
     // Without holds, no write is refused.
