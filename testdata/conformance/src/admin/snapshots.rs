@@ -26,6 +26,7 @@ test_both_daemons! {
     a_snapshot_restores_a_single_node_without_its_metadata_directory,
     automatic_snapshots_follow_the_configuration,
     only_the_newest_snapshots_are_kept,
+    a_small_object_is_only_in_snapshots_from_before_its_deletion,
 }
 
 /// Some are stored in rows, most in blocks.
@@ -219,6 +220,32 @@ fn only_the_newest_snapshots_are_kept(binary: &Path) {
     assert_eq!(snapshots(), created[1..], "two, if nothing was said");
     keep_one_snapshot(daemon);
     assert_eq!(snapshots(), created[2..]);
+}
+
+/// The manual's section on erasing relies on this.
+fn a_small_object_is_only_in_snapshots_from_before_its_deletion(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let secret = b"the combination of the safe is 7-41-93";
+    let take = || {
+        let response = call_ok(daemon, "POST CreateMetadataSnapshot", None);
+        let name = single_node_result(&response)["snapshot"].as_str().expect("a name").to_owned();
+        daemon.dir().join("meta/snapshots").join(name)
+    };
+    assert_eq!(signed::put(daemon, "secret", secret).status, 200);
+    let before = take();
+    assert_eq!(signed::send(daemon, "DELETE", "secret", b"").status, 204);
+    let after = take();
+    assert!(contains_bytes(&before, secret));
+    assert!(!contains_bytes(&after, secret));
+}
+
+/// Whether this file, or any file below this directory, has these bytes.
+fn contains_bytes(path: &Path, wanted: &[u8]) -> bool {
+    if path.is_dir() {
+        let mut entries = fs::read_dir(path).expect("a directory");
+        return entries.any(|entry| contains_bytes(&entry.expect("an entry").path(), wanted));
+    }
+    fs::read(path).expect("a file").windows(wanted.len()).any(|bytes| bytes == wanted)
 }
 
 fn keep_one_snapshot(daemon: &Daemon) {
