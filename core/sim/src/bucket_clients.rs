@@ -160,6 +160,8 @@ impl BucketClients {
             | ClientRequest::Complete(..)
             | ClientRequest::Abort(..)
             | ClientRequest::ListUploads
+            | ClientRequest::HeadPart(..)
+            | ClientRequest::WithHeaders(..)
             | ClientRequest::PutConcatenated(..)) => unreachable!("they do not ask for {other:?}"),
         };
         let name = name.clone();

@@ -122,6 +122,8 @@ pub enum ClientRequest {
     ListVersions,
     Get(String),
     Head(String),
+    /// HeadObject of the part with this number.
+    HeadPart(String, u16),
     Delete(String),
     /// GetObject of a range: the first and the last byte.
     GetRange(String, usize, usize),
@@ -148,6 +150,8 @@ pub enum ClientRequest {
     DeleteBucket(String),
     /// A request to another bucket.
     InBucket(String, Box<ClientRequest>),
+    /// A request with further header fields, such as for encryption or an ACL.
+    WithHeaders(Vec<(&'static str, &'static str)>, Box<ClientRequest>),
 }
 
 impl ClientRequest {
@@ -256,6 +260,7 @@ fn build_headers(number: u64, s3_op: &ClientRequest, body: &[u8]) -> Vec<(&'stat
         }
         ClientRequest::Get(_)
         | ClientRequest::Head(_)
+        | ClientRequest::HeadPart(..)
         | ClientRequest::Delete(_)
         | ClientRequest::DeleteTags(_)
         | ClientRequest::GetTags(_)
@@ -274,6 +279,11 @@ fn build_headers(number: u64, s3_op: &ClientRequest, body: &[u8]) -> Vec<(&'stat
         | ClientRequest::CreateBucket(_)
         | ClientRequest::DeleteBucket(_) => Vec::new(),
         ClientRequest::InBucket(_, inside) => build_headers(number, inside, body),
+        ClientRequest::WithHeaders(further, inside) => {
+            let mut headers = build_headers(number, inside, body);
+            headers.extend(further.iter().map(|(name, value)| (*name, (*value).to_owned())));
+            headers
+        }
     }
 }
 
@@ -331,6 +341,9 @@ fn build_request(bucket: &str, s3_op: &ClientRequest) -> (&'static str, String, 
         ClientRequest::GetTags(key) => ("GET", format!("{}?tagging=", at(key)), Vec::new()),
         ClientRequest::Get(key) | ClientRequest::GetRange(key, ..) => ("GET", at(key), Vec::new()),
         ClientRequest::Head(key) => ("HEAD", at(key), Vec::new()),
+        ClientRequest::HeadPart(key, number) => {
+            ("HEAD", format!("{}?partNumber={number}", at(key)), Vec::new())
+        }
         ClientRequest::Delete(key) => ("DELETE", at(key), Vec::new()),
         ClientRequest::DeleteObjects(keys) => {
             let keys = keys.iter().map(|key| format!("<Object><Key>{key}</Key></Object>"));
@@ -375,6 +388,7 @@ fn build_request(bucket: &str, s3_op: &ClientRequest) -> (&'static str, String, 
         ClientRequest::CreateBucket(name) => ("PUT", format!("/{name}"), Vec::new()),
         ClientRequest::DeleteBucket(name) => ("DELETE", format!("/{name}"), Vec::new()),
         ClientRequest::InBucket(name, inside) => build_request(name, inside),
+        ClientRequest::WithHeaders(_, inside) => build_request(bucket, inside),
     }
 }
 

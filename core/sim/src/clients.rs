@@ -273,6 +273,8 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             | ClientRequest::EnableEvents
             | ClientRequest::CreateBucket(_)
             | ClientRequest::DeleteBucket(_)
+            | ClientRequest::HeadPart(..)
+            | ClientRequest::WithHeaders(..)
             | ClientRequest::InBucket(..) => Vec::new(),
         };
         let writes =

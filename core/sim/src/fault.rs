@@ -145,6 +145,12 @@ pub enum PlantedFault {
     ForgottenRelay,
     /// No problem and no plan tells of a loss.
     SilentLoss,
+    /// Each read of a snapshot is answered from the host's oldest one.
+    StaleSnapshot,
+    /// An object that an undo brings back replaces the concurrent writes of clients.
+    LateUndo,
+    /// A snapshot shows the present settings of a bucket, so an undo takes new readers for former ones.
+    ForgedAudience,
 }
 
 impl PlantedFault {
@@ -176,7 +182,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 51] = [
+    pub const CLUSTER: [Self; 54] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -228,6 +234,9 @@ impl PlantedFault {
         Self::HiddenFullDisk,
         Self::UncheckedChange,
         Self::ForgottenRelay,
+        Self::StaleSnapshot,
+        Self::LateUndo,
+        Self::ForgedAudience,
     ];
 
     /// The name on the command line and in scenarios.
@@ -303,6 +312,9 @@ impl PlantedFault {
             Self::UncheckedChange => "unchecked-change",
             Self::ForgottenRelay => "forgotten-relay",
             Self::SilentLoss => "silent-loss",
+            Self::StaleSnapshot => "stale-snapshot",
+            Self::LateUndo => "late-undo",
+            Self::ForgedAudience => "forged-audience",
         }
     }
 

@@ -43,6 +43,7 @@ pub mod swarm;
 pub mod tags;
 pub mod timeline;
 pub mod trace;
+pub mod undo_faults;
 pub mod versions;
 pub mod workload;
 pub mod world;

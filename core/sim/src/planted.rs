@@ -28,6 +28,9 @@
 //! | [`EXPORTS_WHOLE`] | `host::offers` | early-release |
 //! | [`FITS_WITH_HOLDS`] | `scripts::holds` | endless-hold |
 //! | [`FREES_HELD_BLOCKS`] | `stress::holds` | endless-hold |
+//! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot |
+//! | [`UNDO_KEEPS_WRITES`] | `scripts::undo` | late-undo |
+//! | [`UNDO_GIVES_NO_ACCESS`] | `scripts::undo` | forged-audience |
 //! | [`BECOMES_WHOLE`] | `Stress::wait_until_whole` | endless-wait |
 //! | [`COUNTS_ON_EVIDENCE`] | `Stress::find_false_claim`, `Stress::check_copied_dir` | unchecked-copy |
 //!
@@ -110,6 +113,15 @@ pub const FITS_WITH_HOLDS: &str = "holds fill the disk";
 /// After the last hold, no block is left over.
 pub const FREES_HELD_BLOCKS: &str = "a held block is left over";
 
+/// An undo brings each deleted object back that is older than a day, or names it with an excuse.
+pub const UNDO_RETURNS: &str = "an undo does not bring the right object back";
+
+/// An acknowledged write stays current. If an undo was told to overwrite it, a second one brings it back.
+pub const UNDO_KEEPS_WRITES: &str = "an undo loses a write";
+
+/// Without a confirmation, a returned object has no reader that it did not have before.
+pub const UNDO_GIVES_NO_ACCESS: &str = "an undo gives access";
+
 /// The maximum number of seeds to try for each fault. Some need more than 100.
 const SEEDS_MAX: u64 = 200;
 
@@ -148,6 +160,8 @@ enum FaultSetting {
     FailingDisks { by: DiskFault, property: &'static str, is_alone: bool },
     /// The careful operator has the day of these lines, and the check of this property must catch the fault.
     BadDay { property: &'static str, lines: &'static [(&'static str, &'static str)] },
+    /// The operator undoes an accident, and the check of this property must catch the fault.
+    Undo { property: &'static str },
 }
 
 const fn on_single_node(fault: PlantedFault) -> FaultCase {
@@ -197,8 +211,12 @@ const fn on_bad_day(
     FaultCase { fault, setting: FaultSetting::BadDay { property, lines } }
 }
 
+const fn in_undo(fault: PlantedFault, property: &'static str) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Undo { property } }
+}
+
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 76] = [
+pub const ALL: [FaultCase; 79] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -393,6 +411,9 @@ pub const ALL: [FaultCase; 76] = [
         DOES_NO_HARM,
         &[("sites", "abcd"), ("open_sites", "a"), ("mishaps", "retire-relay")],
     ),
+    in_undo(PlantedFault::StaleSnapshot, UNDO_RETURNS),
+    in_undo(PlantedFault::LateUndo, UNDO_KEEPS_WRITES),
+    in_undo(PlantedFault::ForgedAudience, UNDO_GIVES_NO_ACCESS),
 ];
 
 /// Clients overwrite objects while the hosts make daily snapshots.
@@ -464,6 +485,7 @@ impl FaultCase {
             | FaultSetting::Disaster(..)
             | FaultSetting::Scripted(_)
             | FaultSetting::BadDay { .. }
+            | FaultSetting::Undo { .. }
             | FaultSetting::FailingDisks { .. } => "cluster",
         }
     }
@@ -476,7 +498,8 @@ impl FaultCase {
         (first..=SEEDS_MAX).chain(1..first).find_map(|seed| {
             let error = self.find_first_error(seed, Some(self.fault))?;
             if let FaultSetting::FailingDisks { property, .. }
-            | FaultSetting::BadDay { property, .. } = self.setting
+            | FaultSetting::BadDay { property, .. }
+            | FaultSetting::Undo { property } = self.setting
                 && !error.starts_with(property)
             {
                 return None;
@@ -520,6 +543,9 @@ impl FaultCase {
             FaultSetting::BadDay { lines, .. } => {
                 let day = PlanOverrides::default().with("bad_day", "yes");
                 run_cluster(&with_lines(day, lines), seed, fault)
+            }
+            FaultSetting::Undo { .. } => {
+                run_cluster(&PlanOverrides::default().with("undo", "yes"), seed, fault)
             }
             FaultSetting::Disaster(by, lines) => {
                 let quiet = with_lines(small_cluster(), NO_FAULTS).with("disasters", by.name());

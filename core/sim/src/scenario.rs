@@ -13,7 +13,7 @@ use crate::{
     disk_faults::DiskFaultChoice,
     fault::PlantedFault,
     operator::{Move, careful::Mishap},
-    scripts::{disks, forks, holds, lines, rot, seams, sites},
+    scripts::{disks, forks, holds, lines, rot, seams, sites, undo},
     stress,
     swarm::{self, Disruption, RunPlan},
     workload::{self, RunReport, SingleNodeScenario},
@@ -216,6 +216,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
                 rot::enable_rotten_growth(plan, seed);
             }
         }
+        "undo" => undo::enable_undo(plan, seed, value)?,
         "mishaps" => {
             let day = plan.bad_day.as_mut().ok_or("`mishaps` needs `bad_day = yes` before it")?;
             let find = |name| Mishap::from_name(name).ok_or_else(|| format!("no mishap `{name}`"));

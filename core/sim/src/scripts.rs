@@ -15,6 +15,7 @@ pub(crate) mod rot;
 pub(crate) mod seams;
 pub(crate) mod sites;
 pub(crate) mod theft;
+pub(crate) mod undo;
 mod uploads;
 
 use std::time::Duration;

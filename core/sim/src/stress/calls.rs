@@ -91,10 +91,16 @@ impl Stress {
         sent: SentRequest,
         name: &impl Debug,
     ) -> Result<HttpResponse, String> {
+        let request = self.send_as_is(host, sent);
+        self.wait_for_response(host, request, name)
+    }
+
+    /// Returns the number of the request.
+    pub(crate) fn send_as_is(&mut self, host: usize, sent: SentRequest) -> u64 {
         let request = self.next_request;
         self.next_request += 1;
         self.cluster.send(host, request, sent);
-        self.wait_for_response(host, request, name)
+        request
     }
 
     /// Sends a request that the model of the clients does not know, and demands this status.

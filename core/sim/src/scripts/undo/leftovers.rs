@@ -1,0 +1,102 @@
+//! The end of a run: without holds, no upload, intent, reference or block may be left over.
+
+use std::time::Duration;
+
+use super::{HOUR, story::Story};
+use crate::{
+    client::{ClientRequest, xml_texts},
+    consistency, convergence,
+    host::Crash,
+    planted::FREES_HELD_BLOCKS,
+    scripts::SECOND,
+    sim::LONG_DOWNTIME,
+    stress::{SYNC_TIME, holds::DAY},
+};
+
+/// After this time, the monthly repairs are due.
+const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
+
+/// The search for orphaned files begins five minutes after a start.
+const STARTUP_WORK_TIME: Duration = Duration::from_secs(400);
+
+impl Story<'_> {
+    pub(super) fn check_leftovers(&mut self) -> Result<(), String> {
+        self.find_leftover().map_err(|error| format!("{FREES_HELD_BLOCKS}: {error}"))
+    }
+
+    fn find_leftover(&mut self) -> Result<(), String> {
+        let info = self.read_bucket_info()?;
+        let resharding = self.stress.plan.options.config.resharding;
+        if resharding.is_some_and(|it| info["indexShards"].as_u64() == Some(it.shards.into())) {
+            self.stress.cluster.world.stats.reshards += 1;
+        }
+        if self.has_interrupted_write {
+            self.stress.abort_uploads()?;
+        } else {
+            self.check_open_writes()?;
+        }
+        for host in 0..self.stress.cluster.hosts.len() {
+            self.stress.cluster.hosts[host].set_skew(0);
+            self.stress.set_hold_to_zero(host)?;
+        }
+        self.settle()?;
+        self.converge()?;
+        // Only such runs may need the monthly repairs, which would hide the leftovers of a plain undo.
+        let needs_repairs = self.has_interrupted_write || self.has_moved_rows;
+        let set_back_clocks = self.stress.list_set_back_clocks();
+        self.restart_hosts(Crash::Kill, if needs_repairs { MONTH } else { LONG_DOWNTIME })?;
+        self.stress.confirm_clocks_of(set_back_clocks)?;
+        self.wait(STARTUP_WORK_TIME)?;
+        self.converge()?;
+        let errors = convergence::check_idle_cluster(&self.stress.cluster);
+        if !errors.is_empty() {
+            return Err(errors.join("; "));
+        }
+        self.check_objects_stay()
+    }
+
+    /// A restart would hide the writes that an undo has begun and forgotten.
+    fn check_open_writes(&mut self) -> Result<(), String> {
+        let listing = self.expect_success(&ClientRequest::ListUploads)?;
+        let listing = String::from_utf8_lossy(&listing.body);
+        if let Some(key) = xml_texts(&listing, "Key").first() {
+            return Err(format!("an upload of {key} is open"));
+        }
+        if self.stress.plan.options.config.resharding.is_some() {
+            // A move that repeats a slice leaves intents of its own.
+            return Ok(());
+        }
+        self.stress.wait_until("an intent is not closed", 2 * SYNC_TIME, 20 * SECOND, |stress| {
+            let mut hosts = stress.cluster.hosts.iter();
+            let writing = hosts.find(|host| consistency::has_write_in_progress(host));
+            writing.map_or(Ok(()), |host| Err(format!("host {} has it", host.number)))
+        })
+    }
+
+    /// Most runs need one day, for their tombstones.
+    fn converge(&mut self) -> Result<(), String> {
+        if convergence::has_queued_work(&self.stress.cluster) {
+            self.stress.cluster.skip_time(DAY + HOUR);
+        }
+        let end = self.now().after(SYNC_TIME);
+        while convergence::has_queued_work(&self.stress.cluster) {
+            if self.now() >= end {
+                return self.stress.converge_within_days();
+            }
+            self.wait(20 * SECOND)?;
+        }
+        self.stress.converge()
+    }
+
+    /// The returned objects must not depend on a hold.
+    fn check_objects_stay(&mut self) -> Result<(), String> {
+        for index in 0..self.ledger.len() {
+            let found = self.read_object(index)?;
+            let record = &self.ledger[index];
+            if found != record.current {
+                return Err(format!("the end of the holds changes a key: {}", record.describe()));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,105 @@
+//! The checker of `mews undo`. Clients delete and overwrite objects, and the operator undoes that at any node.
+//!
+//! **The property:** an object that is older than a day comes back for two days after its deletion. Whatever cannot come
+//! back is named. Overwritten contents can be brought back in turn, and nobody gets access without a confirmation.
+//!
+//! The verdict rests on S3, the Admin API and the checker's own ledger. A scenario selects a script with `undo =`.
+
+mod fixed;
+mod ledger;
+mod leftovers;
+mod meanwhile;
+mod mishaps;
+mod operator;
+mod requests;
+mod story;
+mod verdict;
+
+use std::time::Duration;
+
+use mews_core::view::{Config, EncryptionKey, Resharding};
+
+use super::ScriptFn;
+use crate::{database::Engine, host::HostOptions, net::NetConditions, rng::Rng, swarm::RunPlan};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+
+const BLOCK_SIZE: u32 = 4096;
+const INLINE_MAX: u32 = 64;
+
+/// Replaces the plan of a seed by that of a script.
+pub(crate) fn enable_undo(plan: &mut RunPlan, seed: u64, name: &str) -> Result<(), String> {
+    match name {
+        "yes" => draw_plan(plan, seed),
+        "four-hosts" => set_plan(plan, seed, 4, fixed::undo_with_four_hosts),
+        "speed" => set_plan(plan, seed, 3, fixed::undo_many_objects),
+        other => return Err(format!("no undo `{other}`")),
+    }
+    Ok(())
+}
+
+/// Three zones that are 30 ms apart, and a bucket without versioning.
+fn set_plan(plan: &mut RunPlan, seed: u64, hosts: usize, script: ScriptFn) {
+    let config = Config {
+        block_size: BLOCK_SIZE,
+        inline_max: INLINE_MAX,
+        part_min: 1,
+        index_shards: 4,
+        resharding: None,
+        // Short, so that a block depends on its hold a moment after its deletion.
+        block_delay: Duration::from_secs(2),
+        encryption_keys: vec![EncryptionKey::new([1; 32])],
+        ..Config::default()
+    };
+    let options = HostOptions {
+        config,
+        engine: Engine::Map,
+        data_dirs: Some(1),
+        is_single_node: false,
+        fault: plan.options.fault,
+        keep_trace: plan.options.keep_trace,
+        ..HostOptions::default()
+    };
+    *plan = RunPlan {
+        options,
+        zones: (0..hosts).map(|host| host % 3).collect(),
+        spare_hosts: 0,
+        gateways: 0,
+        replication: 3,
+        network: NetConditions { far_us: 15_000, late_every: 0, ..NetConditions::default() },
+        bucket_clients: 0,
+        disasters: Vec::new(),
+        script: Some(script),
+        ..RunPlan::base_plan(seed, 0)
+    };
+    plan.workload.versions = false;
+    plan.workload.legal_holds = false;
+    plan.workload.events = false;
+    plan.workload.lifecycle = false;
+}
+
+/// Three to five hosts and a spare. A third of the buckets has versioning, and a third moves to more shards.
+fn draw_plan(plan: &mut RunPlan, seed: u64) {
+    let mut rng = Rng::new(seed ^ 0x756e_646f);
+    set_plan(plan, seed, 3 + rng.index(3), story::play);
+    plan.spare_hosts = 1;
+    if rng.one_in(2) {
+        plan.zones.fill(0);
+    }
+    plan.network.far_us = rng.pick(&[500, 2_000, 15_000]);
+    plan.network.late_every = rng.pick(&[0, 200]);
+    plan.workload.versions = rng.one_in(3);
+    let config = &mut plan.options.config;
+    config.compression = rng.pick(&[None, Some(1)]);
+    if rng.one_in(3) {
+        config.index_shards = rng.pick(&[1, 3]);
+        config.resharding = Some(Resharding {
+            // More than a new cluster has, so that the story chooses when the move begins.
+            objects_min: 3,
+            shards: 4,
+            page_rows: rng.pick(&[2, 64]),
+            interval: Duration::from_secs(1),
+        });
+    }
+}

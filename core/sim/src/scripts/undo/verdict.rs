@@ -1,0 +1,157 @@
+//! Decides whether a key is in a state that the property allows after an undo.
+
+use mews_core::admin_api::api::OmissionReason;
+
+use super::{
+    INLINE_MAX,
+    ledger::{Age, Harm, KeyRecord},
+};
+use crate::planted::{UNDO_KEEPS_WRITES, UNDO_RETURNS};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Circumstances {
+    /// The command had `overwrite`.
+    pub overwrites: bool,
+    /// The bucket has become public, and the command did not allow access.
+    pub would_expose: bool,
+    pub had_tight_disk: bool,
+    /// The cluster may no longer know of the deletions that were made on purpose.
+    pub may_have_forgotten_purges: bool,
+}
+
+/// `omission` is the reason with which the command has named the key.
+pub(super) fn judge_key(
+    record: &KeyRecord,
+    omission: Option<&OmissionReason>,
+    circumstances: Circumstances,
+) -> Result<(), String> {
+    let breach = |property: &str, detail: &str| -> Result<(), String> {
+        Err(format!("{property}: {}{detail}", record.describe()))
+    };
+    let is_overwritten = matches!(record.harm, Harm::Overwritten(_));
+    if record.concurrent_write.is_some() || (is_overwritten && !circumstances.overwrites) {
+        // A reversal must later bring back the write that `overwrite` has replaced.
+        let is_replaced = circumstances.overwrites && record.has_former_object();
+        if record.has_last_write() || is_replaced {
+            return Ok(());
+        }
+        let is_wrong_version = circumstances.overwrites && record.current.is_some();
+        return breach(if is_wrong_version { UNDO_RETURNS } else { UNDO_KEEPS_WRITES }, "");
+    }
+    if record.age == Age::Purged {
+        let may_be_back = circumstances.may_have_forgotten_purges && record.has_former_object();
+        if record.current.is_none() || may_be_back {
+            return Ok(());
+        }
+        return breach(UNDO_RETURNS, ", but was deleted on purpose");
+    }
+    if let Some(reason) = omission
+        && !is_omission_excused(record, reason, circumstances)
+    {
+        return breach(UNDO_RETURNS, &format!(", and is named as {reason} without an excuse"));
+    }
+    let is_allowed = match record.harm {
+        Harm::Spared => record.current.as_ref() == record.objects.last(),
+        Harm::Deleted => {
+            record.has_former_object() || (record.current.is_none() && omission.is_some())
+        }
+        Harm::Overwritten(_) => {
+            // Without a snapshot of the key, an overwrite looks like a first write, so nothing can name it.
+            let may_stay = omission.is_some() || (record.age == Age::Young && is_new_key(record));
+            record.has_former_object() || (record.has_last_write() && may_stay)
+        }
+    };
+    if is_allowed { Ok(()) } else { breach(UNDO_RETURNS, "") }
+}
+
+/// Whether the key had no object before its young one.
+fn is_new_key(record: &KeyRecord) -> bool {
+    record.objects.len() == 1
+}
+
+fn is_omission_excused(
+    record: &KeyRecord,
+    reason: &OmissionReason,
+    circumstances: Circumstances,
+) -> bool {
+    if *reason == OmissionReason::Exposed {
+        return circumstances.would_expose;
+    }
+    let size = record.objects.last().map_or(0, |object| object.bytes.len());
+    record.age == Age::Young || is_loss_excused(reason, size, circumstances.had_tight_disk)
+}
+
+/// A tight disk deletes only blocks. Their loss shows as `unavailable` while a host that may have them is off.
+pub(super) fn is_loss_excused(reason: &OmissionReason, size: usize, had_tight_disk: bool) -> bool {
+    let lacks_data = [OmissionReason::Lost, OmissionReason::Unavailable].contains(reason);
+    lacks_data && had_tight_disk && size > INLINE_MAX as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::ledger::{Encryption, Object},
+        *,
+    };
+
+    const FIRST: u8 = 1;
+    const LAST: u8 = 2;
+    const JUNK: u8 = 3;
+    const CONCURRENT: u8 = 4;
+
+    fn build_object(byte: u8) -> Object {
+        Object { bytes: vec![byte; 100], ..Object::default() }
+    }
+
+    fn build_record(age: Age, harm: Harm, current: Option<u8>) -> KeyRecord {
+        KeyRecord {
+            objects: vec![build_object(FIRST), build_object(LAST)],
+            harm,
+            current: current.map(build_object),
+            ..KeyRecord::new("key".to_owned(), Encryption::Plain, age)
+        }
+    }
+
+    #[test]
+    fn old_object_must_return_in_its_last_version() {
+        for (current, is_allowed) in [(Some(LAST), true), (Some(FIRST), false), (None, false)] {
+            let record = build_record(Age::Old, Harm::Deleted, current);
+            let verdict = judge_key(&record, None, Circumstances::default());
+            assert_eq!(verdict.is_ok(), is_allowed, "{current:?}");
+        }
+    }
+
+    #[test]
+    fn named_object_needs_an_excuse() {
+        let plain = Circumstances::default();
+        let tight = Circumstances { had_tight_disk: true, ..plain };
+        let public = Circumstances { would_expose: true, ..plain };
+        for (age, reason, circumstances, is_allowed) in [
+            (Age::Old, OmissionReason::Lost, plain, false),
+            (Age::Old, OmissionReason::Lost, tight, true),
+            (Age::Old, OmissionReason::TooNew, tight, false),
+            (Age::Young, OmissionReason::TooNew, plain, true),
+            (Age::Young, OmissionReason::Exposed, plain, false),
+            (Age::Old, OmissionReason::Exposed, public, true),
+        ] {
+            let record = build_record(age, Harm::Deleted, None);
+            let verdict = judge_key(&record, Some(&reason), circumstances);
+            assert_eq!(verdict.is_ok(), is_allowed, "{age:?}, {reason}");
+            assert!(judge_key(&record, None, circumstances).is_err(), "{age:?} is not named");
+        }
+    }
+
+    #[test]
+    fn only_overwrite_may_replace_a_write() {
+        let mut record = build_record(Age::Old, Harm::Overwritten(vec![JUNK; 100]), Some(LAST));
+        let overwriting = Circumstances { overwrites: true, ..Circumstances::default() };
+        assert_eq!(judge_key(&record, None, overwriting), Ok(()));
+        let error = judge_key(&record, None, Circumstances::default()).unwrap_err();
+        assert!(error.starts_with(UNDO_KEEPS_WRITES), "{error}");
+        record.current = Some(build_object(JUNK));
+        assert_eq!(judge_key(&record, None, Circumstances::default()), Ok(()));
+        assert!(judge_key(&record, None, overwriting).is_err());
+        record.concurrent_write = Some(vec![CONCURRENT; 100]);
+        assert!(judge_key(&record, None, Circumstances::default()).is_err());
+    }
+}
