@@ -66,8 +66,12 @@ impl Host {
                 self.problems.extend(problems);
             },
             |MergeDiskErrors(stored)| stored,
-            |CheckLackOfRoom| self.faults.lacks_room,
-            |ReportRefusedSnapshot| self.faults.lacks_room = true,
+            |MeasureShortage| self.faults.shortage,
+            |ReportFreed(bytes)| {
+                self.faults.shortage.bytes = self.faults.shortage.bytes.saturating_sub(bytes);
+            },
+            |ReportUndo| self.faults.shortage.is_undo_running = true,
+            |ReportRefusedSnapshot| self.faults.shortage.bytes = self.faults.shortage.bytes.max(1),
             |ReadStatus| self.create_node().status(self.now),
             |Tune(tuning)| self.view_mut().config.tuning = tuning,
             |Remember::<KeepMemory>(memory)| self.keep_memory = memory,

@@ -438,6 +438,15 @@ impl<'a> BatchApplier<'a> {
         }
         let value = table::encode(job);
         let hash = blake3::hash(&value);
+        if let QueueItem::Reap { block } = job
+            && due >= key::PARKED_FROM
+        {
+            let count_key = key::block_count(*block);
+            let count = read_sound::<BlockCountRow>(self.writer, Table::BlockCount, &count_key)?;
+            if let Some(last_data) = count.and_then(|count| count.last_data) {
+                return self.writer.put(Table::Queue, &key::parked(due, last_data, &hash), &value);
+            }
+        }
         // It is not running yet. And the end of a snapshot's hold finds its blocks by their exact due time.
         let is_waiting_reap = matches!(job, QueueItem::Reap { .. }) && due > self.at;
         loop {

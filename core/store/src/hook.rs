@@ -462,14 +462,14 @@ pub(super) fn on_block_ref_changed(
     before: Option<BlockRefRow>,
     after: Option<BlockRefRow>,
 ) -> Result<(), StoreError> {
-    let (block, _) =
+    let (block, data) =
         key::parse_block_ref(row_key).ok_or_else(|| short_key_error(Table::BlockRef, row_key))?;
     let live = |row: Option<BlockRefRow>| i64::from(row.is_some_and(BlockRefRow::is_live));
     let change = live(after) - live(before);
     if change == 0 || applier.replaces_damaged {
         return Ok(());
     }
-    let refs = change_refcount(applier, block, change)?;
+    let refs = change_refcount(applier, block, change, Some(data))?;
     if change > 0 && refs == 1 && applier.stored_block != Some(block) {
         // A new block whose file did not come with the reference: it may be missing on this node.
         applier.enqueue(applier.at, &QueueItem::Fetch { block })?;
@@ -477,11 +477,13 @@ pub(super) fn on_block_ref_changed(
     Ok(())
 }
 
-/// Changes a block's reference count, and returns the new one. At zero, the block is queued to be reaped.
+/// Changes a block's reference count, and returns the new one. At zero, the block is queued to be reaped. `data`
+/// has gained or lost the reference; a recount knows none.
 pub(super) fn change_refcount(
     applier: &mut BatchApplier<'_>,
     block: Hash,
     delta: i64,
+    data: Option<VersionId>,
 ) -> Result<u64, StoreError> {
     let key = key::block_count(block);
     let stored = read_count::<BlockCountRow>(applier.writer, Table::BlockCount, &key)?;
@@ -496,7 +498,11 @@ pub(super) fn change_refcount(
     let is_new = stored == BlockCountRow::default();
     let first_epoch = if is_new { read_epoch(&*applier.writer)? } else { stored.first_epoch };
     let last_epoch = if refs == 0 { read_epoch(&*applier.writer)? } else { None };
-    let row = BlockCountRow { refs, unreferenced_at, first_epoch, last_epoch };
+    let last_data = match data {
+        Some(VersionId([.., high, low])) if refs == 0 => Some(u16::from_be_bytes([high, low])),
+        Some(_) | None => None,
+    };
+    let row = BlockCountRow { refs, unreferenced_at, first_epoch, last_epoch, last_data };
     applier.writer.put(Table::BlockCount, &key, &table::encode(&row))?;
     if refs == 0 {
         let due = applier.at.after(applier.delays.block);

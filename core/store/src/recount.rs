@@ -381,7 +381,7 @@ fn correct_block(
     delta: i64,
 ) -> Result<(), StoreError> {
     discard_damaged(applier, Table::BlockCount, &key::block_count(block))?;
-    match change_refcount(applier, block, delta)? {
+    match change_refcount(applier, block, delta, None)? {
         0 => Ok(()),
         _ => applier.enqueue(applier.at, &QueueItem::Fetch { block }),
     }

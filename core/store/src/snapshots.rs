@@ -79,15 +79,18 @@ pub struct DailyHold {
     /// When the next daily snapshot was complete.
     #[serde(rename = "r")]
     pub replaced_at: Option<Timestamp>,
-    /// From then on, it holds nothing. The row stays until its blocks are free.
+    /// Only release 0.5.0 sets it. From then on, the snapshot holds nothing.
     #[serde(rename = "e")]
     pub ended_at: Option<Timestamp>,
-    /// The due time of the blocks that were last postponed for it.
+    /// Only release 0.5.0 sets it: the due time of the blocks that it has postponed for the snapshot.
     #[serde(rename = "t")]
     pub due: Timestamp,
-    /// An estimate of the size of their files.
+    /// An estimate of the size of the files that it holds.
     #[serde(rename = "b")]
     pub bytes: u64,
+    /// Deletions up to this time may have lost their data, because a disk was tight.
+    #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
+    pub shortened_until: Option<Timestamp>,
 }
 
 /// The key of the [`SalvageRow`].

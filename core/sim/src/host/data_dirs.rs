@@ -43,6 +43,7 @@ impl Host {
 
     /// The work of the daemons' monitor threads.
     pub(super) fn monitor_disks(&mut self, world: &mut World) {
+        self.note_tight_disk(world);
         let now = self.now(world);
         let disk = self.disk();
         let is_reported = self.options.data_dirs.is_some();

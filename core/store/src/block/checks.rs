@@ -141,9 +141,7 @@ impl BlockStore {
         };
         // The mount point of a missing disk is on another one.
         let info = measured.and_then(Result::ok).filter(|_| state != DiskState::Missing);
-        let is_tight = state == DiskState::Full
-            || seen.has_just_refused()
-            || info.is_some_and(|info| info.is_nearly_full);
+        let is_refusing = state == DiskState::Full || seen.has_just_refused();
         let status = DiskStatus {
             path: dir.path.clone(),
             is_metadata: false,
@@ -155,7 +153,7 @@ impl BlockStore {
             total: info.map_or(0, |info| info.space.total),
             available: info.map_or(0, |info| info.space.available),
             returns: seen.returns,
-            lacks_room: is_tight && !dir.read_only && !state.is_faulty(),
+            lacks_room: is_refusing && !dir.read_only && !state.is_faulty(),
         };
         (status, info)
     }

@@ -56,7 +56,7 @@ const RESERVE_FLOOR_MAX: u64 = 16 << 20;
 /// A block needs a file, and perhaps two new folders.
 pub const INODES_PER_BLOCK: u64 = 3;
 
-/// Below this share of free bytes or inodes, daily snapshots give up their blocks.
+/// Below this share of free bytes or inodes, a node deletes blocks that daily snapshots hold.
 pub const FREE_PERCENT_MIN: u8 = 15;
 
 /// Whether less than [`FREE_PERCENT_MIN`] is free. As in `df`, the part that only root may use does not count.

@@ -111,7 +111,7 @@ pub struct DiskStatus {
     /// How often this process has found the directory back after an absence, or replaced by a copy. Only its own node knows.
     #[serde(skip)]
     pub returns: u64,
-    /// It takes data, but is [nearly full](super::disk::is_nearly_full) or has just refused a block. Only its own node knows.
+    /// It should take data, but is full or has just refused a block. Only its own node knows.
     #[serde(skip)]
     pub lacks_room: bool,
 }

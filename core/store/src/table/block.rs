@@ -83,6 +83,10 @@ pub struct BlockCountRow {
     /// The epoch in which the count reached zero. Missing for epoch 0, and while there are references.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub last_epoch: Option<u64>,
+    /// Two random bytes of the ID of the data whose reference went last. They keep the blocks of one object together in
+    /// the [parked](super::key::parked) range of the queue. Missing while there are references, and after a recount.
+    #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
+    pub last_data: Option<u16>,
 }
 
 /// The value of a row in [`Table::Fetch`](crate::Table::Fetch), keyed by block. Local. Rewritten each time a block is

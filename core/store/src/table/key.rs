@@ -277,6 +277,15 @@ pub fn queue(due: Timestamp, job: &blake3::Hash) -> Vec<u8> {
     concat_parts(&[&due.0.to_be_bytes(), &job.as_bytes()[..8]])
 }
 
+/// Entries of `Queue` with this due time or a later one are never due. They are the blocks that daily snapshots hold.
+pub const PARKED_FROM: Timestamp = Timestamp(1 << 63);
+
+/// `Queue`, for a parked block: two bytes of its last data replace the beginning of the job's hash. So the blocks of one
+/// object are neighbours, also among the drops of one millisecond.
+pub fn parked(due: Timestamp, last_data: u16, job: &blake3::Hash) -> Vec<u8> {
+    concat_parts(&[&due.0.to_be_bytes(), &last_data.to_be_bytes(), &job.as_bytes()[2..8]])
+}
+
 /// The lower bound of the keys in `Queue` that are due at this time or later.
 pub fn queue_from(due: Timestamp) -> Vec<u8> {
     due.0.to_be_bytes().to_vec()

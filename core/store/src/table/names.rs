@@ -79,6 +79,8 @@ key_table! {
         Salvaged = "salvaged",
         /// The epoch of the snapshots that hold blocks.
         SnapshotEpoch = "snapshot-epoch",
+        /// Requests a daily snapshot now. It has the epoch of the request.
+        SnapshotRequest = "requested-snapshot",
         /// The snapshots that this database has made.
         OwnSnapshots = "own-snapshots",
         /// Exists while this node keeps replaced and deleted data.

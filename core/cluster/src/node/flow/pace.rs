@@ -74,7 +74,7 @@ impl Operation {
             PeerEffect::Commit(_) => Some(Self::Commit),
             PeerEffect::StoreBlock { .. } => Some(Self::StoreBlock),
             PeerEffect::LoadBlock { .. } => Some(Self::LoadBlock),
-            PeerEffect::Holds(_) | PeerEffect::Ask(_) => None,
+            PeerEffect::ReadSnapshot { .. } | PeerEffect::Holds(_) | PeerEffect::Ask(_) => None,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mews_base::time::Now;
 use mews_store::block::status::ErrorRecord;
 
+pub use super::shortage::{MeasuredShortage, Shortage};
 use super::{
     WatchReport,
     metrics_series::MetricsSample,
@@ -127,15 +128,39 @@ impl Command for ClearDiskErrors {
     }
 }
 
-/// Asks whether a data disk is nearly full, or a block or the daily snapshot has just found no room.
+/// Asks how many bytes of held blocks the node should delete.
 #[derive(Debug)]
-pub struct CheckLackOfRoom;
+pub struct MeasureShortage;
 
-impl Command for CheckLackOfRoom {
-    type Answer = bool;
+impl Command for MeasureShortage {
+    type Answer = Shortage;
 
-    fn execute(self, node: &mut Node, now: Now) -> bool {
-        node.health.disks.lacks_room(now.mono)
+    fn execute(self, node: &mut Node, now: Now) -> Shortage {
+        node.health.shortage.measure(now.mono)
+    }
+}
+
+/// Reports the bytes of deleted blocks. They lower the shortage until the disks show them as free.
+#[derive(Debug)]
+pub struct ReportFreed(pub u64);
+
+impl Command for ReportFreed {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.health.shortage.record_freed(now.mono, self.0);
+    }
+}
+
+/// Reports a page of an undo. See [`Shortage::is_undo_running`].
+#[derive(Debug)]
+pub struct ReportUndo;
+
+impl Command for ReportUndo {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.health.shortage.undo_seen_at = Some(now.mono);
     }
 }
 
@@ -147,7 +172,7 @@ impl Command for ReportRefusedSnapshot {
     type Answer = ();
 
     fn execute(self, node: &mut Node, now: Now) {
-        node.health.disks.snapshot_refused_at = Some(now.mono);
+        node.health.shortage.snapshot_refused_at = Some(now.mono);
     }
 }
 

@@ -7,12 +7,13 @@ use mews_store::block::{
     status::{DiskState, DiskStatus},
 };
 
+use super::shortage::find_shortage;
 use crate::node::gossip::{DiskFill, DiskReport, Space};
 
 impl DiskReport {
     /// Counts each file system once. A directory that takes no data has no free space.
     pub fn summarize(disks: Vec<(DiskStatus, Option<FileSystemInfo>)>) -> Self {
-        let mut report = Self::default();
+        let mut report = Self { shortage: find_shortage(&disks), ..Self::default() };
         let mut counted = BTreeSet::new();
         let mut offered = BTreeSet::new();
         let mut filling = BTreeSet::new();

@@ -2,15 +2,8 @@
 
 use std::time::Duration;
 
-use mews_base::{
-    id::NodeId,
-    sort,
-    time::{Instant, Now},
-};
-use mews_store::block::{
-    status::{DiskErrors, DiskState, DiskStatus, ErrorRecord},
-    watch::REFUSAL_SECONDS,
-};
+use mews_base::{id::NodeId, sort, time::Now};
+use mews_store::block::status::{DiskErrors, DiskState, DiskStatus, ErrorRecord};
 
 use crate::{
     job::Job,
@@ -42,18 +35,9 @@ pub(in crate::node) struct Disks {
     is_loaded: bool,
     /// Why the database rejects writes. The file system may still look sound.
     database_failure: Option<String>,
-    /// When the daily snapshot last found no room.
-    pub(super) snapshot_refused_at: Option<Instant>,
 }
 
 impl Disks {
-    /// See [`CheckLackOfRoom`](super::commands::CheckLackOfRoom).
-    pub(super) fn lacks_room(&self, now: Instant) -> bool {
-        let is_recent = |at: Instant| now.since(at).as_secs() < REFUSAL_SECONDS;
-        self.observed.iter().any(|disk| disk.lacks_room)
-            || self.snapshot_refused_at.is_some_and(is_recent)
-    }
-
     fn add_errors(&mut self, path: &str, errors: DiskErrors) {
         if !errors.is_empty() {
             let sum = self.record.entry(path.to_owned()).or_default();
@@ -83,12 +67,7 @@ impl Disks {
             let new = disk.errors.combine(before.unwrap_or_default(), u64::saturating_sub);
             self.add_errors(&disk.path, new);
         }
-        let had_room = !self.lacks_room(now.mono);
         self.observed = observed;
-        if had_room && self.lacks_room(now.mono) {
-            // That job ends the holds of daily snapshots.
-            schedule.make_due(now.mono, Job::Watch);
-        }
         self.publish(now, cluster, schedule);
     }
 

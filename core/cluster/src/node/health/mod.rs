@@ -10,6 +10,7 @@ pub mod metrics_series;
 mod problems;
 pub mod quota_watch;
 pub mod salvage;
+pub(super) mod shortage;
 mod slowness;
 
 use std::time::Duration;
@@ -37,6 +38,7 @@ use line_watch::LineWatch;
 use metrics_series::MetricsSeries;
 pub(super) use problems::Problems;
 use quota_watch::QuotaWatch;
+use shortage::ShortageWatch;
 use slowness::Slowness;
 
 /// The result of [`Job::Watch`].
@@ -62,6 +64,7 @@ pub(super) struct Health {
     pub(super) metrics_series: MetricsSeries,
     filling: FillingDisks,
     quotas: QuotaWatch,
+    shortage: ShortageWatch,
     slowness: Slowness,
     lines: LineWatch,
     /// The time of the last failed client request.
@@ -79,6 +82,7 @@ impl Health {
             metrics_series: MetricsSeries::new(now),
             filling: FillingDisks::default(),
             quotas: QuotaWatch::default(),
+            shortage: ShortageWatch::default(),
             slowness: Slowness::default(),
             lines: LineWatch::default(),
             failed_at: now,
@@ -109,6 +113,7 @@ impl Health {
         schedule: &mut Schedule,
     ) {
         self.disks.record_states(now, disks.disks, cluster, schedule);
+        self.shortage.record_measurement(now.mono, disks.shortage);
         self.slowness.count_syncs(disks.syncs);
         let info = &mut cluster.membership.info;
         info.disk = disks.data.or(info.disk);

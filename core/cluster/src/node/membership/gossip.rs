@@ -384,6 +384,7 @@ pub struct DiskReport {
     pub syncs: Vec<(String, SyncCounts)>,
     /// Each file system that still takes writes.
     pub fills: Vec<DiskFill>,
+    pub shortage: crate::node::control::MeasuredShortage,
 }
 
 /// How full a file system is, in bytes.

@@ -474,7 +474,7 @@ fn restore_kept_count(
 ) -> Result<(), StoreError> {
     let Some(block) = Hash::from_slice(&row_key[kept::BLOCK_PREFIX.len()..]) else { return Ok(()) };
     if applier.writer.get(Table::BlockCount, &key::block_count(block))?.is_none() {
-        hook::change_refcount(applier, block, 0)?;
+        hook::change_refcount(applier, block, 0, None)?;
     }
     Ok(())
 }
