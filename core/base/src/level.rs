@@ -90,6 +90,8 @@ pub enum Feature {
     PlannedAbsences,
     /// Gossip about the decisions that the held rows of a node allow.
     DoubtStates,
+    /// Reads of the snapshots of other nodes, and groups in the history.
+    Undo,
 }
 
 impl Feature {
@@ -130,7 +132,11 @@ impl Feature {
             | Self::BackupDeletions
             | Self::GoneNodes
             | Self::StoreOptions => Level(5),
-            Self::LastingWish | Self::EarlyWarnings | Self::PlannedAbsences | Self::DoubtStates => Level(6),
+            Self::LastingWish
+            | Self::EarlyWarnings
+            | Self::PlannedAbsences
+            | Self::DoubtStates
+            | Self::Undo => Level(6),
         }
     }
 }

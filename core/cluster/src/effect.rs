@@ -21,6 +21,7 @@ use mews_store::{
         chore::{BlockChore, ChoreReport},
     },
 };
+use serde::{Deserialize, Serialize};
 
 use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
@@ -65,6 +66,8 @@ pub enum Effect {
 pub enum PeerEffect {
     /// Read from a node's database → [`Completion::Read`]. On the own node, this reads a snapshot at once.
     Read(Read),
+    /// Read from one of a node's snapshots → [`Completion::Read`]. Fails with [`PeerError::Missing`] if that is gone.
+    ReadSnapshot { id: SnapshotId, read: Read },
     /// Change a node's database → [`Completion::Committed`], once durable there.
     Commit(Batch),
     /// Store a block on a node's disk, then commit the rows that refer to it → [`Completion::Committed`]. The file is
@@ -175,6 +178,7 @@ impl PeerEffect {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Read(_) => "Read",
+            Self::ReadSnapshot { .. } => "ReadSnapshot",
             Self::Commit(_) => "Commit",
             Self::StoreBlock { .. } => "StoreBlock",
             Self::LoadBlock { .. } => "LoadBlock",
@@ -185,11 +189,13 @@ impl PeerEffect {
 }
 
 /// The name of a snapshot of the metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SnapshotId {
     /// When it was made, by a clock that may have been wrong.
+    #[serde(rename = "t")]
     pub at: Timestamp,
-    /// Daily snapshots have a place and a rotation of their own, and their holds yield to a full disk.
+    /// Daily snapshots have a place and a rotation of their own, and a tight disk deletes the blocks that they hold.
+    #[serde(rename = "d")]
     pub is_daily: bool,
 }
 

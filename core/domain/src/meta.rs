@@ -34,6 +34,7 @@ pub const OWN_SNAPSHOTS: MetaRow<Vec<OwnSnapshot>> = MetaRow::new(MetaKey::OwnSn
 pub const SALVAGED: MetaRow<SalvageRow> = MetaRow::new(MetaKey::Salvaged);
 pub const WITHHELD: MetaRow<bool> = MetaRow::new(MetaKey::Withheld);
 pub const SNAPSHOT_EPOCH: MetaRow<u64> = MetaRow::new(MetaKey::SnapshotEpoch);
+pub const SNAPSHOT_REQUEST: MetaRow<u64> = MetaRow::new(MetaKey::SnapshotRequest);
 pub const WITNESS: MetaRow<Witness> = MetaRow::new(MetaKey::Witness);
 
 pub const HELD_ROWS: MetaRows<FullRow> = MetaRows::new(MetaPrefix::HeldRow);

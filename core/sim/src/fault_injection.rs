@@ -103,6 +103,9 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::RemovedRottenRow
         | PlantedFault::ForgottenCopies
         | PlantedFault::IdleRemedy | PlantedFault::AssumedSurvival | PlantedFault::HiddenFullDisk | PlantedFault::UncheckedChange | PlantedFault::ForgottenRelay | PlantedFault::SilentLoss
+        | PlantedFault::StaleSnapshot
+        | PlantedFault::LateUndo
+        | PlantedFault::ForgedAudience
         | PlantedFault::AlwaysHealthy => {}
     }
 }
@@ -136,6 +139,13 @@ pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Opt
     if let Read::Scan { table: Table::Meta, from, .. } = read
         && hides_holds
         && from == key::SNAPSHOT_PREFIX
+    {
+        return Some(Completion::Read(Ok(Answer::Rows(Vec::new()))));
+    }
+    // Otherwise a tight disk would free the blocks of the endless hold.
+    if let Read::Scan { table: Table::Queue, from, .. } = read
+        && fault == PlantedFault::EndlessHold
+        && *from >= key::queue_from(key::PARKED_FROM)
     {
         return Some(Completion::Read(Ok(Answer::Rows(Vec::new()))));
     }
@@ -358,7 +368,8 @@ pub fn corrupt_counter(disk_image: &DiskImage) -> Result<(), String> {
 /// A number that distinguishes an effect from others, cheaper than a description.
 pub fn hash_effect(effect: &Effect) -> u64 {
     match effect {
-        Effect::At(_, PeerEffect::Read(read)) => match read {
+        Effect::At(_, PeerEffect::Read(read) | PeerEffect::ReadSnapshot { read, .. }) => match read
+        {
             Read::Get(keys) => hash_rows(keys.iter().map(|(_, key)| (&key[..], &[][..]))),
             Read::Object { key, .. } | Read::ObjectDigest(key) => {
                 hash_rows([(&key[..], &[][..])].into_iter())

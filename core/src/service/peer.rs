@@ -108,6 +108,14 @@ async fn handle_request(
             record_sent(cx, wanted, &answer).await?;
             Reply::Answer(answer)
         }
+        // A former holder and a recovering node answer too: an absent row of a snapshot proves nothing anyway.
+        Request::ReadSnapshot { snapshot, read, .. } => {
+            let is_plain = matches!(read, Read::Get(_) | Read::Scan { .. } | Read::List(_));
+            if !is_plain || !read.is_bounded() {
+                return Err(PeerError::Malformed);
+            }
+            Reply::Answer(cx.read_snapshot(at, snapshot, read).await?)
+        }
         Request::Commit { layout, batch, vouched: version, .. } => {
             check_layout(view, layout)?;
             if version.is_some_and(|version| !view.vouches_for(version)) {

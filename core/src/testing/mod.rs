@@ -22,7 +22,7 @@ mod req;
 mod running;
 mod trace;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 pub use acme::TestAuthority;
 pub use admin::AdminResponse;
@@ -73,6 +73,8 @@ pub struct Host {
     pub files: Arc<BlockStore>,
     /// The snapshots of the database, oldest first.
     pub snapshots: Vec<crate::effect::SnapshotId>,
+    /// The rows of each.
+    snapshot_rows: BTreeMap<crate::effect::SnapshotId, MapStore>,
     pub webhook_events: Vec<String>,
     /// The data directories that were taken for new disks.
     pub initialized_disks: Vec<String>,
@@ -109,8 +111,8 @@ pub struct Faults {
     pub webhook: Option<String>,
     /// Why no snapshot can be made, if so.
     pub snapshot: Option<PeerError>,
-    /// A data disk is nearly full.
-    pub lacks_room: bool,
+    /// The lack of room of the disks. Freed bytes lower it for good.
+    pub shortage: crate::node::control::Shortage,
     /// There is no memory to read ahead.
     pub no_spare_memory: bool,
     /// A download pauses after this many bytes of each piece.
@@ -151,6 +153,7 @@ impl Host {
             files: disk::open_files(&disk, false),
             disk,
             snapshots: Vec::new(),
+            snapshot_rows: BTreeMap::new(),
             webhook_events: Vec::new(),
             initialized_disks: Vec::new(),
             now: Now { mono: Instant(0), wall: START },

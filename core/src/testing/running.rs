@@ -217,6 +217,14 @@ impl RunningTask {
             Effect::At(_, PeerEffect::Read(read)) => {
                 Completion::Read(host.answer_read(&read).map_err(PeerError::Store))
             }
+            Effect::At(_, PeerEffect::ReadSnapshot { id, read }) => {
+                Completion::Read(match host.snapshot_rows.get(&id) {
+                    Some(rows) if host.snapshots.contains(&id) => {
+                        read::answer_read(&read, rows).map_err(PeerError::Store)
+                    }
+                    Some(_) | None => Err(PeerError::Missing),
+                })
+            }
             Effect::At(_, PeerEffect::Commit(batch)) => return host.commit(&batch, None),
             Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
                 let pin = host.files.pin(block.hash());
@@ -249,8 +257,14 @@ impl RunningTask {
             Effect::Local(LocalEffect::Snapshot(shot)) => {
                 match shot {
                     SnapshotCommand::List { .. } | SnapshotCommand::Verify { .. } => {}
-                    SnapshotCommand::Take { id, .. } => host.snapshots.push(id),
-                    SnapshotCommand::Remove { id } => host.snapshots.retain(|other| *other != id),
+                    SnapshotCommand::Take { id, .. } => {
+                        host.snapshots.push(id);
+                        host.snapshot_rows.insert(id, host.store.clone());
+                    }
+                    SnapshotCommand::Remove { id } => {
+                        host.snapshots.retain(|other| *other != id);
+                        host.snapshot_rows.remove(&id);
+                    }
                 }
                 let listed = host.snapshots.iter().filter(|id| id.is_daily == shot.is_daily());
                 Completion::Snapshots(Ok(listed.copied().collect()))

@@ -10,6 +10,9 @@ use crate::{
 pub(super) fn describe(effect: &Effect) -> String {
     match effect {
         Effect::At(_, PeerEffect::Read(read)) => format!("Read {}", describe_read(read)),
+        Effect::At(_, PeerEffect::ReadSnapshot { read, .. }) => {
+            format!("ReadSnapshot {}", describe_read(read))
+        }
         Effect::At(_, PeerEffect::Commit(batch)) => format!("Commit{}", describe_batch(batch)),
         Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
             format!("StoreBlock {} B{}", block.len(), describe_batch(then))

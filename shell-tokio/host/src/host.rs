@@ -55,6 +55,8 @@ pub struct Host<R: Runtime> {
     /// The same for objects that are read from the disk. Separate, so that they do not wait for scans.
     pub lookup_permits: Arc<Semaphore>,
     pub snapshots: Arc<Snapshots>,
+    /// Bounds the reads of snapshots, so that a hung disk takes no more threads.
+    pub snapshot_permits: Arc<Semaphore>,
     pub(crate) disk_initializer: Arc<DiskInitializer>,
     pub history: Arc<HistoryFiles>,
     /// The node's state machine. Locked for one step at a time, never across a wait.
@@ -139,6 +141,12 @@ impl<R: Runtime> Host<R> {
         }
         match effect {
             PeerEffect::Read(read) => Completion::Read(self.read(read).await),
+            PeerEffect::ReadSnapshot { id, read } => {
+                let snapshots = Arc::clone(&self.snapshots);
+                let work = move || snapshots.read(id, &read);
+                let done = run_with_permit(&self.runtime, &self.snapshot_permits, work).await;
+                Completion::Read(done.and_then(|answer| answer))
+            }
             PeerEffect::Commit(batch) => {
                 let is_replicated = batch.is_replicated();
                 let outcome = self.writer.commit(batch, None).await;

@@ -112,6 +112,7 @@ pub fn start_host<R: Runtime>(
         detached_permits: Arc::new(Semaphore::new(DETACHED_EFFECTS_MAX)),
         scan_permits: Arc::new(Semaphore::new(bounds.scans)),
         lookup_permits: Arc::new(Semaphore::new(bounds.scans)),
+        snapshot_permits: Arc::new(Semaphore::new(crate::db::snapshot_reader::READS_MAX)),
         snapshots,
         disk_initializer: Arc::new(new_disk::DiskInitializer::new(store_dir, setup)),
         history,

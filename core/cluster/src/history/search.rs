@@ -1,6 +1,6 @@
 //! Finds the newest matching entries, in bounded memory. The host feeds the lines.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::{id::BucketId, time::Timestamp};
 
@@ -8,6 +8,18 @@ use super::{EntryKind, GAP_OPERATION, Section, push_escaped};
 
 /// The lines of one result. Also as JSON with escapes, they fit into a message between nodes.
 const RESULT_BYTES_MAX: usize = 512 << 10;
+
+/// The longest pause within a group of entries.
+pub const GROUP_PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The Admin call whose pages form groups, as deletions do.
+const UNDO_OPERATION: &str = "UndoDeletions";
+
+/// Whether an entry joins the others of its kind, bucket and actor in a group.
+pub fn is_groupable(kind: &str, operation: &str, has_failed: bool) -> bool {
+    let is_repeated = kind == EntryKind::Deletion.name() || operation == UNDO_OPERATION;
+    is_repeated && !has_failed && operation != GAP_OPERATION
+}
 
 /// An entry must meet all conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +38,8 @@ pub struct Filter {
     /// At the time `until`, only entries with a lesser [`Entry::number`] match.
     pub before_number: Option<u64>,
     pub limit: usize,
+    /// Whether one entry stands for a whole group: see [`is_groupable`].
+    pub is_grouped: bool,
 }
 
 /// A decoded entry. Unknown texts are empty.
@@ -45,6 +59,10 @@ pub struct Entry<T = String> {
     pub key: T,
     pub failure: T,
     pub detail: T,
+    /// The number of entries in its group, of which it is the last.
+    pub count: u64,
+    /// The time of the first of them.
+    pub first_at: Timestamp,
 }
 
 fn parse_line<'a, T>(
@@ -54,9 +72,12 @@ fn parse_line<'a, T>(
     decode: fn(&'a str) -> T,
 ) -> Option<Entry<T>> {
     let mut fields = line.split('\t');
+    let at = Timestamp(fields.next()?.parse().ok()?);
     let entry = Entry {
         section,
-        at: Timestamp(fields.next()?.parse().ok()?),
+        at,
+        count: 1,
+        first_at: at,
         number,
         request: decode(fields.next()?),
         bucket_id: BucketId::from_hex(fields.next()?),
@@ -88,14 +109,30 @@ pub struct SearchResult {
     pub damaged_lines: u64,
 }
 
+/// The time and the number of an entry.
+type Place = (Timestamp, u64);
+
+/// The section, the bucket and the ID of the actor.
+type GroupKey = (Section, Option<BucketId>, String);
+
+/// A matching line, or the last one of a group.
+struct Match {
+    section: Section,
+    line: String,
+    count: u64,
+    first_at: Timestamp,
+    group: Option<GroupKey>,
+}
+
 pub struct Search {
     /// Its texts are escaped, so that lines need no decoding.
     filter: Filter,
-    /// By time and number.
-    found: BTreeMap<(Timestamp, u64), (Section, String)>,
+    found: BTreeMap<Place, Match>,
+    /// The latest group of each key, while it is in `found`.
+    groups: BTreeMap<GroupKey, Place>,
     found_bytes: usize,
     /// The newest match that found no room.
-    omitted: Option<(Timestamp, u64)>,
+    omitted: Option<Place>,
     /// The latest number in each section. Each has its own range, so that new entries renumber no others.
     numbers: BTreeMap<Section, u64>,
     result: SearchResult,
@@ -108,8 +145,15 @@ impl Search {
             let plain = std::mem::take(text);
             push_escaped(text, &plain);
         }
-        let (found, result) = Default::default();
-        Self { filter, found, found_bytes: 0, omitted: None, numbers: BTreeMap::new(), result }
+        Self {
+            filter,
+            found: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            found_bytes: 0,
+            omitted: None,
+            numbers: BTreeMap::new(),
+            result: SearchResult::default(),
+        }
     }
 
     pub fn needs_section(&self, section: Section) -> bool {
@@ -134,14 +178,47 @@ impl Search {
         if Some(place) < self.omitted || !self.matches_entry(&entry) {
             return;
         }
-        self.found.insert(place, (section, line.to_owned()));
-        self.found_bytes += line.len();
-        while (self.found.len() > self.filter.limit || self.found_bytes > RESULT_BYTES_MAX)
-            && let Some((place, (_, line))) = self.found.pop_first()
+        let mut found =
+            Match { section, line: line.to_owned(), count: 1, first_at: entry.at, group: None };
+        let has_failed = !entry.failure.is_empty();
+        if self.filter.is_grouped && is_groupable(section.kind.name(), entry.operation, has_failed)
         {
-            self.found_bytes -= line.len();
-            self.omitted = Some(place);
+            found.group = Some((section, entry.bucket_id, entry.actor_id.to_owned()));
         }
+        let (place, found) = self.join_group(place, found);
+        if let Some(group) = &found.group {
+            self.groups.insert(group.clone(), place);
+        }
+        self.found_bytes += found.line.len();
+        self.found.insert(place, found);
+        while (self.found.len() > self.filter.limit || self.found_bytes > RESULT_BYTES_MAX)
+            && let Some((place, evicted)) = self.found.pop_first()
+        {
+            self.found_bytes -= evicted.line.len();
+            self.omitted = Some(place);
+            if let Some(group) = evicted.group
+                && self.groups.get(&group) == Some(&place)
+            {
+                self.groups.remove(&group);
+            }
+        }
+    }
+
+    /// Takes the group that a new match continues out of `found`, and returns both as one.
+    fn join_group(&mut self, place: Place, new: Match) -> (Place, Match) {
+        let last = new.group.as_ref().and_then(|group| self.groups.get(group));
+        let Some(&last_place) = last else { return (place, new) };
+        // Concurrent requests write their entries slightly out of order.
+        let pause = Duration::from_millis(place.0.0.abs_diff(last_place.0.0));
+        if pause > GROUP_PAUSE_MAX {
+            return (place, new);
+        }
+        let Some(last) = self.found.remove(&last_place) else { return (place, new) };
+        self.found_bytes -= last.line.len();
+        let count = last.count + 1;
+        let first_at = last.first_at.min(new.first_at);
+        let newest = if place > last_place { new } else { last };
+        (place.max(last_place), Match { count, first_at, ..newest })
     }
 
     fn matches_entry(&self, entry: &Entry<&str>) -> bool {
@@ -159,8 +236,9 @@ impl Search {
 
     pub fn finish(mut self) -> SearchResult {
         self.result.beginnings.retain(|_, at| Some(*at) >= self.filter.since);
-        let decode = |((_, number), (section, line)): (_, (_, String))| {
-            parse_line(section, number, &line, unescape_field)
+        let decode = |((_, number), found): (Place, Match)| {
+            let entry = parse_line(found.section, number, &found.line, unescape_field)?;
+            Some(Entry { count: found.count, first_at: found.first_at, ..entry })
         };
         let entries = self.found.into_iter().filter_map(decode).collect();
         SearchResult { entries, has_more: self.omitted.is_some(), ..self.result }

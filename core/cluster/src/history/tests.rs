@@ -61,3 +61,15 @@ fn a_large_body_may_take_longer() {
     let slow = cases.map(|(millis, bytes)| is_slow(Duration::from_millis(millis), bytes));
     assert_eq!(slow, [false, true, false, true]);
 }
+
+#[test]
+fn a_grouped_search_joins_deletions_until_a_pause() {
+    let pause = 300_001;
+    let times = [10, 30, 20, 40, 40 + pause, 50 + pause];
+    let text = times.map(|at| encode_line(at, &at.to_string())).concat();
+    let found = search_text(&text, Filter { is_grouped: true, ..Filter::default() });
+    let groups: Vec<_> =
+        found.entries.iter().map(|it| (it.first_at.0, it.at.0, it.count)).collect();
+    assert_eq!(groups, [(10, 40, 4), (40 + pause, 50 + pause, 2)]);
+    assert_eq!((found.entries[0].key.as_str(), found.has_more), ("40", false));
+}

@@ -25,7 +25,7 @@ use mews_wire::{Message, Priority, RequestTimeout};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    effect::{Completion, PeerEffect, PeerError},
+    effect::{Completion, PeerEffect, PeerError, SnapshotId},
     node::{Meeting, gossip::Gossip},
     trust::{JoinRequest, Welcome},
     view::Ring,
@@ -66,6 +66,17 @@ pub enum Request {
         /// knows. 0 if there is none.
         #[serde(rename = "v", default)]
         vouched: u64,
+        #[serde(rename = "r")]
+        read: Read,
+        /// The client's request that caused this one, if any.
+        #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
+        request: Option<RequestId>,
+    },
+    /// [`PeerEffect::ReadSnapshot`].
+    #[serde(rename = "n")]
+    ReadSnapshot {
+        #[serde(rename = "s")]
+        snapshot: SnapshotId,
         #[serde(rename = "r")]
         read: Read,
         /// The client's request that caused this one, if any.
@@ -146,6 +157,7 @@ impl Request {
     pub fn request_id(&self) -> Option<RequestId> {
         match self {
             Self::Read { request, .. }
+            | Self::ReadSnapshot { request, .. }
             | Self::Commit { request, .. }
             | Self::StoreBlock { request, .. }
             | Self::LoadBlock { request, .. }
@@ -159,6 +171,7 @@ impl Request {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Read { .. } => "Read",
+            Self::ReadSnapshot { .. } => "ReadSnapshot",
             Self::Commit { .. } => "Commit",
             Self::StoreBlock { .. } => "StoreBlock",
             Self::LoadBlock { .. } => "LoadBlock",
@@ -305,6 +318,10 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
             let request = Request::Read { layout, vouched, read, request: id };
             (request, Bytes::new(), urgent, ExpectedReply::Read)
         }
+        PeerEffect::ReadSnapshot { id: snapshot, read } => {
+            let request = Request::ReadSnapshot { snapshot, read, request: id };
+            (request, Bytes::new(), urgent, ExpectedReply::Read)
+        }
         PeerEffect::Commit(batch) => {
             let claims = batch.ops.iter().any(|op| matches!(op, Op::Claim { .. }));
             let vouched = claims.then_some(vouched);
@@ -333,7 +350,10 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
     // The promises of conditional writes expire, so these keep the fixed timeout.
     let may_stretch = matches!(
         request,
-        Request::Read { .. } | Request::Holds { .. } | Request::Commit { vouched: None, .. }
+        Request::Read { .. }
+            | Request::ReadSnapshot { .. }
+            | Request::Holds { .. }
+            | Request::Commit { vouched: None, .. }
     );
     let timeout = if blocks {
         RequestTimeout::Idle(BLOCK_STALL_TIMEOUT)

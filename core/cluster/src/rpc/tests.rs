@@ -105,6 +105,14 @@ fn sample_requests() -> BTreeMap<&'static str, Request> {
                 is_forwarded: true,
             }),
         ),
+        (
+            "request snapshot",
+            Request::ReadSnapshot {
+                snapshot: SnapshotId { at: Timestamp(7), is_daily: true },
+                read: Read::Get(vec![(Table::Bucket, vec![1; 16])]),
+                request: None,
+            },
+        ),
         ("request probe", Request::Probe(9000)),
         ("request holds", Request::Holds { blocks: vec![HASH], request: None }),
         ("request gossip", Request::Gossip(Box::new(sample_gossip()))),

@@ -151,6 +151,16 @@ impl Cx {
         self.issue(Effect::At(at, PeerEffect::Read(read)))
     }
 
+    /// See [`PeerEffect::ReadSnapshot`].
+    pub fn read_snapshot(
+        &self,
+        at: NodeId,
+        id: SnapshotId,
+        read: Read,
+    ) -> Wait<Result<Answer, PeerError>> {
+        self.issue(Effect::At(at, PeerEffect::ReadSnapshot { id, read }))
+    }
+
     /// See [`PeerEffect::Commit`].
     pub fn commit(&self, at: NodeId, batch: Batch) -> Wait<Result<Outcome, PeerError>> {
         self.note_progress(ChangeProgress::Sent);

@@ -32,7 +32,7 @@ use crate::{
 impl Host {
     pub(super) fn perform_effect(&mut self, world: &mut World, task: u64, id: EffectId) {
         let given = self.process().pending_effects.remove(&(task, id));
-        let Some((effect, origin)) = given else { return };
+        let Some((mut effect, origin)) = given else { return };
         world.stats.effects += 1;
         if let Effect::At(
             _,
@@ -47,6 +47,10 @@ impl Host {
             format!("host {} task {task} effect {}: {what}", self.number, id.0)
         });
         let name = self.find_task(task).map_or("", |running| running.task.name());
+        if let Some(fault) = self.options.fault {
+            let snapshots = self.list_snapshots();
+            crate::undo_faults::corrupt_effect(fault, name, self.node, &snapshots, &mut effect);
+        }
         let forged = self
             .options
             .fault
@@ -64,6 +68,9 @@ impl Host {
             }
             Effect::At(_, PeerEffect::Read(plan)) => {
                 Completion::Read(self.read(world, &plan).map_err(PeerError::Store))
+            }
+            Effect::At(_, PeerEffect::ReadSnapshot { id, read }) => {
+                Completion::Read(self.read_snapshot(id, &read))
             }
             Effect::At(_, PeerEffect::Commit(_)) if self.skips_repair(task) => applied_completion(),
             Effect::At(_, PeerEffect::Commit(batch)) => {

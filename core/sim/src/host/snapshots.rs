@@ -6,7 +6,7 @@ use mews_core::{
     block::disk::Disk,
     effect::{PeerError, SnapshotCommand, SnapshotId},
     job::snapshot,
-    store::{Batch, DAMAGED_COUNT_KEY, Op, Table, copy},
+    store::{Answer, Batch, DAMAGED_COUNT_KEY, Op, Read, Table, copy, read::answer_read},
     task::Task,
     time::Timestamp,
 };
@@ -30,6 +30,11 @@ impl HostOptions {
     }
 }
 
+/// As in the daemons, the daily snapshot is in a data directory, and the others are beside the database.
+fn choose_dir(is_daily: bool) -> &'static str {
+    if is_daily { "data" } else { METADATA_DIR }
+}
+
 impl Host {
     /// A task that takes a snapshot now, as the operator or the next day would. `None` while the host is off.
     pub(crate) fn create_snapshot_task(&self, is_daily: bool, rng: &mut Rng) -> Option<Task> {
@@ -43,16 +48,36 @@ impl Host {
         self.snapshots.keys().copied().collect()
     }
 
-    /// As in the daemons, the daily snapshot is in a data directory, and the others are beside the database.
+    fn is_dir_faulty(&mut self, dir: &str) -> bool {
+        self.process().left_out.contains_key(dir) || self.disk.find_dir_fault(dir).is_some()
+    }
+
+    pub(super) fn read_snapshot(
+        &mut self,
+        id: SnapshotId,
+        read: &Read,
+    ) -> Result<Answer, PeerError> {
+        let dir = choose_dir(id.is_daily);
+        if self.is_dir_faulty(dir) {
+            return Err(PeerError::Disk(format!("{dir} does not work")));
+        }
+        let snapshot = self.snapshots.get(&id).ok_or(PeerError::Missing)?;
+        match snapshot.peek(|rows| answer_read(read, rows)) {
+            Some(answer) => answer.map_err(PeerError::Store),
+            None => snapshot
+                .read_copy(self.deletion_delays(), |rows| answer_read(read, rows))
+                .map_err(PeerError::Disk),
+        }
+    }
+
     pub(super) fn perform_snapshot(
         &mut self,
         world: &mut World,
         command: SnapshotCommand,
     ) -> Result<Vec<SnapshotId>, PeerError> {
         let is_daily = command.is_daily();
-        let dir = if is_daily { "data" } else { METADATA_DIR };
-        let is_left_out = self.process().left_out.contains_key(dir);
-        if is_left_out || self.disk.find_dir_fault(dir).is_some() {
+        let dir = choose_dir(is_daily);
+        if self.is_dir_faulty(dir) {
             return match command {
                 SnapshotCommand::List { .. } => Ok(Vec::new()),
                 SnapshotCommand::Take { .. }

@@ -21,13 +21,14 @@ use mews_core::{
     effect::{PeerError, SnapshotCommand, SnapshotId},
     id::Hash,
     store::{
-        copy,
+        self, Answer, copy,
         redb::{Db, OpenError},
     },
     time::Timestamp,
 };
 use redb::backends::FileBackend;
 
+use super::snapshot_reader::SnapshotReader;
 use crate::{
     disk::{self, if_found},
     start::store_dir::startup_error,
@@ -56,6 +57,7 @@ pub struct Snapshots {
     request_locks: [Mutex<()>; 2],
     /// The database records its changes for one copy at a time.
     copy_lock: Mutex<()>,
+    reader: SnapshotReader,
 }
 
 impl Snapshots {
@@ -80,6 +82,7 @@ impl Snapshots {
             database: meta.join(plan::DATABASE),
             request_locks: Default::default(),
             copy_lock: Mutex::new(()),
+            reader: SnapshotReader::default(),
         }
     }
 
@@ -100,6 +103,7 @@ impl Snapshots {
             }
             SnapshotCommand::Verify { id, rest } => self.verify_snapshot(db, id, rest)?,
             SnapshotCommand::Remove { id } => {
+                self.reader.close(id);
                 for dir in self.select_dirs(is_daily) {
                     let path = dir.join(snapshots::format_name(id));
                     if path.exists() {
@@ -112,6 +116,21 @@ impl Snapshots {
         let paths = list_paths(self.select_dirs(is_daily));
         let ids = paths.iter().filter_map(|path| snapshots::parse_name(to_file_name(path)));
         Ok(ids.filter(|id| id.is_daily == is_daily).collect())
+    }
+
+    /// Performs a [`PeerEffect::ReadSnapshot`](mews_core::effect::PeerEffect::ReadSnapshot). Blocks.
+    pub fn read(&self, id: SnapshotId, read: &store::Read) -> Result<Answer, PeerError> {
+        self.reader.read(id, read, || Some(self.find_folder(id)?.join(plan::DATABASE)))
+    }
+
+    /// Closes the files of snapshots that nobody has read for a while.
+    pub fn close_idle(&self) {
+        self.reader.close_idle();
+    }
+
+    fn find_folder(&self, id: SnapshotId) -> Option<PathBuf> {
+        let name = snapshots::format_name(id);
+        self.select_dirs(id.is_daily).iter().map(|dir| dir.join(&name)).find(|path| path.exists())
     }
 
     fn select_dirs(&self, is_daily: bool) -> &[PathBuf] {
@@ -198,8 +217,7 @@ impl Snapshots {
     /// See [`SnapshotCommand::Verify`].
     fn verify_snapshot(&self, db: &Db, id: SnapshotId, pause_factor: u32) -> Result<(), PeerError> {
         let name = snapshots::format_name(id);
-        let mut paths = self.select_dirs(id.is_daily).iter().map(|dir| dir.join(&name));
-        let path = paths.find(|path| path.exists());
+        let path = self.find_folder(id);
         let path = path.ok_or_else(|| PeerError::Disk(format!("{name} is missing")))?;
         let failed = |error: io::Error| disk_error(&path, &error);
         let stored = fs::read(path.join(CHECKSUM_FILE)).map_err(failed)?;

@@ -94,12 +94,14 @@ impl DiskMonitor {
         }
         let monitor = Arc::clone(&self);
         let clock = host.clock;
+        let snapshots = Arc::clone(&host.snapshots);
         let mut next_page_scan = Instant::now();
         self.measure_metadata(clock.now().wall);
         repeat("space", CHECK_INTERVAL, move || {
             adjust_ballast(Path::new(&monitor.meta));
             monitor.measure_metadata(clock.now().wall);
             monitor.measure_free_pages(&mut next_page_scan);
+            snapshots.close_idle();
         })?;
         let db = Arc::clone(&self.db);
         repeat("parked-blocks", CHECK_INTERVAL, move || {

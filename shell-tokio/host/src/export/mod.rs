@@ -2,7 +2,6 @@
 
 mod nodes;
 pub(crate) mod origin;
-mod overlay;
 mod source;
 mod target;
 

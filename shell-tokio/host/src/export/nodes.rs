@@ -26,21 +26,18 @@ use mews_core::{
     },
     id::Hash,
     placement::lineage::Lineage,
-    store::{
-        apply::DeletionDelays,
-        redb::{Db, OpenError},
-    },
+    store::redb::Db,
     text,
     time::Timestamp,
     trust::KeyringFile,
-    view::{Config, EncryptionKey},
+    view::EncryptionKey,
 };
 use rustix::{
     fs::{FlockOperation, Mode, OFlags},
     io::Errno,
 };
 
-use super::overlay::Overlay;
+use crate::db::snapshot_reader::open_unchanged;
 use crate::{
     clock::read_wall_clock,
     db::snapshots::Snapshots,
@@ -355,22 +352,8 @@ pub(super) fn open_database(path: &Path) -> Result<(&'static Db, Timestamp), Str
     let failed = |error: io::Error| format!("cannot read {}: {error}", path.display());
     let file = open_read_only(path).map_err(failed)?;
     let metadata = file.metadata().map_err(failed)?;
-    // redb would create a new database in it.
-    if metadata.len() == 0 {
-        return Err(format!("{} is empty", path.display()));
-    }
     let age = metadata.modified().map_err(failed)?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    // They only date queued work, which never runs here.
-    let Config { block_delay, tombstone_delay, .. } = Config::default();
-    let delays = DeletionDelays { block: block_delay, tombstone: tombstone_delay };
-    let db =
-        Db::open(Overlay::new(file).map_err(failed)?, CACHE_BYTES, delays).map_err(|error| {
-            // The usual advice for damage is about a start.
-            if let OpenError::Damaged(reason) = &error {
-                return format!("the database is damaged ({reason})");
-            }
-            error.to_string()
-        })?;
+    let db = open_unchanged(file, path, CACHE_BYTES)?;
     // It is never closed, because that commits once more, which panics after damage.
     Ok((Box::leak(Box::new(db)), Timestamp(0).after(age)))
 }

@@ -1,0 +1,78 @@
+//! Which snapshots an undo may read, and the request for a snapshot before an undo overwrites objects.
+//!
+//! An undo reads only snapshots whose hold lasts. The blocks of any other may be gone, and its objects were deleted longer
+//! ago than the operator wants to keep them.
+
+use mews_base::{sort, time::Timestamp};
+use mews_cluster::{
+    effect::{PeerError, SnapshotId},
+    node::control,
+    task::Cx,
+};
+use mews_domain::meta;
+
+use super::{
+    can_serve_request,
+    hold::{self, StoredHold},
+    own,
+};
+use crate::Job;
+
+/// A complete snapshot of this database whose hold lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldSnapshot {
+    pub id: SnapshotId,
+    /// Its first epoch. Later snapshots have greater numbers, whatever the clock says.
+    pub number: u64,
+    /// When the database was last in this state. A day without a change renews a snapshot, but not its name.
+    pub dated: Timestamp,
+    /// 0 during a layout change, and for an explicit snapshot.
+    pub layout_version: u64,
+    pub has_all_partitions: bool,
+}
+
+/// The snapshots for an undo, oldest first, and whether a [`request`] is open. Also pauses the yield of held blocks.
+pub async fn list_held(cx: &Cx) -> Result<(Vec<HeldSnapshot>, bool), PeerError> {
+    cx.ask(control::ReportUndo).await;
+    // Before the snapshots: once the request is gone, its snapshot is in the list, unless it has failed.
+    let is_requested = meta::SNAPSHOT_REQUEST.exists(cx).await?;
+    let (own, _) = own::load_own(cx).await?;
+    let mut held = Vec::new();
+    for hold in hold::list_holds(cx).await? {
+        let id = SnapshotId { at: hold.at, is_daily: hold.row.daily.is_some() };
+        let is_complete = own.iter().any(|own| own::to_id(own) == id && own.is_complete);
+        if is_complete && is_lasting(cx, &hold) {
+            held.push(HeldSnapshot {
+                id,
+                number: hold.row.first_epoch,
+                dated: id.at.max(hold.row.since),
+                layout_version: hold.daily().layout_version,
+                has_all_partitions: hold.daily().has_all_partitions,
+            });
+        }
+    }
+    sort::by_key(&mut held, |snapshot| snapshot.number);
+    Ok((held, is_requested))
+}
+
+/// The row of a daily hold is removed at its end. That of an explicit one stays as long as its snapshot.
+fn is_lasting(cx: &Cx, hold: &StoredHold) -> bool {
+    let view = cx.view();
+    let duration = view.config.tuning.snapshot_hold;
+    if duration.is_zero() || hold.has_ended() {
+        return false;
+    }
+    hold.row.daily.is_some() || !view.has_reached(hold.row.since.after(duration), cx.now())
+}
+
+/// Asks the job `snapshot` for a daily snapshot now. That gets a greater [number](HeldSnapshot::number) than the answer.
+/// `None`, and no request, if this node makes no daily snapshots now, or they hold nothing.
+pub async fn request(cx: &Cx) -> Result<Option<u64>, PeerError> {
+    if !can_serve_request(cx.view()) {
+        return Ok(None);
+    }
+    let epoch = hold::read_epoch(cx).await?;
+    meta::SNAPSHOT_REQUEST.save(cx, &epoch).await?;
+    cx.ask(control::StartJob(Job::Snapshot)).await;
+    Ok(Some(epoch))
+}
