@@ -18,7 +18,7 @@ use crate::{
     query::AdminQuery,
     record_pages, recovery, remedy, share, space, ticket, token,
     typed_call::{Answer, ServedCall},
-    upload,
+    undo, upload,
 };
 
 /// The inputs of a call about the cluster.
@@ -190,6 +190,9 @@ pub(super) async fn dispatch_call(
         }
         ClusterCall::CleanupIncompleteUploads(call) => {
             call.encode(upload::abort_incomplete(cx, call.parse(body)?).await?)
+        }
+        ClusterCall::UndoDeletions(call) => {
+            call.encode(undo::run_page(cx, &request.principal, call.parse(body)?).await?)
         }
         ClusterCall::InspectObject(call) => call.encode(
             inspect::inspect_object(cx, query.require("bucketId")?, query.require("key")?).await?,

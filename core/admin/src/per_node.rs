@@ -17,7 +17,7 @@ use crate::{
     error::AdminError,
     history, invitation, join, kept, metrics_series,
     typed_call::{NodeAnswer, ServedCall},
-    usage, warning, worker,
+    undo, usage, warning, worker,
 };
 
 /// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
@@ -150,6 +150,8 @@ pub(super) async fn run_locally(
             call.encode_own(worker::set_variable(cx, call.parse(body)?).await?)
         }
         NodeCall::CreateMetadataSnapshot(call) => call.encode_own(worker::take_snapshot(cx).await?),
+        NodeCall::ListSnapshots(call) => call.encode_own(undo::list_own_snapshots(cx).await?),
+        NodeCall::RequestSnapshot(call) => call.encode_own(undo::request_own_snapshot(cx).await?),
         NodeCall::ConfirmNodeWarning(call) => {
             call.encode_own(warning::confirm_warning(cx, call.parse(body)?).await?)
         }

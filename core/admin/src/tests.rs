@@ -27,6 +27,8 @@ mod remedies;
 mod revocation;
 mod safety;
 mod sessions;
+mod undo;
+mod undo_buckets;
 mod uploads;
 mod websites;
 
@@ -181,7 +183,7 @@ fn single_node_status_has_the_expected_json() {
         "nodes": [only_node],
         "jobs": [],
         "backups": [],
-        "undo": { "since": null, "nodes": [], "nearlyFullNodes": [] },
+        "undo": { "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true },
         "wantedCopies": 1, "goneNodes": [],
         "problems": [], "acceptedProblems": [],
         "advice": [

@@ -30,6 +30,7 @@ pub mod recent_cache;
 pub mod request_log;
 pub mod setting;
 pub mod site;
+pub mod undo;
 pub mod upload;
 pub mod version;
 pub mod website;

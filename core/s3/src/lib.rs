@@ -35,6 +35,7 @@ pub(crate) mod sse;
 pub mod task;
 #[cfg(test)]
 mod tests;
+pub mod undo;
 mod unsupported_settings;
 pub mod web;
 pub mod xml;

@@ -46,7 +46,7 @@ pub struct GetClusterStatusResponse {
     pub accepted_problems: Vec<ProblemResp>,
 }
 
-/// How far back `mewsd export --at` can undo a deletion.
+/// How far back a deletion can be undone.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -58,6 +58,9 @@ pub struct UndoResp {
     pub nodes: Vec<String>,
     /// The IDs of the nodes that give up deleted data early, because a disk is nearly full.
     pub nearly_full_nodes: Vec<String>,
+    /// All nodes support `UndoDeletions`. Otherwise, only `mewsd export --at` brings objects back.
+    #[serde(default)]
+    pub is_available: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -27,6 +27,10 @@ pub struct ListHistoryRequest {
     /// The most entries; by default 100.
     #[cfg_attr(test, schemars(range(min = 1, max = ListHistoryRequest::LIMIT_MAX)))]
     pub limit: Option<u32>,
+    /// Join the deletions of one actor in one bucket, and the pages of an undo, unless five minutes lie between them. Not with `before`.
+    // Nodes before 0.6.0 refuse the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub group: bool,
 }
 
 impl ListHistoryRequest {
@@ -78,4 +82,11 @@ pub struct HistoryEntry {
     pub failure: Option<String>,
     /// For people: the version, the parameters, or where the time was spent.
     pub detail: Option<String>,
+    /// The number of entries that `group` has joined. The other fields are those of the last one. Absent for a single entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// The time of the first of these entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub first_time: Option<String>,
 }

@@ -18,6 +18,7 @@ mod record;
 mod remedy;
 mod request;
 mod trust;
+mod undo;
 mod words;
 
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     alert::*, backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*,
     key::*, layout::*, lenient::read_answer, node::*, record::*, remedy::*, request::*, trust::*,
-    words::*,
+    undo::*, words::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

@@ -174,6 +174,37 @@ words! {
         Unknown = "unknown",
     }
 
+    UndoTargetState {
+        /// The bucket from which the objects were deleted.
+        Same = "same",
+        /// Another bucket that exists. Nothing in it is replaced.
+        Existing = "other",
+        /// The undo creates the bucket, or an interrupted undo has.
+        New = "new",
+    }
+
+    /// Why an undo leaves an object out.
+    OmissionReason {
+        /// No snapshot has the object.
+        TooNew = "too-new",
+        /// The object would get new readers.
+        Exposed = "exposed",
+        /// No node has its data any more.
+        Lost = "lost",
+        /// Its metadata is damaged.
+        Damaged = "damaged",
+        /// The node lacks its encryption key.
+        MissingKey = "missing-key",
+        /// A client has written the key meanwhile.
+        Changed = "changed",
+        /// The object would replace another one.
+        Occupied = "occupied",
+        /// The target refuses the write, such as for a quota.
+        Refused = "refused",
+        /// Nodes did not answer. Repeat the undo.
+        Unavailable = "unavailable",
+    }
+
     /// The `code` of an error. Some calls pass on other codes of the S3 API.
     ErrorCode {
         AccessDenied = "AccessDenied",
@@ -226,6 +257,12 @@ words! {
         NoAddress = "NoAddress",
         /// The node to remove is down, and the request does not say that it is destroyed.
         NodeDown = "NodeDown",
+        /// No snapshot that keeps deleted data has the bucket of an undo.
+        NoSnapshot = "NoSnapshot",
+        /// Another bucket has the name of the deleted one, so an undo needs `to`.
+        NameTaken = "NameTaken",
+        /// The nodes could not make the snapshots that an undo needs to overwrite objects.
+        SnapshotFailed = "SnapshotFailed",
     }
 }
 

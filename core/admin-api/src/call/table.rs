@@ -155,6 +155,11 @@ calls! {
     /// Create a snapshot of the metadata database.
     CreateMetadataSnapshot() => LocalCreateMetadataSnapshotResponse:
         "Node", Post ("node"), Creates("history"), ANY;
+    /// List the snapshots of a node that keep deleted data. Not in Garage.
+    ListSnapshots() => LocalListSnapshotsResponse: "Node", Get ("node"), Reads, Level(6);
+    /// Make a daily snapshot now, in the background. Not in Garage.
+    RequestSnapshot() => LocalRequestSnapshotResponse:
+        "Node", Post ("node"), Changes("history"), Level(6);
     /// Confirm the clock of a node, its known loss, or the deletion of the rows that it holds back. Not in Garage.
     ConfirmNodeWarning(Confirmation) => LocalConfirmNodeWarningResponse:
         "Node", Post ("node"), Changes("status"), Level(3);
@@ -241,6 +246,9 @@ calls! {
     /// Abort incomplete multipart uploads.
     CleanupIncompleteUploads(CleanupRequest) -> CleanupIncompleteUploadsResponse:
         "Bucket", Post, Changes("bucket info BUCKET"), ANY;
+    /// Bring back a page of the deleted objects of a bucket, from the snapshots of all nodes. Not in Garage.
+    UndoDeletions(UndoRequest) -> UndoPage:
+        "Bucket", Post, Changes("bucket info BUCKET"), Level(6);
     /// Get the versions and blocks of an object.
     InspectObject() -> InspectObjectResponse: "Bucket", Get ("bucketId", "key"), Reads, ANY;
     /// Create a ticket that allows to read one object for ten minutes, for URLs below `/s3/`. Not in Garage.

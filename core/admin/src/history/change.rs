@@ -33,8 +33,8 @@ use crate::{
 /// Fields and parameters whose texts are no secret in any call.
 const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes choice domain errorDocument expiration \
      format globalAlias id indexDocument localAlias lostNodes members name node nodes path prefix \
-     prefixes primaryZone problem repairType scope scrub tags versionId versioning warning zone \
-     zoneRedundancy";
+     prefixes primaryZone problem repairType scope scrub since tags to versionId versioning \
+     warning zone zoneRedundancy";
 
 /// Names the token in the request's entries and log lines.
 pub(crate) fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
@@ -122,6 +122,8 @@ impl PendingChange {
             for name in ["id", "accessKeyId"] {
                 describe_value(call, name, &answer[name], &mut details);
             }
+        } else if call == Call::UndoDeletions {
+            describe_value(call, "restored", &answer["restored"]["objects"], &mut details);
         }
         let kind = EntryKind::Change;
         let operation = call.name();

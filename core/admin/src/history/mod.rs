@@ -1,6 +1,7 @@
 //! Lists the [history](mews_cluster::history) of one node, or of all.
 
 pub(super) mod change;
+mod group;
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -12,6 +13,7 @@ use mews_admin_api::{
 use mews_base::{
     date,
     id::{BucketId, NodeId},
+    level::Feature,
     time::Timestamp,
 };
 use mews_cluster::{
@@ -50,7 +52,7 @@ fn parse_cursor(cursor: &str, own: NodeId) -> Option<(Timestamp, u64)> {
 }
 
 fn parse_filter(request: Option<ListHistoryRequest>, own: NodeId) -> Result<Filter, AdminError> {
-    let ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit } =
+    let ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit, group } =
         request.unwrap_or_default();
     let parse_kind = |name: String| {
         EntryKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
@@ -68,6 +70,9 @@ fn parse_filter(request: Option<ListHistoryRequest>, own: NodeId) -> Result<Filt
     if !(1..=max).contains(&limit) {
         return Err(AdminError::invalid(format!("`limit` must be from 1 to {max}")));
     }
+    if group && before.is_some() {
+        return Err(AdminError::invalid("`group` and `before` are mutually exclusive"));
+    }
     let invalid = || AdminError::invalid("invalid `before`; use the cursor of an entry");
     let before = before.map(|cursor| parse_cursor(&cursor, own).ok_or_else(invalid)).transpose()?;
     let until = until.map(parse_time).transpose()?.map(|time| (time, u64::MAX));
@@ -83,6 +88,7 @@ fn parse_filter(request: Option<ListHistoryRequest>, own: NodeId) -> Result<Filt
         until,
         before_number,
         limit: limit as usize,
+        is_grouped: group,
     })
 }
 
@@ -121,7 +127,10 @@ pub(super) async fn list_own_entries(
 
 fn describe_entry(entry: Entry, node: &str, names: &NodeNames) -> api::HistoryEntry {
     let known = |text: String| Some(text).filter(|text| !text.is_empty());
+    let is_group = entry.count > 1;
     api::HistoryEntry {
+        count: if is_group { Some(entry.count) } else { None },
+        first_time: if is_group { Some(date::to_iso8601(entry.first_at)) } else { None },
         time: date::to_iso8601(entry.at),
         cursor: format_cursor(&entry, node),
         node: node.to_owned(),
@@ -141,17 +150,38 @@ fn describe_entry(entry: Entry, node: &str, names: &NodeNames) -> api::HistoryEn
     }
 }
 
-/// ListHistory. The nodes get the `body` of the request as it came.
+/// ListHistory. The nodes get the `body` of the request as it came, unless they may not know its `group`.
 pub(super) async fn list_entries(
     cx: &Cx,
     request: Option<ListHistoryRequest>,
     body: &[u8],
 ) -> Result<ListHistoryResponse, AdminError> {
-    let limit = parse_filter(request, cx.view().node)?.limit;
+    let Filter { limit, is_grouped, .. } = parse_filter(request.clone(), cx.view().node)?;
+    let mut body = body.to_vec();
+    if !cx.view().supports(Feature::Undo) {
+        body = remove_group(&body);
+    }
     let call = NodeCall::ListNodeHistory(call::ListNodeHistory);
-    let answers = per_node::fan_out(cx, call, Some("*"), body).await?;
+    let answers = per_node::fan_out(cx, call, Some("*"), &body).await?;
     let names = NodeNames::from_status(&cluster::read_status(cx).await);
-    Ok(merge_answers(answers, limit, &names))
+    if !is_grouped {
+        return Ok(merge_answers(answers, limit, &names));
+    }
+    let mut merged = merge_answers(answers, usize::MAX, &names);
+    merged.entries = group::join_groups(merged.entries);
+    keep_newest(&mut merged, limit);
+    Ok(merged)
+}
+
+fn remove_group(body: &[u8]) -> Vec<u8> {
+    let Ok(Value::Object(mut fields)) = serde_json::from_slice(body) else { return body.to_vec() };
+    fields.remove("group");
+    Value::Object(fields).to_string().into_bytes()
+}
+
+fn keep_newest(list: &mut ListHistoryResponse, limit: usize) {
+    list.has_more |= list.entries.len() > limit;
+    list.entries.drain(..list.entries.len().saturating_sub(limit));
 }
 
 pub(super) fn merge_answers(
@@ -175,8 +205,8 @@ pub(super) fn merge_answers(
     }
     merged.entries.retain(|entry| Some(&entry.cursor) >= complete_since.as_ref());
     merged.entries.sort_by(|a, b| a.cursor.cmp(&b.cursor));
-    merged.has_more = complete_since.is_some() || merged.entries.len() > limit;
-    merged.entries.drain(..merged.entries.len().saturating_sub(limit));
+    merged.has_more = complete_since.is_some();
+    keep_newest(&mut merged, limit);
     for (node, reason) in &merged.missing_nodes {
         merged.warnings.push(format!("The entries of {} are missing: {reason}.", names.get(node)));
     }

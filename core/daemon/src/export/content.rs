@@ -4,12 +4,12 @@ use bytes::Bytes;
 use mews_base::id::{Hash, Position, VersionId};
 use mews_cluster::view::EncryptionKey;
 use mews_domain::{
-    digest::combine_etags,
     encryption::{
         Decryptor,
         cipher::{Salt, Secret},
         decrypt,
     },
+    object::manifest::{ManifestFault, assemble_parts},
 };
 use mews_store::{
     Table,
@@ -32,24 +32,17 @@ pub fn list_parts(
     row: &ObjectRow,
 ) -> Result<Vec<PartRow>, String> {
     let Content::Parts(meta, manifest) = &row.content else { return Ok(Vec::new()) };
-    let is_ours = |page: &ManifestRow| {
-        manifest.completion.is_none() || page.completion == manifest.completion
-    };
-    let mut parts = Vec::new();
-    let mut are_all_ours = true;
-    for page_key in manifest.page_keys(position) {
-        let copies = read_copies::<ManifestRow>(replicas, &page_key).into_iter();
-        let page = copies.max_by_key(|page| (is_ours(page), page.completion));
-        let page = page.ok_or_else(|| format!("its list of parts is missing; {ADD_METADATA}"))?;
-        are_all_ours &= is_ours(&page);
-        parts.extend(page.parts.into_iter().map(|part| part.part));
+    let pages = manifest.page_keys(position);
+    let copies = pages.map(|page_key| read_copies::<ManifestRow>(replicas, &page_key));
+    match assemble_parts(meta, manifest, copies) {
+        Ok(parts) => Ok(parts.into_iter().map(|part| part.part).collect()),
+        Err(ManifestFault::MissingPage) => {
+            Err(format!("its list of parts is missing; {ADD_METADATA}"))
+        }
+        Err(ManifestFault::OtherParts) => {
+            Err(format!("its upload was completed again with other parts; {ADD_METADATA}"))
+        }
     }
-    // Whichever completion has listed them, parts with this entity tag have the object's bytes.
-    let etags = parts.iter().map(|part| &part.etag[..]);
-    if !are_all_ours && combine_etags(etags).as_ref() != Some(&meta.etag) {
-        return Err(format!("its upload was completed again with other parts; {ADD_METADATA}"));
-    }
-    Ok(parts)
 }
 
 /// Everything that the bytes of versions come from.

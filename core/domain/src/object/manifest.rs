@@ -71,6 +71,39 @@ impl Manifest {
     }
 }
 
+/// Why the copies of a manifest do not give the parts of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ManifestFault {
+    MissingPage,
+    /// The upload was completed again with other parts.
+    OtherParts,
+}
+
+/// The parts of an object, given the copies of each page of its manifest in snapshots or on stopped nodes.
+pub fn assemble_parts(
+    meta: &Meta,
+    manifest: &ManifestRef,
+    pages: impl Iterator<Item = Vec<ManifestRow>>,
+) -> Result<Vec<ManifestPart>, ManifestFault> {
+    let is_ours = |page: &ManifestRow| {
+        manifest.completion.is_none() || page.completion == manifest.completion
+    };
+    let mut parts = Vec::new();
+    let mut are_all_ours = true;
+    for copies in pages {
+        let page = copies.into_iter().max_by_key(|page| (is_ours(page), page.completion));
+        let page = page.ok_or(ManifestFault::MissingPage)?;
+        are_all_ours &= is_ours(&page);
+        parts.extend(page.parts);
+    }
+    // Whichever completion has listed them, parts with this entity tag have the object's bytes.
+    let etags = parts.iter().map(|part| &part.part.etag[..]);
+    if !are_all_ours && combine_etags(etags).as_ref() != Some(&meta.etag) {
+        return Err(ManifestFault::OtherParts);
+    }
+    Ok(parts)
+}
+
 /// The pages that exist.
 fn decode_pages(answer: Answer) -> Result<Vec<ManifestRow>, PeerError> {
     let values = answer.into_values().into_iter().flatten();

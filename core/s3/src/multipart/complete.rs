@@ -269,7 +269,7 @@ async fn compute_missing_crcs(
     Ok(parts)
 }
 
-fn build_write(
+pub(crate) fn build_write(
     cx: &Cx,
     call: &S3Call,
     upload: &Upload,
@@ -312,7 +312,7 @@ fn build_write(
 }
 
 /// Parts by number: the decoded and the encoded row.
-type StoredParts = BTreeMap<u16, (PartRow, Vec<u8>)>;
+pub(crate) type StoredParts = BTreeMap<u16, (PartRow, Vec<u8>)>;
 
 fn decrypt_checksums(
     decryptor: Option<&Decryptor>,
@@ -323,7 +323,7 @@ fn decrypt_checksums(
     stored.iter().map(|(number, (part, _))| (*number, open(part))).collect()
 }
 
-async fn read_all_parts(cx: &Cx, upload: &Upload) -> Result<StoredParts, S3Error> {
+pub(crate) async fn read_all_parts(cx: &Cx, upload: &Upload) -> Result<StoredParts, S3Error> {
     let mut stored = StoredParts::new();
     let mut first = 1;
     loop {

@@ -1,7 +1,7 @@
 //! UploadPart: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPart.html>
 
-use mews_base::{checksum::ChecksumKind, time::Stamp};
-use mews_cluster::{flow, quorum, task::Cx};
+use mews_base::{checksum::ChecksumKind, id::VersionId, time::Stamp};
+use mews_cluster::{flow, quorum, task::Cx, view::View};
 use mews_domain::{
     encryption::{Encryptor, checksum::encrypt_checksum},
     object::{
@@ -138,20 +138,29 @@ pub(crate) async fn commit_part(
     };
     let op = Op::merge(upload.part_ref(number).key, &row);
     let is_sole = quorum::has_single_replica(view, position);
-    let build_guards = || {
-        let mut guards = vec![upload.open_guard(view)];
-        if !is_sole {
-            guards.extend(block_writer::not_dropped_guards(view, position, body.data));
-        } else if body.intent.is_some() {
-            guards.push(Guard::Wanted { position, data: body.data });
-        }
-        guards
-    };
-    let outcome = block_writer::commit_body(cx, position, body, build_guards(), vec![op]).await;
+    let guards = build_part_guards(view, upload, body.data, body.intent.is_some());
+    let outcome = block_writer::commit_body(cx, position, body, guards.clone(), vec![op]).await;
     if is_sole && !matches!(outcome, Ok(Outcome::Applied(_))) {
         block_writer::discard_body(cx, position, body).await;
     }
     let Outcome::Refused { guard } = outcome? else { return Ok(row) };
-    let is_closed = Guard::at(&build_guards(), guard)?.checks_row_in(Table::Upload);
+    let is_closed = Guard::at(&guards, guard)?.checks_row_in(Table::Upload);
     Err(if is_closed { no_such_upload() } else { ObjectError::DataDropped.into() })
+}
+
+/// The guards of the batch that makes `data` a part: the upload is still open, and the data was not dropped.
+pub(crate) fn build_part_guards(
+    view: &View,
+    upload: &Upload,
+    data: VersionId,
+    has_intent: bool,
+) -> Vec<Guard> {
+    let position = upload.target.position;
+    let mut guards = vec![upload.open_guard(view)];
+    if !quorum::has_single_replica(view, position) {
+        guards.extend(block_writer::not_dropped_guards(view, position, data));
+    } else if has_intent {
+        guards.push(Guard::Wanted { position, data });
+    }
+    guards
 }

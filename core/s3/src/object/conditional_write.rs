@@ -54,9 +54,32 @@ pub struct WriteCondition {
     modified: Option<Timestamp>,
     /// Identifies the client's request, retries included.
     invocation_id: Option<u64>,
+    seen: Option<SeenRow>,
+}
+
+/// The state in which an undo has found a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeenRow {
+    Live(VersionId),
+    /// There was no row, or a tombstone.
+    Missing,
+}
+
+impl SeenRow {
+    fn of(current: Option<&ObjectRow>) -> Self {
+        match current {
+            Some(row) if row.content.meta().is_some() => Self::Live(row.version),
+            Some(_) | None => Self::Missing,
+        }
+    }
 }
 
 impl WriteCondition {
+    /// Holds while the key is in this state.
+    pub(crate) fn unchanged(seen: SeenRow) -> Self {
+        Self { seen: Some(seen), ..Self::default() }
+    }
+
     /// `None` if the write has no condition.
     pub(crate) fn from_headers(call: &S3Call) -> Option<Self> {
         let tags = |name| {
@@ -98,6 +121,7 @@ impl WriteCondition {
             size: size.transpose()?,
             modified: modified.transpose()?,
             invocation_id: hash_invocation_id(call),
+            seen: None,
         }))
     }
 
@@ -106,6 +130,9 @@ impl WriteCondition {
         target: &Target,
         current: Option<&ObjectRow>,
     ) -> Result<(), S3Error> {
+        if self.seen.is_some_and(|seen| seen != SeenRow::of(current)) {
+            return Err(preconditions::failed_error("if-match"));
+        }
         let Some((row, meta)) = current.and_then(|row| Some((row, row.content.meta()?))) else {
             return match self.if_match {
                 Some(_) => Err(get::no_such_key(target)),

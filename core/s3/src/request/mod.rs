@@ -103,6 +103,20 @@ impl Request {
         Self::new(head, Some(bucket.to_owned()), Some(key), op)
     }
 
+    /// Stands for the writes that the node itself makes in a bucket.
+    pub(crate) fn for_own_writes(bucket: &str) -> Self {
+        let head = RequestHead {
+            method: "PUT".to_owned(),
+            target: b"/".to_vec(),
+            headers: Vec::new(),
+            body_len: Some(0),
+            peer: String::new(),
+            is_secure: false,
+            is_http_1_0: false,
+        };
+        Self::new(head, Some(bucket.to_owned()), None, Operation::PutObject)
+    }
+
     /// A virtual-hosted request without a query or a form.
     fn new(head: RequestHead, bucket: Option<String>, key: Option<Vec<u8>>, op: Operation) -> Self {
         Self {

@@ -1,10 +1,10 @@
 //! How far back the daily snapshots can undo a deletion.
 
 use mews_admin_api::api;
-use mews_base::{date, id::NodeId, time::Timestamp};
+use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
 use mews_cluster::node::{gossip::HoldSummary, status::Status};
 
-pub(super) fn describe_reach(status: &Status) -> api::UndoResp {
+pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
     let since = find_reach(status);
     let list_nodes = |is_listed: &dyn Fn(&HoldSummary) -> bool| -> Vec<String> {
         let nodes = status.nodes.iter().filter(|node| node.up && is_listed(&node.notices.holds));
@@ -14,10 +14,11 @@ pub(super) fn describe_reach(status: &Status) -> api::UndoResp {
         since: since.map(date::to_iso8601),
         nodes: list_nodes(&|holds| holds.since.is_some() && holds.since <= since),
         nearly_full_nodes: list_nodes(&|holds| holds.is_yielding),
+        is_available: status.history.level() >= Feature::Undo.level(),
     }
 }
 
-/// An export needs one snapshot of each partition.
+/// An undo needs one snapshot of each partition.
 fn find_reach(status: &Status) -> Option<Timestamp> {
     let layout = status.history.current()?;
     let find_oldest = |id: NodeId| status.find_node(id).filter(|it| it.up)?.notices.holds.since;

@@ -1,0 +1,153 @@
+//! Brings deleted and overwritten objects back, from the snapshots of all nodes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{BucketRecord, OmissionReason, UndoTargetState};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UndoRequest {
+    /// A name or a full ID, also of a deleted bucket. Only for a dry run.
+    pub bucket: Option<String>,
+    /// The `bucketId` of the dry run. A change needs it.
+    pub bucket_id: Option<String>,
+    /// Undo the deletions from this time on.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub since: String,
+    /// The beginning of keys.
+    pub prefix: Option<String>,
+    /// The name of the bucket that gets the objects. It is created if the name is free.
+    pub to: Option<String>,
+    /// Also bring back the earlier contents of overwritten objects.
+    #[serde(default)]
+    pub overwrite: bool,
+    /// Keep public ACLs, and bring back objects that get new readers. Needs the scope `UpdateBucket`.
+    #[serde(default)]
+    pub allow_access: bool,
+    /// Only count the objects.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The value of `next` in the last answer.
+    pub cursor: Option<String>,
+}
+
+/// One page of an undo or of its plan. All counts are those of this page.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct UndoPage {
+    /// The bucket whose deletions are undone.
+    pub bucket_id: String,
+    /// The clock of the node. In a change with `overwrite`, from the first page that is not waiting: the `since` of an undo that reverses this one.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub time: String,
+    pub target: UndoTarget,
+    /// The settings and permissions that the bucket had. Only in the first page, if the target is `new`.
+    pub former_bucket: Option<BucketRecord>,
+    /// Deleted objects that can come back.
+    pub deleted: ObjectCount,
+    /// Overwritten objects whose earlier contents can come back, with or without `overwrite`.
+    pub overwritten: ObjectCount,
+    /// The objects that are back. Zero in a dry run.
+    pub restored: ObjectCount,
+    /// Objects that come back private, because their ACL is public and `allowAccess` is not set.
+    pub public_acls: u64,
+    /// Objects that would get new readers. They are in `omitted`, and not in `deleted` or `overwritten`.
+    pub exposed: u64,
+    /// Objects that stay deleted, because a lifecycle rule is due for them.
+    pub expired: u64,
+    /// Deleted objects that were also changed after `since`. They come back as they were before.
+    pub outdated: u64,
+    /// Objects that were deleted before `since`, and stay deleted.
+    pub deleted_earlier: u64,
+    /// The latest of these deletions.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub last_earlier_deletion: Option<String>,
+    /// Why objects are `exposed`, such as `the website serves all objects to everybody`.
+    pub public_settings: Vec<String>,
+    /// The objects that cannot come back, or have not come back.
+    pub omitted: Vec<UndoOmission>,
+    /// The nodes whose snapshots are missing from this page, by their IDs, with the reason.
+    pub missing_nodes: BTreeMap<String, String>,
+    /// The time of the oldest snapshot that has the bucket.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub oldest_snapshot: Option<String>,
+    /// A nearly full disk has deleted data that snapshots kept.
+    pub is_shortened: bool,
+    /// The bucket has versions. Only the current version of each object comes back.
+    pub has_versions: bool,
+    /// The nodes are still making the snapshots that `overwrite` needs. Nothing has changed; continue with `next`.
+    pub is_waiting: bool,
+    /// The `cursor` for the next page. Null on the last page.
+    pub next: Option<String>,
+}
+
+/// The bucket that gets the objects.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UndoTarget {
+    /// Its ID, if it has no global alias.
+    pub name: String,
+    /// Null until the bucket exists.
+    pub id: Option<String>,
+    pub state: UndoTargetState,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ObjectCount {
+    pub objects: u64,
+    pub bytes: u64,
+}
+
+impl ObjectCount {
+    pub fn add_object(&mut self, bytes: u64) {
+        self.objects += 1;
+        self.bytes += bytes;
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UndoOmission {
+    pub key: String,
+    pub reason: OmissionReason,
+    /// For people.
+    pub message: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct LocalListSnapshotsResponse {
+    /// The snapshots of the node that keep deleted data, oldest first.
+    pub snapshots: Vec<HeldSnapshotResp>,
+    /// The node has not yet finished the snapshot of a `RequestSnapshot`.
+    pub is_requested: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct HeldSnapshotResp {
+    /// The name of its folder.
+    pub name: String,
+    /// Later snapshots of the node have greater numbers, whatever its clock says.
+    pub number: u64,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub time: String,
+    /// The layout at that time. Zero if it is unknown.
+    pub layout_version: u64,
+    /// The node stored a copy of everything at that time.
+    pub has_all_partitions: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LocalRequestSnapshotResponse {
+    /// The new snapshot gets a greater `number` than this. Null if the node makes no daily snapshots that keep deleted data.
+    pub number: Option<u64>,
+}

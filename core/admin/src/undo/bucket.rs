@@ -1,0 +1,313 @@
+//! Finds the source of an undo, which may be deleted, and finds or creates its target.
+//!
+//! A deleted bucket comes back as a new one: private, and without permissions. The undo never changes the settings of any
+//! other bucket.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use mews_admin_api::api::{self, BucketRecord, ErrorCode, Refusal, UndoRequest, UndoTargetState};
+use mews_base::{
+    id::BucketId,
+    time::{Instant, Timestamp},
+};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_domain::{
+    Error,
+    bucket::{
+        self,
+        create::{CreateOutcome, NewBucket, NewSettings, create_bucket},
+        name,
+    },
+    pager::{PAGE_ROWS, RowPage},
+    undo::source::SnapshotSource,
+};
+use mews_s3::undo::UndoWriter;
+use mews_store::{
+    Answer, Read, Rows,
+    table::{
+        self,
+        access::{AccessKeyRow, BucketRow, Lww, SettingRow, is_internal_alias},
+        key::{self, RowRange},
+        lock::ObjectLock,
+        merge::Row,
+    },
+};
+
+use crate::{error::AdminError, record::describe_bucket, row::parse_bucket_id};
+
+/// The setting of a bucket that an undo has created. It has the ID of the source, so that a repeated undo continues.
+const SOURCE_SETTING: &str = "undo-of";
+
+/// The bucket whose deletions are undone.
+pub(super) struct UndoSource {
+    pub id: BucketId,
+    /// As a quorum has it, so no snapshot knows of further shards.
+    pub row: BucketRow,
+}
+
+/// The bucket that gets the objects.
+pub(super) struct UndoTarget {
+    name: String,
+    /// `None` until a new one is created.
+    pub id: Option<BucketId>,
+    state: UndoTargetState,
+    pub row: BucketRow,
+    /// A time before the row was read.
+    read_at: Instant,
+}
+
+pub(super) async fn find_source_and_target(
+    cx: &Cx,
+    request: &UndoRequest,
+    since: Timestamp,
+) -> Result<(UndoSource, UndoTarget), AdminError> {
+    let read_at = cx.now().mono;
+    let id = match (&request.bucket_id, &request.bucket) {
+        (Some(id), None) => parse_bucket_id(id)?,
+        (None, Some(text)) if request.dry_run => find_by_name(cx, text, since).await?,
+        (None, Some(_)) => {
+            return Err(AdminError::invalid("a change needs the `bucketId` of its dry run"));
+        }
+        (Some(_), Some(_)) | (None, None) => {
+            return Err(AdminError::invalid("give either `bucket` or `bucketId`"));
+        }
+    };
+    let row = read_row(cx, id).await?.ok_or_else(|| Error::NoSuchBucket(id.to_string()))?;
+    let source = UndoSource { id, row };
+    let target = find_target(cx, &source, request.to.as_deref(), read_at).await?;
+    Ok((source, target))
+}
+
+async fn read_row(cx: &Cx, id: BucketId) -> Result<Option<BucketRow>, PeerError> {
+    quorum::get_confirmed_row(cx, &id.0).await
+}
+
+/// The bucket that had this name at the time, or else the one that has it now.
+async fn find_by_name(cx: &Cx, text: &str, since: Timestamp) -> Result<BucketId, AdminError> {
+    if let Some(id) = BucketId::from_hex(text)
+        && read_row(cx, id).await?.is_some()
+    {
+        return Ok(id);
+    }
+    let live = find_live(cx, text).await?;
+    if let Some((id, row)) = &live
+        && row.created < since
+    {
+        return Ok(*id);
+    }
+    let has_lost_name = |row: &BucketRow| {
+        row.deleted && row.aliases.get(text).is_some_and(|alias| alias.at.wall() >= since)
+    };
+    let deleted = quorum::list_confirmed_rows(cx, has_lost_name).await?;
+    let oldest = deleted.into_iter().min_by_key(|(_, row)| row.created);
+    if let Some(id) = oldest.and_then(|(id, _)| BucketId::from_slice(&id)) {
+        return Ok(id);
+    }
+    match bucket::find(cx, text).await {
+        Err(Error::NoSuchBucket(_)) => {
+            let message = format!(
+                "no bucket has the name `{text}`, and none with that name was deleted since that time"
+            );
+            Err(AdminError::not_found(ErrorCode::NoSuchBucket, message))
+        }
+        found => Ok(found?),
+    }
+}
+
+async fn find_live(cx: &Cx, name: &str) -> Result<Option<(BucketId, BucketRow)>, AdminError> {
+    let id = match bucket::resolve_alias(cx, name).await {
+        Err(Error::NoSuchBucket(_)) => return Ok(None),
+        found => found?,
+    };
+    Ok(read_row(cx, id).await?.filter(|row| !row.deleted).map(|row| (id, row)))
+}
+
+/// The name that a deleted bucket has lost last.
+fn find_former_name(row: &BucketRow) -> Option<&str> {
+    let names = row.aliases.iter().filter(|(name, _)| !is_internal_alias(name));
+    names.max_by_key(|(name, alias)| (alias.at, Reverse(*name))).map(|(name, _)| name.as_str())
+}
+
+async fn find_target(
+    cx: &Cx,
+    source: &UndoSource,
+    to: Option<&str>,
+    read_at: Instant,
+) -> Result<UndoTarget, AdminError> {
+    let build =
+        |name: &str, id, state, row| UndoTarget { name: name.to_owned(), id, state, row, read_at };
+    let name = match to {
+        Some(name) => name,
+        None if source.row.deleted => find_former_name(&source.row).ok_or_else(|| {
+            describe_need_of_name("the deleted bucket had no global alias".to_owned())
+        })?,
+        None => {
+            let id = source.id.to_string();
+            let name = source.row.global_aliases().next().unwrap_or(&id);
+            return Ok(build(name, Some(source.id), UndoTargetState::Same, source.row.clone()));
+        }
+    };
+    let Some((id, row)) = find_live(cx, name).await? else {
+        name::check(name)?;
+        return Ok(build(name, None, UndoTargetState::New, BucketRow::default()));
+    };
+    let state = if id == source.id {
+        UndoTargetState::Same
+    } else if is_made_from(cx, id, source.id).await? {
+        UndoTargetState::New
+    } else if to.is_some() {
+        UndoTargetState::Existing
+    } else {
+        return Err(describe_taken_name(name));
+    };
+    Ok(build(name, Some(id), state, row))
+}
+
+async fn is_made_from(cx: &Cx, id: BucketId, source: BucketId) -> Result<bool, PeerError> {
+    let row_key = key::setting(id, SOURCE_SETTING);
+    let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &row_key).await?;
+    Ok(row.and_then(|row| row.document.value) == Some(source.to_string()))
+}
+
+fn describe_taken_name(name: &str) -> AdminError {
+    describe_need_of_name(format!("another bucket has the name `{name}` now"))
+}
+
+fn describe_need_of_name(cause: String) -> AdminError {
+    let message = format!("{cause}; choose the bucket for its objects with --to");
+    AdminError::conflict(ErrorCode::BucketAlreadyExists, message).with_refusal(Refusal::NameTaken)
+}
+
+/// Adds the settings of the former bucket that neither open, delete, report nor lock anything. The others may be an
+/// attacker's. The settings keep their stamps, so a repetition never overrules a later change.
+fn merge_harmless_settings(row: &BucketRow, former: &BucketRow) -> BucketRow {
+    let lock = former.lock.value.map(|_| ObjectLock::default());
+    row.clone().merge(BucketRow {
+        versioning: former.versioning.clone(),
+        lock: Lww { at: former.lock.at, value: lock },
+        quotas: former.quotas.clone(),
+        cors: former.cors.clone(),
+        encryption: former.encryption.clone(),
+        encryption_options: former.encryption_options.clone(),
+        ownership: former.ownership.clone(),
+        public_access_block: former.public_access_block.clone(),
+        ..row.clone()
+    })
+}
+
+impl UndoTarget {
+    pub(super) fn is_source(&self) -> bool {
+        self.state == UndoTargetState::Same
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        self.state == UndoTargetState::New
+    }
+
+    pub(super) fn describe(&self) -> api::UndoTarget {
+        let id = self.id.map(|id| id.to_string());
+        api::UndoTarget { name: self.name.clone(), id, state: self.state.clone() }
+    }
+
+    /// `None` in the dry run for a bucket that does not exist yet.
+    pub(super) fn create_writer(&self, cx: &Cx) -> Option<UndoWriter> {
+        Some(UndoWriter::new(cx, self.id?, &self.name, self.row.clone(), self.read_at))
+    }
+
+    /// Lets a dry run judge by the settings that the new bucket will have.
+    pub(super) fn plan_settings(&mut self, former: &SnapshotSource) {
+        if let Some(former) = &former.bucket {
+            self.row = merge_harmless_settings(&self.row, former);
+        }
+    }
+
+    /// Creates the new bucket, or completes one that an interrupted undo has created.
+    pub(super) async fn create(
+        &mut self,
+        cx: &Cx,
+        source: BucketId,
+        former: &SnapshotSource,
+    ) -> Result<(), AdminError> {
+        let id = match self.id {
+            Some(id) => id,
+            None => self.create_empty(cx, source).await?,
+        };
+        self.id = Some(id);
+        let change = |row: &mut BucketRow| {
+            if let Some(former) = &former.bucket {
+                *row = merge_harmless_settings(row, former);
+            }
+            Ok::<_, AdminError>(())
+        };
+        self.read_at = cx.now().mono;
+        self.row = bucket::edit(cx, id, change).await?;
+        Ok(bucket::enforce_rules(cx, (id, &self.row), id.0.to_vec(), &self.row).await?)
+    }
+
+    async fn create_empty(&self, cx: &Cx, source: BucketId) -> Result<BucketId, AdminError> {
+        let source_id = source.to_string();
+        let document = Some((SOURCE_SETTING, source_id.as_str()));
+        let settings = NewSettings { document, ..NewSettings::default() };
+        match create_bucket(cx, NewBucket { name: Some(&self.name), owner: None, settings }).await?
+        {
+            CreateOutcome::New(id) => Ok(id),
+            // A concurrent undo has created it, or one that has failed after its proposal.
+            CreateOutcome::NameTaken(Some(id)) if is_made_from(cx, id, source).await? => Ok(id),
+            CreateOutcome::NameTaken(_) => Err(describe_taken_name(&self.name)),
+        }
+    }
+}
+
+/// The settings of a bucket in a snapshot, with the permissions of the access keys that still exist.
+pub(super) async fn describe_former(
+    cx: &Cx,
+    id: BucketId,
+    snapshot: &SnapshotSource,
+) -> Result<BucketRecord, AdminError> {
+    let mut settings = BTreeMap::new();
+    let add_setting = |name: &[u8], row: SettingRow| {
+        let name = String::from_utf8_lossy(name.strip_prefix(&id.0).unwrap_or(name));
+        settings.insert(name.into_owned(), row);
+    };
+    scan_snapshot(cx, snapshot, key::prefix_range(id.0), add_setting).await?;
+
+    let mut keys = BTreeMap::new();
+    let add_key = |key_id: &[u8], key: AccessKeyRow| {
+        let has_alias = key.local_aliases(id).next().is_some();
+        if has_alias || key.buckets.contains_key(&id) || key.prefixes.contains_key(&id) {
+            keys.insert(String::from_utf8_lossy(key_id).into_owned(), key);
+        }
+    };
+    scan_snapshot(cx, snapshot, key::ALL, add_key).await?;
+    let present_keys = mews_domain::key::list_all(cx).await?;
+    keys.retain(|key_id, _| present_keys.contains_key(key_id));
+
+    let row = snapshot.bucket.clone().unwrap_or_default();
+    Ok(describe_bucket(id, &row, &settings, &keys)?)
+}
+
+/// Visits the sound rows of a range.
+async fn scan_snapshot<R: Row>(
+    cx: &Cx,
+    snapshot: &SnapshotSource,
+    (from, until): RowRange,
+    mut visit: impl FnMut(&[u8], R),
+) -> Result<(), PeerError> {
+    let mut next = Some(from);
+    while let Some(from) = next {
+        let read = Read::Scan { table: R::TABLE, from, until: until.clone(), limit: PAGE_ROWS };
+        let page = RowPage::new(into_rows(snapshot.read(cx, read).await?)?, PAGE_ROWS);
+        for (row_key, value) in page.rows {
+            match table::decode(R::TABLE, &value) {
+                Ok(row) => visit(&row_key, row),
+                Err(error) => log::warn!("an undo skips a row of a snapshot: {error}"),
+            }
+        }
+        next = page.next;
+    }
+    Ok(())
+}
+
+fn into_rows(answer: Answer) -> Result<Rows, PeerError> {
+    if let Answer::Rows(rows) = answer { Ok(rows) } else { Err(PeerError::Malformed) }
+}

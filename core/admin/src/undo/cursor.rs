@@ -1,0 +1,52 @@
+//! The only state of an undo. The client sends it back, so a forged one may do less than a true one, but never more.
+
+use std::collections::BTreeMap;
+
+use mews_base::{id::VersionId, time::Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::error::AdminError;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Cursor {
+    /// The last key that is done.
+    pub after: Option<Vec<u8>>,
+    /// For `overwrite`, by the ID of each node: its snapshots with greater numbers began after the request.
+    pub baselines: Option<BTreeMap<String, u64>>,
+    /// For `overwrite`: a time after these snapshots, and before the first write.
+    pub overwrites_before: Option<Timestamp>,
+    pub upload: Option<UnfinishedUpload>,
+}
+
+/// A very large object that has got only some of its parts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UnfinishedUpload {
+    pub key: Vec<u8>,
+    /// In hexadecimal.
+    id: String,
+}
+
+impl UnfinishedUpload {
+    pub(super) fn new(key: &[u8], id: VersionId) -> Self {
+        Self { key: key.to_vec(), id: id.to_string() }
+    }
+
+    pub(super) fn id(&self) -> Option<VersionId> {
+        VersionId::from_hex(&self.id)
+    }
+}
+
+impl Cursor {
+    pub(super) fn decode(text: Option<&str>) -> Result<Self, AdminError> {
+        let Some(text) = text else { return Ok(Self::default()) };
+        let cursor = hex::decode(text).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        cursor.ok_or_else(|| {
+            AdminError::invalid("cursor: expected the value of `next` in the last answer")
+        })
+    }
+
+    pub(super) fn encode(&self) -> String {
+        hex::encode(serde_json::json!(self).to_string())
+    }
+}

@@ -1,0 +1,272 @@
+//! Reads a page of a bucket's keys, with their tombstones, from all snapshots and all present replicas.
+//!
+//! The page ends where the first truncated list ends. So each source has answered for each of its keys, and its memory does
+//! not depend on the size of the bucket.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use mews_base::id::{BucketId, NodeId, Position};
+use mews_cluster::{
+    effect::PeerError,
+    flow::{self, BoxFuture},
+    quorum,
+    task::Cx,
+    view::{SlowRates, View},
+};
+use mews_daemon::snapshots::format_name;
+use mews_domain::{
+    index::ListKind,
+    undo::{
+        rule::{KeyRecord, Origin, Sighting},
+        source::SnapshotSource,
+    },
+};
+use mews_store::{
+    Answer, ListEntry, ListQuery, ListStart, Listing, Read, Table,
+    table::{self, access::BucketRow, key},
+};
+
+use super::{bucket::UndoSource, snapshots::Offers};
+use crate::error::AdminError;
+
+/// The rows of all lists of a page together: some megabytes.
+const PAGE_ROWS: usize = 16_384;
+
+/// The rows of one list. The greatest is that of a listing of S3.
+const LIST_ROWS: (usize, usize) = (32, 1000);
+
+/// The most if a line is slow. At 1 Mbit/s, the lists of one node must arrive within the timeout of a call.
+const SLOW_LINE_LIST_ROWS: usize = 128;
+
+pub(super) struct KeyPage {
+    /// In the order of their keys.
+    pub records: Vec<KeyRecord>,
+    /// `None` on the last page.
+    pub last_key: Option<Vec<u8>>,
+    /// Those that have answered.
+    pub snapshots: Vec<SnapshotSource>,
+    pub missing_nodes: BTreeMap<String, String>,
+}
+
+/// The list of one source for the old or the new shards.
+struct ShardList {
+    shards: Range<u16>,
+    listing: Listing,
+}
+
+/// Builds the reads of one page.
+struct ListReader<'a> {
+    cx: &'a Cx,
+    bucket: BucketId,
+    /// The original shards, and those of a move. A key may have rows in both.
+    groups: Vec<Range<u16>>,
+    query: ListQuery,
+}
+
+pub(super) async fn read_keys(
+    cx: &Cx,
+    source: &UndoSource,
+    offers: Offers,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+) -> Result<KeyPage, AdminError> {
+    let Offers { snapshots: offered, answered: mut complete_nodes, missing, .. } = offers;
+    let reader = ListReader::new(cx, source, offered.len(), prefix, after);
+    let replicas = reader.list_replicas();
+    let snapshot_reads = offered.iter().map(|snapshot| reader.read_snapshot(snapshot)).collect();
+    let replica_reads = replicas.iter().map(|node| reader.read_replica(*node)).collect();
+    let (of_snapshots, of_replicas) =
+        flow::join(join_all(snapshot_reads), join_all(replica_reads)).await;
+
+    let mut missing_nodes = missing;
+    let mut snapshots = Vec::new();
+    let mut lists = Vec::new();
+    for (snapshot, answer) in offered.into_iter().zip(of_snapshots) {
+        match answer {
+            Ok((bucket, found)) => {
+                let origin = Origin::Snapshot(snapshots.len());
+                lists.extend(found.into_iter().map(|list| (origin, list)));
+                snapshots.push(SnapshotSource { bucket, ..snapshot });
+            }
+            Err(error) => {
+                if error.is_temporary() {
+                    complete_nodes.remove(&snapshot.node);
+                }
+                missing_nodes
+                    .insert(snapshot.node.to_string(), describe_failure(&snapshot, &error));
+            }
+        }
+    }
+    let mut present_nodes = Vec::new();
+    for (node, answer) in replicas.into_iter().zip(of_replicas) {
+        match answer {
+            Ok(found) => {
+                lists.extend(found.into_iter().map(|list| (Origin::Replica, list)));
+                present_nodes.push(node);
+            }
+            Err(error) => log::debug!("an undo cannot list the objects of node {node}: {error}"),
+        }
+    }
+    reader.check_coverage(&present_nodes, &complete_nodes)?;
+    let (records, last_key) = merge_lists(lists)?;
+    Ok(KeyPage { records, last_key, snapshots, missing_nodes })
+}
+
+fn describe_failure(snapshot: &SnapshotSource, error: &PeerError) -> String {
+    let name = format_name(snapshot.id);
+    if *error == PeerError::Missing {
+        return format!("its snapshot {name} is gone");
+    }
+    format!("cannot read its snapshot {name}: {error}")
+}
+
+/// The outputs in the order of the futures.
+async fn join_all<T>(futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
+    let mut window = flow::Window::new(futures.len().max(1));
+    futures.into_iter().for_each(|future| window.push(future));
+    let mut outputs = Vec::new();
+    while let Some(output) = window.next().await {
+        outputs.push(output);
+    }
+    outputs
+}
+
+fn choose_limit(view: &View, lists: usize) -> usize {
+    let (least, most) = LIST_ROWS;
+    let is_any_slow = view.peers.values().any(|peer| peer.slow_rates != SlowRates::default());
+    let most = if is_any_slow { SLOW_LINE_LIST_ROWS } else { most };
+    (PAGE_ROWS / lists.max(1)).clamp(least, most)
+}
+
+impl<'a> ListReader<'a> {
+    fn new(
+        cx: &'a Cx,
+        source: &UndoSource,
+        snapshot_count: usize,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+    ) -> Self {
+        let moved = source.row.reshard.as_ref().map(|reshard| reshard.new_shards());
+        let groups: Vec<_> = std::iter::once(0..source.row.shards).chain(moved).collect();
+        let sources = snapshot_count + cx.view().ring.storage_nodes();
+        let limit = choose_limit(cx.view(), sources * groups.len());
+        let query = ListQuery {
+            prefix: prefix.to_vec(),
+            from: after.map_or(ListStart::Start, |key| ListStart::After(key.to_vec())),
+            merged: true,
+            ..ListKind::Objects.first_page(source.id, limit)
+        };
+        Self { cx, bucket: source.id, groups, query }
+    }
+
+    fn list_positions(&self) -> impl Iterator<Item = Position> {
+        self.groups.iter().cloned().flatten().map(|shard| Position::of_shard(self.bucket, shard))
+    }
+
+    fn list_replicas(&self) -> Vec<NodeId> {
+        let ring = &self.cx.view().ring;
+        let nodes = self.list_positions().flat_map(|position| ring.replicas(position).nodes);
+        nodes.copied().collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    fn build_read(&self, shards: Vec<u16>) -> Read {
+        Read::List(ListQuery { shards, ..self.query.clone() })
+    }
+
+    /// Also returns the snapshot's row of the bucket, unless that is missing or deleted.
+    fn read_snapshot<'s>(
+        &'s self,
+        snapshot: &'s SnapshotSource,
+    ) -> BoxFuture<'s, Result<(Option<BucketRow>, Vec<ShardList>), PeerError>> {
+        Box::pin(async move {
+            let row =
+                snapshot.read(self.cx, Read::Get(vec![(Table::Bucket, self.bucket.0.to_vec())]));
+            let mut reads: Vec<BoxFuture<'_, _>> = Vec::new();
+            for shards in &self.groups {
+                reads.push(Box::pin(
+                    snapshot.read(self.cx, self.build_read(shards.clone().collect())),
+                ));
+            }
+            let (row, answers) = flow::join(row, join_all(reads)).await;
+            let Answer::Values(mut values) = row? else { return Err(PeerError::Malformed) };
+            let row: Option<BucketRow> =
+                table::decode_optional(Table::Bucket, values.pop().flatten())?;
+            Ok((row.filter(|row| !row.deleted), self.collect_lists(answers)?))
+        })
+    }
+
+    fn read_replica(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<ShardList>, PeerError>> {
+        Box::pin(async move {
+            let ring = &self.cx.view().ring;
+            let is_held = |shard: &u16| {
+                ring.replicas(Position::of_shard(self.bucket, *shard)).nodes.contains(&node)
+            };
+            let mut reads: Vec<BoxFuture<'_, _>> = Vec::new();
+            for shards in &self.groups {
+                let read = self.build_read(shards.clone().filter(is_held).collect());
+                reads.push(Box::pin(quorum::read_holder(self.cx, node, read)));
+            }
+            self.collect_lists(join_all(reads).await)
+        })
+    }
+
+    /// Takes one answer for each group of shards.
+    fn collect_lists(
+        &self,
+        answers: Vec<Result<Answer, PeerError>>,
+    ) -> Result<Vec<ShardList>, PeerError> {
+        let mut lists = Vec::new();
+        for (shards, answer) in self.groups.iter().zip(answers) {
+            let Answer::Listing(listing) = answer? else { return Err(PeerError::Malformed) };
+            lists.push(ShardList { shards: shards.clone(), listing });
+        }
+        Ok(lists)
+    }
+
+    /// Each shard needs a quorum of its present rows. It also needs all snapshots of one replica, or else a timeout would
+    /// silently choose an older version.
+    fn check_coverage(
+        &self,
+        present_nodes: &[NodeId],
+        complete_nodes: &BTreeSet<NodeId>,
+    ) -> Result<(), AdminError> {
+        for position in self.list_positions() {
+            let replicas = self.cx.view().ring.replicas(position);
+            if replicas.count_among(present_nodes) < replicas.sync_quorum().max(1) {
+                return Err(PeerError::Unreachable.into());
+            }
+            if !replicas.nodes.iter().any(|node| complete_nodes.contains(node)) {
+                let message = "the snapshots with a part of this bucket have not answered; see \
+                     `mews status`, then retry";
+                return Err(AdminError::unavailable(message));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The records of the keys that all lists cover, and the last of these keys if a list has further ones.
+fn merge_lists(
+    lists: Vec<(Origin, ShardList)>,
+) -> Result<(Vec<KeyRecord>, Option<Vec<u8>>), AdminError> {
+    let truncated = lists.iter().filter(|(_, list)| list.listing.truncated);
+    let last_keys = truncated.filter_map(|(_, list)| list.listing.entries.last());
+    let last_key = last_keys.map(ListEntry::key).min().map(<[u8]>::to_vec);
+    let mut sightings: BTreeMap<Vec<u8>, Vec<Sighting>> = BTreeMap::new();
+    for (origin, ShardList { shards, listing }) in lists {
+        for entry in listing.entries {
+            let ListEntry::Row { key, value, .. } = entry else { continue };
+            if last_key.as_ref().is_some_and(|last| key > *last) {
+                break;
+            }
+            let shard = shards.start + key::shard_of(&key, shards.end - shards.start);
+            let row = table::decode(Table::Object, &value)?;
+            sightings.entry(key).or_default().push(Sighting { origin, shard, row });
+        }
+    }
+    let to_record = |(key, sightings)| KeyRecord { key, sightings, purges: Vec::new() };
+    Ok((sightings.into_iter().map(to_record).collect(), last_key))
+}

@@ -1,0 +1,227 @@
+//! Works through the keys of one page, and counts the outcomes.
+
+use std::time::Duration;
+
+use mews_admin_api::api::{OmissionReason, UndoOmission, UndoPage};
+use mews_base::{date, sort, time::Timestamp};
+use mews_cluster::flow::{self, CONCURRENT_CALLS, Window};
+use mews_domain::undo::{
+    Omission, OmissionKind,
+    blocks::CHUNK_BYTES,
+    judge::Judgement,
+    rule::{Candidate, KeyRecord, Verdict},
+    versions::{add_versions, needs_versions},
+};
+use mews_store::table::object::Content;
+
+use super::{
+    cursor::{Cursor, UnfinishedUpload},
+    object::{ObjectOutcome, ObjectUndo, Progress, WantedObject},
+};
+use crate::error::AdminError;
+
+/// A page begins no further object after this time. A layout change waits for the page, and a client for ten minutes.
+pub(super) const PAGE_TIME: Duration = Duration::from_secs(20);
+
+/// The bytes of all objects in flight. Their holders read and hash these, and a slow disk must do so within seconds.
+const WEIGHT_MAX: u64 = 4 * CHUNK_BYTES;
+
+/// An object with parts and more blocks than this may take several pages. With blocks of 1 MiB, that is 1 GiB.
+const LARGE_OBJECT_BLOCKS: u64 = 1024;
+
+/// Returns the cursor of the next page. `last_key` is that of the records, unless they are the last ones.
+pub(super) async fn undo_keys(
+    undo: &ObjectUndo<'_>,
+    mut records: Vec<KeyRecord>,
+    last_key: Option<Vec<u8>>,
+    page: &mut UndoPage,
+) -> Result<Option<Cursor>, AdminError> {
+    let cx = undo.cx;
+    let versioned = records.iter_mut().filter(|record| needs_versions(&undo.rule, record));
+    let reads = versioned.map(|record| add_versions(cx, &undo.rule, undo.source, record));
+    flow::try_join_bounded(reads.collect()).await?;
+
+    let deadline = cx.now().mono.after(PAGE_TIME);
+    let mut tally = Tally { page, last_earlier_deletion: None, unfinished: None };
+    let mut window = Window::new(CONCURRENT_CALLS);
+    let mut weight_in_flight = 0;
+    let mut has_begun = false;
+    let mut done = 0_usize;
+    for record in &records {
+        let Some(mut wanted) = tally.select_wanted(undo, record) else {
+            done += 1;
+            continue;
+        };
+        let weight = weigh(&wanted.candidate);
+        while window.is_full() || weight_in_flight + weight > WEIGHT_MAX {
+            let Some((wanted, outcome)) = window.next_ready().await else { break };
+            weight_in_flight -= tally.count_outcome(&wanted, outcome);
+        }
+        let is_large = !undo.request.dry_run && is_large(undo, &wanted.candidate);
+        if has_begun && (is_large || cx.now().mono >= deadline || cx.is_client_gone()) {
+            break;
+        }
+        if is_large {
+            wanted.deadline = Some(deadline);
+            let upload = undo.cursor.upload.as_ref().filter(|upload| upload.key == record.key);
+            wanted.upload = upload.and_then(UnfinishedUpload::id);
+        }
+        has_begun = true;
+        done += 1;
+        weight_in_flight += weight;
+        window.push(async move {
+            let outcome = undo.undo_object(&wanted).await;
+            (wanted, outcome)
+        });
+        if is_large {
+            break;
+        }
+    }
+    // A dropped write would leave an open intent, which stays until this process ends.
+    while let Some((wanted, outcome)) = window.next_ready().await {
+        tally.count_outcome(&wanted, outcome);
+    }
+
+    let unfinished = tally.finish();
+    if !undo.request.dry_run {
+        abandon_earlier_upload(undo, unfinished.as_ref()).await;
+    }
+    if unfinished.is_some() {
+        done -= 1;
+    }
+    let after = match done.checked_sub(1) {
+        _ if done == records.len() && last_key.is_none() => return Ok(None),
+        Some(last_done) => Some(records[last_done].key.clone()),
+        None => undo.cursor.after.clone(),
+    };
+    Ok(Some(Cursor { after, upload: unfinished, ..undo.cursor.clone() }))
+}
+
+/// Aborts the upload of the last page, unless the next page continues it. That changes nothing if it is complete.
+async fn abandon_earlier_upload(undo: &ObjectUndo<'_>, unfinished: Option<&UnfinishedUpload>) {
+    if let (Some(earlier), Some(writer)) = (&undo.cursor.upload, &undo.writer)
+        && Some(earlier) != unfinished
+        && let Some(id) = earlier.id()
+    {
+        writer.abandon_upload(undo.cx, &earlier.key, id).await;
+    }
+}
+
+/// The bytes of a version that are in flight at once.
+fn weigh(candidate: &Candidate) -> u64 {
+    let has_parts = matches!(candidate.sighting.row.content, Content::Parts(..));
+    candidate.meta().size.min(if has_parts { WEIGHT_MAX } else { CHUNK_BYTES })
+}
+
+fn is_large(undo: &ObjectUndo<'_>, candidate: &Candidate) -> bool {
+    let size_min = LARGE_OBJECT_BLOCKS * u64::from(undo.cx.view().config.block_size);
+    matches!(&candidate.sighting.row.content, Content::Parts(meta, _) if meta.size > size_min)
+}
+
+struct Tally<'a> {
+    page: &'a mut UndoPage,
+    last_earlier_deletion: Option<Timestamp>,
+    unfinished: Option<UnfinishedUpload>,
+}
+
+impl Tally<'_> {
+    /// Decides about a key. Counts it at once, unless a version should come back.
+    fn select_wanted<'r>(
+        &mut self,
+        undo: &ObjectUndo<'_>,
+        record: &'r KeyRecord,
+    ) -> Option<WantedObject<'r>> {
+        let want = |candidate, present, is_outdated| WantedObject {
+            record,
+            candidate,
+            present,
+            is_outdated,
+            upload: None,
+            deadline: None,
+        };
+        match undo.rule.decide(record) {
+            Verdict::Deleted { candidate, is_outdated } => {
+                return Some(want(candidate, None, is_outdated));
+            }
+            Verdict::Overwritten { candidate, present } if undo.request.overwrite => {
+                return Some(want(candidate, Some(present), false));
+            }
+            Verdict::Overwritten { candidate, .. } => {
+                self.page.overwritten.add_object(candidate.meta().size);
+            }
+            Verdict::DeletedEarlier(time) => {
+                self.page.deleted_earlier += 1;
+                self.last_earlier_deletion = self.last_earlier_deletion.max(time);
+            }
+            Verdict::Omitted(omission) => self.omit_key(&record.key, omission),
+            Verdict::Unchanged => {}
+        }
+        None
+    }
+
+    /// Returns the weight of the object.
+    fn count_outcome(&mut self, wanted: &WantedObject<'_>, outcome: ObjectOutcome) -> u64 {
+        let key = &wanted.record.key;
+        match outcome {
+            ObjectOutcome::AlreadyBack | ObjectOutcome::Rejected(Judgement::Accepted { .. }) => {}
+            ObjectOutcome::Rejected(Judgement::Expired) => self.page.expired += 1,
+            ObjectOutcome::Rejected(Judgement::Omitted(omission)) => self.omit_key(key, omission),
+            ObjectOutcome::Rejected(Judgement::Exposed(settings)) => {
+                self.count_exposed(key, settings)
+            }
+            // The page that finishes the object counts it.
+            ObjectOutcome::Accepted { progress: Progress::Unfinished(id), .. } => {
+                self.unfinished = Some(UnfinishedUpload::new(key, id));
+            }
+            ObjectOutcome::Accepted { is_made_private, progress } => {
+                let size = wanted.candidate.meta().size;
+                match wanted.present {
+                    Some(_) => self.page.overwritten.add_object(size),
+                    None => self.page.deleted.add_object(size),
+                }
+                self.page.outdated += u64::from(wanted.is_outdated);
+                self.page.public_acls += u64::from(is_made_private);
+                match progress {
+                    Progress::Restored => self.page.restored.add_object(size),
+                    Progress::Failed(omission) => self.omit_key(key, omission),
+                    Progress::Planned | Progress::Unfinished(_) => {}
+                }
+            }
+        }
+        weigh(&wanted.candidate)
+    }
+
+    fn count_exposed(&mut self, key: &[u8], settings: Vec<String>) {
+        let message = format!("it would get new readers: {}", settings.join("; "));
+        self.omit_key(key, Omission::new(OmissionKind::Exposed, message));
+        self.page.exposed += 1;
+        for setting in settings {
+            if !self.page.public_settings.contains(&setting) {
+                self.page.public_settings.push(setting);
+            }
+        }
+    }
+
+    fn omit_key(&mut self, key: &[u8], Omission { kind, message }: Omission) {
+        let reason = match kind {
+            OmissionKind::TooNew => OmissionReason::TooNew,
+            OmissionKind::Exposed => OmissionReason::Exposed,
+            OmissionKind::Lost => OmissionReason::Lost,
+            OmissionKind::Damaged => OmissionReason::Damaged,
+            OmissionKind::MissingKey => OmissionReason::MissingKey,
+            OmissionKind::Changed => OmissionReason::Changed,
+            OmissionKind::Occupied => OmissionReason::Occupied,
+            OmissionKind::Refused => OmissionReason::Refused,
+            OmissionKind::Unavailable => OmissionReason::Unavailable,
+        };
+        let key = String::from_utf8_lossy(key).into_owned();
+        self.page.omitted.push(UndoOmission { key, reason, message });
+    }
+
+    /// Completes the page, and returns the upload that the next one continues.
+    fn finish(self) -> Option<UnfinishedUpload> {
+        self.page.last_earlier_deletion = self.last_earlier_deletion.map(date::to_iso8601);
+        sort::by_key(&mut self.page.omitted, |omission| omission.key.clone());
+        self.unfinished
+    }
+}

@@ -1,0 +1,45 @@
+//! Whether the settings of a bucket let somebody read a returning object who could not read it before.
+//!
+//! Policies are compared as texts, because any other text may allow more.
+
+use mews_cluster::view::Config;
+use mews_store::table::access::BucketRow;
+
+use crate::bucket::public::{PublicAccess, PublicSetting};
+
+/// Describes each setting of `now` that opens the key beyond `then`. Without `then`, the bucket counts as private.
+pub fn list_new_openings(
+    then: Option<&BucketRow>,
+    now: &BucketRow,
+    key: &[u8],
+    config: &Config,
+) -> Vec<String> {
+    let earlier = then.map(|row| PublicAccess::of(row, config).settings).unwrap_or_default();
+    let has_same_policy =
+        then.and_then(|row| row.policy.value.as_ref()) == now.policy.value.as_ref();
+    let was_served = earlier.iter().any(|setting| serves_key(setting, key));
+    let is_new = |setting: &&PublicSetting| match setting {
+        // A policy may have denied what these allow.
+        PublicSetting::Prefixes(_) | PublicSetting::Website => {
+            serves_key(setting, key) && !(was_served && has_same_policy)
+        }
+        PublicSetting::Policy => !(earlier.contains(setting) && has_same_policy),
+        PublicSetting::Acl(_) => !earlier.contains(setting),
+    };
+    let settings = PublicAccess::of(now, config).settings;
+    let mut openings: Vec<_> =
+        settings.iter().filter(is_new).map(PublicSetting::describe).collect();
+    if now.policy.value.is_some() && !has_same_policy && !settings.contains(&PublicSetting::Policy)
+    {
+        openings.push("the policy is new, and may allow other access keys to read".to_owned());
+    }
+    openings
+}
+
+fn serves_key(setting: &PublicSetting, key: &[u8]) -> bool {
+    match setting {
+        PublicSetting::Prefixes(public) => public.covers(key),
+        PublicSetting::Website => true,
+        PublicSetting::Policy | PublicSetting::Acl(_) => false,
+    }
+}

@@ -1,0 +1,95 @@
+//! Decides whether the target of an undo may get a version, and with which ACL.
+
+use mews_base::time::Timestamp;
+use mews_cluster::view::Config;
+use mews_store::table::{
+    access::BucketRow,
+    object::{MarkValues, Meta, Sse, SseKey},
+    public::Acl,
+};
+
+use super::{Omission, OmissionKind, access::list_new_openings, rule::Candidate};
+use crate::{
+    bucket::public::effective_acl,
+    encryption::cluster_decryptor,
+    lifecycle::{ItemKind, LifecycleItem, find_due_rule},
+};
+
+/// The circumstances in which a version would come back.
+#[derive(Clone, Copy)]
+pub struct Arrival<'a> {
+    pub key: &'a [u8],
+    /// The row of the bucket that gets it.
+    pub target: &'a BucketRow,
+    /// The target is neither the source nor made by the undo, so its access keys are others.
+    pub is_foreign: bool,
+    /// The row that its bucket had: see [`Candidate::audience`].
+    pub audience: Option<&'a BucketRow>,
+    /// A null version that is not current, and that the write would destroy, because versioning is suspended.
+    pub hidden_null: Option<&'a Meta>,
+    pub allows_access: bool,
+    pub config: &'a Config,
+    pub now: Timestamp,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Judgement {
+    Accepted {
+        marks: MarkValues,
+        /// Its ACL was public, and the operator has not allowed that.
+        is_made_private: bool,
+    },
+    /// A lifecycle rule has deleted it, or would have by now. That is no accident.
+    Expired,
+    /// These settings would give it new readers.
+    Exposed(Vec<String>),
+    Omitted(Omission),
+}
+
+pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgement {
+    let Arrival { key, target, config, .. } = *arrival;
+    let row = &candidate.sighting.row;
+    let meta = candidate.meta();
+    let tags = &row.marks.tags.value;
+    let item = LifecycleItem {
+        kind: ItemKind::Current,
+        key,
+        size: Some(meta.size),
+        tags: Some(tags),
+        since: row.last_modified(),
+    };
+    if find_due_rule(&target.lifecycle.value, &item).is_some_and(|due| due.at <= arrival.now) {
+        return Judgement::Expired;
+    }
+    if arrival.hidden_null.is_some_and(|hidden| hidden != meta) {
+        let message =
+            "it would replace an older null version; enable versioning, and repeat the undo";
+        return Judgement::Omitted(Omission::new(OmissionKind::Occupied, message));
+    }
+    if let Some(Sse { key: SseKey::Cluster(id), .. }) = meta.sse
+        && cluster_decryptor(config, id).is_err()
+    {
+        let message = format!("its encryption key {} is missing on this node", hex::encode(id));
+        return Judgement::Omitted(Omission::new(OmissionKind::MissingKey, message));
+    }
+    if !arrival.allows_access {
+        let mut openings = list_new_openings(arrival.audience, target, key, config);
+        if arrival.is_foreign {
+            openings
+                .push("the access keys of the other bucket can read all its objects".to_owned());
+        }
+        if !openings.is_empty() {
+            return Judgement::Exposed(openings);
+        }
+    }
+    // An ACL without an effect would surprise whoever enables ACLs later.
+    let mut acl = effective_acl(target, row.marks.acl.value);
+    if target.public_access_block.value.is_some_and(|block| block.block_acls) {
+        acl = Acl::Private;
+    }
+    let is_made_private = acl != Acl::Private && !arrival.allows_access;
+    if is_made_private {
+        acl = Acl::Private;
+    }
+    Judgement::Accepted { marks: MarkValues { tags: tags.clone(), acl }, is_made_private }
+}

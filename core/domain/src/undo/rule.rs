@@ -1,0 +1,295 @@
+//! Decides for one key whether it was deleted or overwritten since a time, and which version it had then.
+//!
+//! Each row that any source has of the key is a *sighting*. The last sighting from before the time is the state to bring
+//! back. A missing row proves nothing, because the node may have lagged or held other partitions: see
+//! [`Rule::has_vanished`] for the exception.
+
+use mews_base::{
+    id::{NodeId, VersionId},
+    time::Timestamp,
+};
+use mews_store::table::{
+    access::BucketRow,
+    merge::Row,
+    object::{Content, Meta, ObjectRow, WriteOrder},
+};
+
+use super::{Omission, OmissionKind, source::SnapshotSource};
+use crate::data::Version;
+
+/// Where a row was seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// As the object row in this one of [`Rule::snapshots`].
+    Snapshot(usize),
+    /// As the object row of a present replica, which may lag.
+    Replica,
+    /// Among the present versions of the key.
+    VersionRow,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sighting {
+    pub origin: Origin,
+    pub shard: u16,
+    pub row: ObjectRow,
+}
+
+impl Sighting {
+    /// A listing has a placeholder without a version for a damaged row.
+    fn is_damaged(&self) -> bool {
+        self.row.version == VersionId::default()
+    }
+
+    fn has_contents(&self) -> bool {
+        self.row.content.meta().is_some()
+    }
+}
+
+/// All that the sources know of one key.
+#[derive(Clone, Debug, Default)]
+pub struct KeyRecord {
+    pub key: Vec<u8>,
+    pub sightings: Vec<Sighting>,
+    /// The versions that were deleted by their IDs before [`Rule::since`], with their tombstones.
+    pub purges: Vec<(Version, ObjectRow)>,
+}
+
+impl KeyRecord {
+    /// The snapshots that have this version as the object row.
+    pub fn list_snapshots_with(&self, version: VersionId) -> impl Iterator<Item = usize> {
+        let same = self.sightings.iter().filter(move |sighting| sighting.row.version == version);
+        same.filter_map(|sighting| match sighting.origin {
+            Origin::Snapshot(index) => Some(index),
+            Origin::Replica | Origin::VersionRow => None,
+        })
+    }
+}
+
+/// A version that should come back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// Its best copy, with the tags and the ACL from before [`Rule::since`].
+    pub sighting: Sighting,
+    /// The snapshot whose bucket row tells who could read it.
+    pub audience: Option<usize>,
+}
+
+impl Candidate {
+    pub fn meta(&self) -> &Meta {
+        self.sighting.row.content.meta().expect("only a row with contents is a candidate")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Unchanged,
+    Deleted {
+        candidate: Box<Candidate>,
+        /// The key had other contents between the time and its deletion.
+        is_outdated: bool,
+    },
+    Overwritten {
+        candidate: Box<Candidate>,
+        present: Box<ObjectRow>,
+    },
+    /// It was deleted before the time: then, if that is known.
+    DeletedEarlier(Option<Timestamp>),
+    Omitted(Omission),
+}
+
+/// What the verdicts about all keys of a page depend on.
+#[derive(Clone, Copy)]
+pub struct Rule<'a> {
+    pub since: Timestamp,
+    pub now: Timestamp,
+    /// The node that decides. Its own snapshots are the nearest.
+    pub node: NodeId,
+    /// The present row of the bucket.
+    pub bucket: &'a BucketRow,
+    /// The snapshots that have answered for all keys of the page.
+    pub snapshots: &'a [SnapshotSource],
+}
+
+impl Rule<'_> {
+    pub fn decide(&self, record: &KeyRecord) -> Verdict {
+        let sightings = self.select_valid(record);
+        let is_earlier = |sighting: &&Sighting| self.is_before(record, &sighting.row);
+        let (earlier, later): (Vec<&Sighting>, Vec<&Sighting>) =
+            sightings.iter().copied().partition(is_earlier);
+        let then = earlier.into_iter().max_by_key(|sighting| self.rank(&sighting.row));
+        let version_then =
+            then.filter(|then| then.has_contents() && !self.has_vanished(record, &then.row));
+        let choose = |sighting: &Sighting| self.choose_copy(record, &sightings, sighting);
+
+        if let Some(present) = self.find_present(record)
+            && let Some(meta) = present.content.meta()
+        {
+            return match version_then {
+                _ if self.is_before(record, &present) => Verdict::Unchanged,
+                // An earlier undo has brought it back.
+                Some(then) if then.row.content.meta() == Some(meta) => Verdict::Unchanged,
+                Some(then) => {
+                    Verdict::Overwritten { candidate: choose(then), present: Box::new(present) }
+                }
+                None => Verdict::Unchanged,
+            };
+        }
+
+        let later_versions = later.iter().filter(|sighting| sighting.has_contents());
+        let newest = later_versions.max_by_key(|sighting| self.rank(&sighting.row));
+        if let Some(then) = version_then {
+            let is_outdated =
+                newest.is_some_and(|newest| newest.row.content.meta() != then.row.content.meta());
+            return Verdict::Deleted { candidate: choose(then), is_outdated };
+        }
+        if let Some(newest) = newest {
+            return Verdict::Deleted { candidate: choose(newest), is_outdated: false };
+        }
+        let has_damage = record.sightings.iter().any(Sighting::is_damaged);
+        match then {
+            None if has_damage => {
+                Verdict::Omitted(Omission::new(OmissionKind::Damaged, "its metadata is damaged"))
+            }
+            _ if !later.is_empty() => {
+                Verdict::Omitted(Omission::new(OmissionKind::TooNew, "it is in no snapshot"))
+            }
+            Some(then) if then.has_contents() => Verdict::DeletedEarlier(None),
+            Some(then) => Verdict::DeletedEarlier(Some(self.date_row(record, &then.row))),
+            None => Verdict::Unchanged,
+        }
+    }
+
+    /// The merged row of the present replicas, in the shard in which requests find the key.
+    pub fn find_present(&self, record: &KeyRecord) -> Option<ObjectRow> {
+        let shard = self.bucket.shard_of(&record.key);
+        let present = record.sightings.iter().filter(|sighting| {
+            sighting.origin == Origin::Replica && sighting.shard == shard && !sighting.is_damaged()
+        });
+        present.map(|sighting| sighting.row.clone()).reduce(Row::merge)
+    }
+
+    pub fn is_before(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+        self.date_row(record, row) < self.since
+    }
+
+    /// When a row became the current one. A time in the future is from a wrong clock, so the oldest snapshot with the row
+    /// stands in.
+    fn date_row(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
+        let time = if row.is_restored() { row.stamp().wall() } else { row.last_modified() };
+        if time <= self.now {
+            return time;
+        }
+        let snapshots = record.list_snapshots_with(row.version);
+        snapshots.map(|index| self.snapshots[index].dated).fold(self.now, Timestamp::min)
+    }
+
+    /// Orders rows as their writes are ordered. Stamps would not do: a copy onto itself may have a later one than the
+    /// write that has replaced it.
+    fn rank(&self, row: &ObjectRow) -> (WriteOrder, Option<VersionId>) {
+        // A locked version row would outrank all others.
+        let unlocked = ObjectRow { lock: None, ..row.clone() };
+        let mut order = unlocked.write_order();
+        if self.bucket.new_version_slot().is_some()
+            && let Some(base) = row.base_version()
+        {
+            // The version row of a conditional write has only its ID, which is just after its place as an object row.
+            order = order.max(WriteOrder::of(base));
+        }
+        (order, unlocked.ballot())
+    }
+
+    fn is_in_new_shard(&self, sighting: &Sighting) -> bool {
+        self.bucket.reshard.as_ref().is_some_and(|reshard| sighting.shard >= reshard.first_shard)
+    }
+
+    /// The sightings that tell a state of the key.
+    fn select_valid<'r>(&self, record: &'r KeyRecord) -> Vec<&'r Sighting> {
+        let has_moved = record.sightings.iter().any(|sighting| self.is_in_new_shard(sighting));
+        // Resharding cleans the old shards with ordinary tombstones.
+        let is_cleanup = |sighting: &Sighting| {
+            has_moved && !self.is_in_new_shard(sighting) && !sighting.has_contents()
+        };
+        let valid = record.sightings.iter().filter(|sighting| {
+            !sighting.is_damaged()
+                && !is_cleanup(sighting)
+                && !self.is_purged(record, &sighting.row)
+        });
+        valid.collect()
+    }
+
+    fn is_purged(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+        let is_plain_tombstone = row.content == Content::Deleted && row.slot.is_none();
+        let purges_row = |(version, tombstone): &(Version, ObjectRow)| {
+            // A later null version has the same name.
+            *version == Version::of(row)
+                && (*version != Version::Null || self.rank(row) < self.rank(tombstone))
+        };
+        !is_plain_tombstone && record.purges.iter().any(purges_row)
+    }
+
+    /// Whether a version was deleted before the time, although no source has its tombstone any more: one node had the
+    /// version in a snapshot, and no row of the key in a later one from before the time.
+    fn has_vanished(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+        let lacks_key = |index: usize| {
+            record.sightings.iter().all(|sighting| sighting.origin != Origin::Snapshot(index))
+        };
+        record.list_snapshots_with(row.version).any(|with_row| {
+            let earlier = &self.snapshots[with_row];
+            self.snapshots.iter().enumerate().any(|(index, later)| {
+                later.node == earlier.node
+                    && later.number > earlier.number
+                    && later.dated < self.since
+                    && self.is_comparable(earlier, later)
+                    && lacks_key(index)
+            })
+        })
+    }
+
+    /// Whether the node held each key of the earlier snapshot in the later one, too. A layout change and resharding also
+    /// make keys vanish from a node.
+    fn is_comparable(&self, earlier: &SnapshotSource, later: &SnapshotSource) -> bool {
+        let has_same_layout =
+            earlier.layout_version != 0 && earlier.layout_version == later.layout_version;
+        later.has_all_partitions || (has_same_layout && self.bucket.reshard.is_none())
+    }
+
+    /// Chooses among the sightings of one version.
+    fn choose_copy(
+        &self,
+        record: &KeyRecord,
+        sightings: &[&Sighting],
+        chosen: &Sighting,
+    ) -> Box<Candidate> {
+        let version = chosen.row.version;
+        let copies = || sightings.iter().copied().filter(|it| it.row.version == version);
+        let best = copies().max_by_key(|copy| {
+            // The data of a version row is in use. That of a lagging replica's row may be dropped already.
+            let (durability, is_near) = match copy.origin {
+                Origin::VersionRow => (2, false),
+                Origin::Snapshot(index) => (1, self.snapshots[index].node == self.node),
+                Origin::Replica => (0, false),
+            };
+            (durability, self.is_in_new_shard(copy), is_near)
+        });
+        let mut sighting = best.unwrap_or(chosen).clone();
+
+        let all_marks = || copies().map(|copy| &copy.row.marks);
+        let earlier_marks = all_marks().filter(|marks| marks.changed_at().wall() < self.since);
+        let marks = earlier_marks
+            .max_by_key(|marks| marks.changed_at())
+            .or_else(|| all_marks().min_by_key(|marks| marks.changed_at()));
+        sighting.row.marks = marks.cloned().unwrap_or_default();
+
+        let audience = self.choose_snapshot(record.list_snapshots_with(version));
+        Box::new(Candidate { sighting, audience })
+    }
+
+    /// The one of these snapshots that is closest to the state at the time: the newest from before it, or else the oldest.
+    pub fn choose_snapshot(&self, indices: impl Iterator<Item = usize>) -> Option<usize> {
+        let date_of = |index: &usize| self.snapshots[*index].dated;
+        let (earlier, later): (Vec<usize>, Vec<usize>) =
+            indices.partition(|index| date_of(index) < self.since);
+        earlier.into_iter().max_by_key(date_of).or(later.into_iter().min_by_key(date_of))
+    }
+}

@@ -1,0 +1,326 @@
+use std::collections::BTreeSet;
+
+use mews_base::{
+    id::{NodeId, VersionId},
+    time::{Stamp, Timestamp},
+};
+use mews_cluster::{effect::SnapshotId, view::Config};
+use mews_store::table::{
+    access::{BucketRow, Lww, PublicRead, Versioning, Website},
+    lifecycle::{Expiration, LifecycleRule},
+    object::{Content, MarkValues, Meta, ObjectRow, Sse, SseKey, VersionSlot},
+    public::{Acl, Ownership},
+    reshard::{KeyBound, Reshard},
+};
+
+use super::{
+    OmissionKind,
+    access::list_new_openings,
+    judge::{Arrival, Judgement, judge_candidate},
+    rule::{
+        Candidate, KeyRecord,
+        Origin::{self, Replica, Snapshot, VersionRow},
+        Rule, Sighting, Verdict,
+    },
+    source::SnapshotSource,
+};
+use crate::data::Version;
+
+const SINCE: u64 = 50;
+const NOW: u64 = 100;
+
+fn to_version(time: u64) -> VersionId {
+    VersionId::new(Stamp::from_wall(Timestamp(time)), [1; 8])
+}
+
+/// An object whose ETag is the time of its write.
+fn put_at(time: u64) -> ObjectRow {
+    let meta = Meta { etag: time.to_string(), ..Meta::default() };
+    ObjectRow::new(to_version(time), Content::Inline(meta))
+}
+
+fn delete_at(time: u64) -> ObjectRow {
+    ObjectRow::new(to_version(time), Content::Deleted)
+}
+
+fn keep_version(row: ObjectRow) -> ObjectRow {
+    ObjectRow { slot: Some(VersionSlot::Id), ..row }
+}
+
+fn set<T>(value: T) -> Lww<T> {
+    Lww { at: Stamp(1), value }
+}
+
+/// A key with the sources that have seen it.
+struct Case {
+    bucket: BucketRow,
+    snapshots: Vec<SnapshotSource>,
+    record: KeyRecord,
+}
+
+impl Case {
+    /// Snapshots 0, 1 and 2 are of one node, from the times 20, 40 and 80. Snapshot 3 is of another node, from 45.
+    fn new(rows: Vec<(Origin, ObjectRow)>) -> Self {
+        let snapshots = [(1, 20), (1, 40), (1, 80), (2, 45)].map(|(node, time)| SnapshotSource {
+            node: NodeId([node; 32]),
+            id: SnapshotId { at: Timestamp(time), is_daily: true },
+            number: time,
+            dated: Timestamp(time),
+            layout_version: 1,
+            has_all_partitions: false,
+            bucket: None,
+        });
+        let sightings = rows.into_iter().map(|(origin, row)| Sighting { origin, shard: 0, row });
+        let record =
+            KeyRecord { key: b"key".to_vec(), sightings: sightings.collect(), purges: Vec::new() };
+        let bucket = BucketRow { shards: 1, ..BucketRow::default() };
+        Self { bucket, snapshots: snapshots.to_vec(), record }
+    }
+
+    fn decide(&self) -> Verdict {
+        let rule = Rule {
+            since: Timestamp(SINCE),
+            now: Timestamp(NOW),
+            node: NodeId([1; 32]),
+            bucket: &self.bucket,
+            snapshots: &self.snapshots,
+        };
+        rule.decide(&self.record)
+    }
+
+    fn describe_verdict(&self) -> String {
+        match self.decide() {
+            Verdict::Unchanged => "unchanged".to_owned(),
+            Verdict::Deleted { candidate, is_outdated } => {
+                let outdated = if is_outdated { ", outdated" } else { "" };
+                format!("deleted {}{outdated}", candidate.meta().etag)
+            }
+            Verdict::Overwritten { candidate, .. } => {
+                format!("overwritten {}", candidate.meta().etag)
+            }
+            Verdict::DeletedEarlier(time) => format!("earlier {:?}", time.map(|time| time.0)),
+            Verdict::Omitted(omission) => format!("{:?}", omission.kind),
+        }
+    }
+
+    fn find_candidate(&self) -> Candidate {
+        let Verdict::Deleted { candidate, .. } = self.decide() else { panic!("not deleted") };
+        *candidate
+    }
+
+    /// Moves the bucket to shard 1.
+    fn reshard(&mut self) {
+        let moved = KeyBound::All;
+        let reshard = Reshard { first_shard: 1, shards: 1, moved, ..Reshard::default() };
+        self.bucket.reshard = Some(Box::new(reshard));
+    }
+}
+
+#[test]
+fn each_key_gets_the_last_version_from_before_the_time() {
+    let old = || (Snapshot(1), put_at(10));
+    let undone = ObjectRow { version: to_version(70), ..put_at(10) };
+    let damaged = ObjectRow::new(VersionId::default(), Content::Inline(Meta::default()));
+    let cases = [
+        (vec![old(), (Replica, put_at(45))], "unchanged"),
+        (vec![old(), (Replica, undone)], "unchanged"),
+        (vec![old(), (Replica, put_at(60))], "overwritten 10"),
+        (vec![(Replica, put_at(60))], "unchanged"),
+        (vec![(Snapshot(1), delete_at(30)), (Replica, put_at(60))], "unchanged"),
+        (vec![old(), (Replica, delete_at(60))], "deleted 10"),
+        (vec![old()], "deleted 10"),
+        (vec![old(), (Snapshot(3), put_at(42))], "deleted 42"),
+        (vec![old(), (Snapshot(2), put_at(60))], "deleted 10, outdated"),
+        (vec![old(), (Replica, put_at(10)), (Replica, delete_at(60))], "deleted 10"),
+        (vec![(Snapshot(2), put_at(60)), (Replica, delete_at(90))], "deleted 60"),
+        (vec![(Replica, delete_at(60))], "TooNew"),
+        (vec![(Snapshot(1), damaged.clone())], "Damaged"),
+        (vec![(Snapshot(3), damaged), old()], "deleted 10"),
+        (vec![old(), (Replica, delete_at(45))], "earlier Some(45)"),
+        (vec![(Snapshot(0), put_at(10))], "earlier None"),
+        // A clock that was far ahead has dated the object, but a snapshot from before the time has it.
+        (vec![(Snapshot(1), put_at(900))], "deleted 900"),
+        (vec![(Snapshot(1), put_at(900)), (Replica, put_at(901))], "overwritten 900"),
+    ];
+    for (index, (rows, expected)) in cases.into_iter().enumerate() {
+        assert_eq!(Case::new(rows).describe_verdict(), expected, "case {index}");
+    }
+}
+
+#[test]
+fn a_key_vanishes_only_between_comparable_snapshots() {
+    let build_case = || Case::new(vec![(Snapshot(0), put_at(10))]);
+    let mut other_layout = build_case();
+    other_layout.snapshots[1].layout_version = 2;
+    assert_eq!(other_layout.describe_verdict(), "deleted 10");
+    other_layout.snapshots[1].has_all_partitions = true;
+    assert_eq!(other_layout.describe_verdict(), "earlier None");
+    let mut resharded = build_case();
+    resharded.reshard();
+    assert_eq!(resharded.describe_verdict(), "deleted 10");
+}
+
+#[test]
+fn the_cleaning_of_an_old_shard_is_no_deletion() {
+    let mut case = Case::new(vec![
+        (Snapshot(1), delete_at(30)),
+        (Snapshot(0), put_at(10)),
+        (Snapshot(3), put_at(10)),
+    ]);
+    case.reshard();
+    assert_eq!(case.describe_verdict(), "earlier Some(30)");
+    case.record.sightings[2].shard = 1;
+    assert_eq!(case.find_candidate().sighting, case.record.sightings[2]);
+}
+
+#[test]
+fn a_copy_onto_itself_loses_to_the_write_that_has_replaced_it() {
+    let copy = ObjectRow::self_copy(&put_at(10), to_version(35), put_at(35).content);
+    let case = Case::new(vec![(Snapshot(1), copy), (Snapshot(3), put_at(30))]);
+    assert_eq!(case.describe_verdict(), "deleted 30");
+}
+
+#[test]
+fn a_purged_version_stays_deleted_and_the_one_below_returns() {
+    let mut case = Case::new(vec![
+        (Snapshot(1), keep_version(put_at(30))),
+        (VersionRow, keep_version(put_at(10))),
+        (Replica, keep_version(delete_at(60))),
+    ]);
+    case.bucket.versioning = set(Versioning::Enabled);
+    assert_eq!(case.describe_verdict(), "deleted 30");
+    case.record.purges.push((Version::Id(to_version(30)), delete_at(45)));
+    assert_eq!(case.describe_verdict(), "deleted 10");
+}
+
+#[test]
+fn a_conditional_version_outranks_the_version_row_of_its_base() {
+    let write_after = |base: &ObjectRow, time| {
+        let ObjectRow { version, content, .. } = put_at(time);
+        let row = ObjectRow::conditional(version, content, Some(base), version, Timestamp(0));
+        keep_version(row.with_id_after(Some(base)))
+    };
+    let base = write_after(&put_at(10), 20);
+    let kept_base = ObjectRow { cas_order: None, ..base.clone() };
+    let mut case = Case::new(vec![(Snapshot(1), write_after(&base, 30)), (VersionRow, kept_base)]);
+    case.bucket.versioning = set(Versioning::Enabled);
+    assert_eq!(case.describe_verdict(), "deleted 30");
+}
+
+#[test]
+fn tags_and_readers_are_those_from_before_the_time() {
+    let set_acl = |time, acl| {
+        let mut row = put_at(10);
+        row.marks.set(MarkValues { acl, ..MarkValues::default() }, Timestamp(time));
+        row
+    };
+    let case = Case::new(vec![
+        (Snapshot(0), put_at(10)),
+        (Snapshot(1), set_acl(30, Acl::AuthenticatedRead)),
+        (Snapshot(2), set_acl(60, Acl::PublicRead)),
+    ]);
+    let candidate = case.find_candidate();
+    assert_eq!(candidate.sighting.row.marks.acl.value, Acl::AuthenticatedRead);
+    assert_eq!(candidate.audience, Some(1));
+}
+
+fn open_prefix(prefix: &str) -> BucketRow {
+    let prefixes = BTreeSet::from([prefix.to_owned()]);
+    BucketRow { public_read: set(Some(PublicRead { prefixes })), ..BucketRow::default() }
+}
+
+fn allow_reads(principal: &str, row: BucketRow) -> BucketRow {
+    let policy = format!(
+        r#"{{"Version":"2012-10-17","Statement":[{{"Effect":"Allow","Principal":{principal},
+        "Action":"s3:GetObject","Resource":"arn:aws:s3:::bucket/*"}}]}}"#
+    );
+    BucketRow { policy: set(Some(policy)), ..row }
+}
+
+#[test]
+fn only_settings_that_the_object_has_not_had_open_it() {
+    let private = BucketRow::default;
+    let website = || BucketRow { website: set(Some(Website::default())), ..private() };
+    let listed = || BucketRow { acl: set(Acl::PublicRead), ..private() };
+    let public_policy = || allow_reads(r#""*""#, private());
+    let key_policy = |row| allow_reads(r#"{"AWS":"GK1"}"#, row);
+    let cases = [
+        (None, private(), false),
+        (Some(public_policy()), private(), false),
+        (None, open_prefix("other"), false),
+        (None, open_prefix("k"), true),
+        (Some(open_prefix("other")), open_prefix("k"), true),
+        (Some(website()), open_prefix("k"), false),
+        (Some(open_prefix("ke")), website(), false),
+        (Some(key_policy(website())), website(), true),
+        (Some(private()), public_policy(), true),
+        (Some(public_policy()), public_policy(), false),
+        (Some(private()), listed(), true),
+        (Some(listed()), listed(), false),
+        (Some(private()), key_policy(private()), true),
+        (Some(key_policy(private())), key_policy(private()), false),
+    ];
+    let config = Config { allow_public_access: true, ..Config::default() };
+    for (index, (then, now, is_opened)) in cases.into_iter().enumerate() {
+        let openings = list_new_openings(then.as_ref(), &now, b"key", &config);
+        assert_eq!(!openings.is_empty(), is_opened, "case {index}: {openings:?}");
+    }
+}
+
+#[test]
+fn the_target_decides_whether_and_how_a_version_returns() {
+    let mut public = Case::new(vec![(Snapshot(1), put_at(10))]).find_candidate();
+    public.sighting.row.marks.acl = set(Acl::PublicRead);
+    let mut encrypted = public.clone();
+    let sse = Some(Sse { key: SseKey::Cluster([9; 8]), salt: [0; 16] });
+    encrypted.sighting.row.content = Content::Inline(Meta { sse, ..Meta::default() });
+    let plain = BucketRow::default();
+    let expiration = Some(Expiration::Date(Timestamp(NOW)));
+    let rule = LifecycleRule { enabled: true, expiration, ..LifecycleRule::default() };
+    let expiring = BucketRow { lifecycle: set(vec![rule]), ..plain.clone() };
+    let ownership = set(Some(Ownership::BucketOwnerEnforced));
+    let without_acls = BucketRow { ownership, ..plain.clone() };
+    let config = Config::default();
+    let arrival = Arrival {
+        key: b"key",
+        target: &plain,
+        is_foreign: false,
+        audience: None,
+        hidden_null: None,
+        allows_access: false,
+        config: &config,
+        now: Timestamp(NOW),
+    };
+    let allowed = Arrival { allows_access: true, ..arrival };
+    let other_meta = Meta::default();
+    let cases = [
+        (&public, arrival, "Private, true".to_owned()),
+        (&public, allowed, "PublicRead, false".to_owned()),
+        (&public, Arrival { target: &without_acls, ..allowed }, "Private, false".to_owned()),
+        (&public, Arrival { target: &expiring, ..arrival }, "expired".to_owned()),
+        (&public, Arrival { is_foreign: true, ..arrival }, "exposed".to_owned()),
+        (&public, Arrival { is_foreign: true, ..allowed }, "PublicRead, false".to_owned()),
+        (
+            &public,
+            Arrival { hidden_null: Some(public.meta()), ..arrival },
+            "Private, true".to_owned(),
+        ),
+        (
+            &public,
+            Arrival { hidden_null: Some(&other_meta), ..arrival },
+            format!("{:?}", OmissionKind::Occupied),
+        ),
+        (&encrypted, arrival, format!("{:?}", OmissionKind::MissingKey)),
+    ];
+    for (index, (candidate, arrival, expected)) in cases.into_iter().enumerate() {
+        let judged = match judge_candidate(candidate, &arrival) {
+            Judgement::Accepted { marks, is_made_private } => {
+                format!("{:?}, {is_made_private}", marks.acl)
+            }
+            Judgement::Expired => "expired".to_owned(),
+            Judgement::Exposed(_) => "exposed".to_owned(),
+            Judgement::Omitted(omission) => format!("{:?}", omission.kind),
+        };
+        assert_eq!(judged, expected, "case {index}");
+    }
+}

@@ -1,0 +1,64 @@
+//! Adds the present versions of a key to its sightings. In a bucket with versioning, they have what no snapshot has seen.
+
+use mews_base::id::BucketId;
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_store::{
+    Table,
+    table::{
+        self, key,
+        object::{Content, ObjectRow},
+    },
+};
+
+use super::rule::{KeyRecord, Origin, Rule, Sighting};
+use crate::{
+    data::{Target, Version},
+    pager::Pager,
+};
+
+/// Most keys need only their first two versions.
+const ROWS_PER_READ: usize = 32;
+
+/// Whether the versions of a key can change its verdict.
+pub fn needs_versions(rule: &Rule<'_>, record: &KeyRecord) -> bool {
+    rule.bucket.new_version_slot().is_some()
+        && rule.find_present(record).is_none_or(|present| !rule.is_before(record, &present))
+}
+
+/// Reads from the newest version down to the one that was current at [`Rule::since`].
+pub async fn add_versions(
+    cx: &Cx,
+    rule: &Rule<'_>,
+    bucket: BucketId,
+    record: &mut KeyRecord,
+) -> Result<(), PeerError> {
+    let target = Target::of(bucket, rule.bucket, &record.key);
+    let range = key::prefix_range(key::versions_prefix(&target.row_key));
+    let mut pager = Pager::quorum(cx, target.position, Table::Object, range).limit(ROWS_PER_READ);
+    let mut has_later_version = false;
+    while let Some((row_key, value)) = pager.next_row().await? {
+        let row: ObjectRow = table::decode(Table::Object, &value)?;
+        let id = key::split_version(&row_key).and_then(|(_, id)| id);
+        let is_earlier = rule.is_before(record, &row);
+        if row.content == Content::Deleted {
+            if is_earlier {
+                record.purges.push((id.map_or(Version::Null, Version::Id), row));
+            }
+            continue;
+        }
+        // The null version comes first, whatever its age.
+        let is_in_order = id.is_some();
+        if is_in_order && !is_earlier {
+            // Only the newest later version matters, and a key may have millions.
+            if has_later_version || row.content == Content::Marker {
+                continue;
+            }
+            has_later_version = true;
+        }
+        record.sightings.push(Sighting { origin: Origin::VersionRow, shard: target.shard, row });
+        if is_in_order && is_earlier {
+            break;
+        }
+    }
+    Ok(())
+}
