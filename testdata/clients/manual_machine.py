@@ -193,6 +193,9 @@ class Machine:
 
     def start(self, command):
         words = self.translate(command).split()
+        # Without this folder, a join would use a node that the real machine has.
+        if words[1:2] == ["join"]:
+            (self.folder / "mews-data").mkdir(exist_ok=True)
         # With `--adopt-data` as its only word, the node has lost its addresses with its metadata.
         if words[1:2] in (["quickstart"], ["join"], ["--adopt-data"]):
             for port, flag in FLAGS.items():

@@ -62,6 +62,7 @@ const S3_PORT: u16 = 3900;
 impl Client {
     /// A client for the API that the options and the environment select.
     pub fn new(options: AdminOptions) -> Result<Self, Failure> {
+        let options = options.prefer_package_config();
         let dir = options.config.is_none().then(|| options.select_dir().to_owned());
         let (url, token) = locate_api(options)?;
         Ok(Self {

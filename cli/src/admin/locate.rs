@@ -12,12 +12,6 @@ use toml::de::DeTable;
 use super::Failure;
 use crate::client::{ServerUrl, complete_address, read_env, read_text};
 
-/// The default data directory of quickstart.
-const QUICKSTART_DIR: &str = "./mews-data";
-
-/// The directory of the system's daemon. Used if the working directory has no quickstart directory.
-const SYSTEM_DIR: &str = "/var/lib/mews";
-
 /// The default Admin API address of quickstart.
 const DEFAULT_ADMIN_URL: &str = "http://127.0.0.1:3903";
 
@@ -37,8 +31,23 @@ pub struct AdminOptions {
 impl AdminOptions {
     /// The directory in which a node is looked for, unless there is a configuration file.
     pub fn select_dir(&self) -> &str {
-        let is_system = !Path::new(QUICKSTART_DIR).exists() && Path::new(SYSTEM_DIR).exists();
-        self.dir.as_deref().unwrap_or(if is_system { SYSTEM_DIR } else { QUICKSTART_DIR })
+        self.dir.as_deref().unwrap_or_else(|| mews_local::find_default_dir())
+    }
+
+    /// Selects the configuration of a package, if nothing else is selected and its metadata is not in the usual place.
+    pub(super) fn prefer_package_config(mut self) -> Self {
+        let given = [&self.url, &self.token, &self.dir, &self.config];
+        let is_selected = given.iter().any(|option| option.is_some())
+            || read_env("MEWS_ADMIN_URL").or_else(|| read_env("MEWS_ADMIN_TOKEN")).is_some();
+        let meta = Path::new(plan::SYSTEM_DIR).join(plan::META_DIR);
+        if !is_selected
+            && mews_local::is_system_dir(self.select_dir())
+            && matches!(meta.try_exists(), Ok(false))
+            && mews_local::has_package_config()
+        {
+            self.config = Some(plan::SYSTEM_CONFIG.to_owned());
+        }
+        self
     }
 
     /// Selects the node in this directory, even if `MEWS_ADMIN_URL` names another one.
@@ -99,7 +108,7 @@ fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
 
 /// What to do if the node in this directory accepts no connection.
 pub fn describe_stopped_node(dir: &str) -> String {
-    let command = if Path::new(dir) == Path::new(SYSTEM_DIR) {
+    let command = if mews_local::is_system_dir(dir) {
         "sudo systemctl start mewsd".to_owned()
     } else {
         format_start_command(dir)
@@ -164,18 +173,29 @@ fn read_saved_url(metadata_dir: &Path) -> Result<Sourced<String>, Failure> {
             path.display()
         ))),
         Err(error) => Err(Failure::Failed(format!(
-            "cannot read the URL of the Admin API from {}: {error}. Set --admin or MEWS_ADMIN_URL",
-            path.display()
+            "cannot read the URL of the Admin API from {}: {error}. {} --admin or MEWS_ADMIN_URL",
+            path.display(),
+            begin_advice(&error)
         ))),
+    }
+}
+
+/// The words before the options that replace an unreadable file.
+fn begin_advice(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        "Run the command with sudo, or set"
+    } else {
+        "Set"
     }
 }
 
 fn read_token(path: &Path) -> Result<Sourced<String>, Failure> {
     let text = read_text(path).map_err(|error| {
         Failure::Failed(format!(
-            "cannot read the admin token from {}: {error}. Set --dir, --config, --token or \
+            "cannot read the admin token from {}: {error}. {} --dir, --config, --token or \
              MEWS_ADMIN_TOKEN",
-            path.display()
+            path.display(),
+            begin_advice(&error)
         ))
     })?;
     Ok(Sourced::from_file(&text, path))
@@ -213,7 +233,7 @@ mod tests {
     #[test]
     fn stopped_node_is_started_as_its_directory_requires() {
         for (dir, command) in [
-            (QUICKSTART_DIR, "`mewsd`"),
+            (plan::DEFAULT_DIR, "`mewsd`"),
             ("/srv/a b", "`mewsd --dir '/srv/a b'`"),
             ("/var/lib/mews/", "`sudo systemctl start mewsd`"),
         ] {

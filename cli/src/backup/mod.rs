@@ -9,6 +9,7 @@ mod cluster;
 mod deletions;
 mod find;
 mod inspect;
+mod owner;
 mod report;
 mod run;
 
@@ -47,7 +48,9 @@ pub fn run_backup(
         (None, None) => Err(Failure::usage("missing folder; example: mews backup /mnt/usb/mews")),
         (None, Some(dir)) => {
             check_usage(&args)?;
-            let backup = Backup::new(connect()?, &args, dir)?;
+            let client = connect()?;
+            owner::assume_owner(&client, dir)?;
+            let backup = Backup::new(client, &args, dir)?;
             match args.every {
                 Some(interval) => backup.repeat_runs(interval, as_json),
                 None => backup.run_single(),

@@ -1,5 +1,8 @@
 //! The command line of `mewsd` and `mewsd-smol`.
 
+#[cfg(test)]
+mod tests;
+
 use core::net::{Ipv4Addr, SocketAddr};
 
 use argh::FromArgs;
@@ -46,6 +49,8 @@ pub enum Invocation {
         from: String,
         /// The store.
         store: RestoreTarget,
+        /// A file with encryption keys, or `-` for standard input.
+        encryption_key_file: Option<String>,
     },
     /// `salvage`: replace a damaged database by its readable rows.
     Salvage(RestoreTarget),
@@ -61,6 +66,27 @@ pub enum Invocation {
     UsageError(String),
 }
 
+impl Invocation {
+    /// The directory of the node that the command uses, unless it has a configuration file instead.
+    pub fn node_dir(&self) -> Option<&str> {
+        match self {
+            Self::Start(args) => Some(&args.dir),
+            Self::Quickstart(args) | Self::Join(args, _) => Some(&args.dir),
+            Self::Restore { store, .. } | Self::Salvage(store) => match store {
+                RestoreTarget::Quickstart(args) => Some(&args.dir),
+                RestoreTarget::Config(_) => None,
+            },
+            Self::Export(args) => args.dir.first().map(String::as_str),
+            Self::Serve { .. }
+            | Self::Check { .. }
+            | Self::InitDisk { .. }
+            | Self::Version
+            | Self::Print(_)
+            | Self::UsageError(_) => None,
+        }
+    }
+}
+
 /// The store whose database is replaced.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RestoreTarget {
@@ -71,11 +97,18 @@ pub enum RestoreTarget {
 }
 
 impl RestoreTarget {
-    fn from_options(config: Option<String>, dir: Option<String>) -> Result<Self, String> {
+    fn from_options(
+        config: Option<String>,
+        dir: Option<String>,
+        default_dir: &str,
+    ) -> Result<Self, String> {
         match (config, dir) {
+            (Some(_), Some(_)) => Err("use either --config or --dir".to_owned()),
             (Some(config), None) => Ok(Self::Config(config)),
-            (None, Some(dir)) => Ok(Self::Quickstart(Box::new(Quickstart::with_dir(dir)))),
-            _ => Err("missing --config or --dir".to_owned()),
+            (None, dir) => {
+                let dir = dir.unwrap_or_else(|| default_dir.to_owned());
+                Ok(Self::Quickstart(Box::new(Quickstart::with_dir(dir))))
+            }
         }
     }
 }
@@ -103,7 +136,7 @@ struct DaemonArgs {
     /// print version
     #[argh(switch, short = 'V')]
     version: bool,
-    /// data directory, which may have a mews.toml (default ./mews-data)
+    /// data directory, which may have a mews.toml (default ./mews-data, then /var/lib/mews)
     #[argh(option)]
     dir: Option<String>,
     /// new address of the S3 API
@@ -153,11 +186,7 @@ struct InitDiskArgs {
 
 /// Restore the metadata database from a snapshot. Stop the daemon first. The current database is kept as a backup.
 #[derive(FromArgs, Debug)]
-#[argh(
-    subcommand,
-    name = "restore",
-    example = "  {command_name} --config /etc/mews.toml --from 2026-03-01T12-00-00.000Z"
-)]
+#[argh(subcommand, name = "restore", example = "  {command_name} --from 2026-03-01T12-00-00.000Z")]
 struct RestoreArgs {
     /// snapshot: a name in the snapshots directory, or a path
     #[argh(option)]
@@ -165,19 +194,22 @@ struct RestoreArgs {
     /// configuration file of the node
     #[argh(option)]
     config: Option<String>,
-    /// data directory of quickstart
+    /// data directory of the node (default ./mews-data, then /var/lib/mews)
     #[argh(option)]
     dir: Option<String>,
+    /// your copy of the encryption key, if the node has lost its own; - reads it from standard input
+    #[argh(option, arg_name = "file")]
+    encryption_key_file: Option<String>,
 }
 
 /// Copy all that is readable in a damaged metadata database into a new one. Stop the daemon first. The damaged file is kept.
 #[derive(FromArgs, Debug)]
-#[argh(subcommand, name = "salvage", example = "  {command_name} --dir ./mews-data")]
+#[argh(subcommand, name = "salvage", example = "  {command_name} --dir /srv/mews")]
 struct SalvageArgs {
     /// configuration file of the node
     #[argh(option)]
     config: Option<String>,
-    /// data directory of quickstart
+    /// data directory of the node (default ./mews-data, then /var/lib/mews)
     #[argh(option)]
     dir: Option<String>,
 }
@@ -203,7 +235,7 @@ struct ServeArgs {
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "check", example = "  {command_name} --config /etc/mews.toml")]
 struct CheckArgs {
-    /// configuration file (default mews.toml)
+    /// configuration file (default mews.toml, then that of this machine's node)
     #[argh(option, default = "String::from(\"mews.toml\")")]
     config: String,
 }
@@ -260,6 +292,16 @@ pub fn parse(
     args: &[String],
     environment: impl Fn(&str) -> Option<String>,
 ) -> Invocation {
+    parse_with_default_dir(program, args, environment, plan::DEFAULT_DIR)
+}
+
+/// The same on a machine whose node may be in another directory. `quickstart` ignores that.
+pub fn parse_with_default_dir(
+    program: &str,
+    args: &[String],
+    environment: impl Fn(&str) -> Option<String>,
+    default_dir: &str,
+) -> Invocation {
     let program = program.rsplit('/').next().unwrap_or(program);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     // `-h` asks for help, unless it is the value of an option.
@@ -271,7 +313,7 @@ pub fn parse(
         Err(_) if args.first() == Some(&"server") => Err(MINIO_COMMAND.to_owned()),
         Err(exit) => Err(exit.output),
         Ok(DaemonArgs { version: true, .. }) => Ok(Invocation::Version),
-        Ok(args) => check_args(args, environment),
+        Ok(args) => check_args(args, environment, default_dir),
     };
     parsed.unwrap_or_else(|reason| {
         let reason = reason.trim_end();
@@ -283,6 +325,7 @@ pub fn parse(
 fn check_args(
     args: DaemonArgs,
     environment: impl Fn(&str) -> Option<String>,
+    default_dir: &str,
 ) -> Result<Invocation, String> {
     let DaemonArgs { dir, s3_addr, rpc_addr, web_addr, admin_addr, adopt_data, command, .. } = args;
     let has_address = s3_addr.or(rpc_addr).or(web_addr).or(admin_addr).is_some();
@@ -290,10 +333,10 @@ fn check_args(
         Some(_) if dir.is_some() || has_address || adopt_data => {
             Err("options must follow the command".to_owned())
         }
-        Some(command) => check_command(command, environment),
+        Some(command) => check_command(command, environment, default_dir),
         None if dir.as_deref() == Some("") => Err("--dir is empty".to_owned()),
         None => {
-            let dir = dir.unwrap_or_else(|| plan::DEFAULT_DIR.to_owned());
+            let dir = dir.unwrap_or_else(|| default_dir.to_owned());
             let args = StartArgs { dir, s3_addr, rpc_addr, web_addr, admin_addr, adopt_data };
             Ok(Invocation::Start(args))
         }
@@ -303,6 +346,7 @@ fn check_args(
 fn check_command(
     command: DaemonCommand,
     environment: impl Fn(&str) -> Option<String>,
+    default_dir: &str,
 ) -> Result<Invocation, String> {
     Ok(match command {
         DaemonCommand::Quickstart(args) => {
@@ -319,21 +363,22 @@ fn check_command(
                 None => Invocation::Quickstart(args),
             }
         }
-        DaemonCommand::Join(args) => args.check(&environment)?,
+        DaemonCommand::Join(args) => args.check(&environment, default_dir)?,
         DaemonCommand::Serve(ServeArgs { config, adopt_data }) => Invocation::Serve {
             config,
             adopt_data,
             join: join_args::read_environment(&environment)?,
         },
         DaemonCommand::Check(CheckArgs { config }) => Invocation::Check { config },
-        DaemonCommand::Export(args) => Invocation::Export(args.check()?),
+        DaemonCommand::Export(args) => Invocation::Export(args.check(default_dir)?),
         DaemonCommand::InitDisk(InitDiskArgs { dir, force }) => Invocation::InitDisk { dir, force },
         DaemonCommand::Reference(ReferenceArgs {}) => Invocation::Print(config::format_reference()),
-        DaemonCommand::Restore(RestoreArgs { from, config, dir }) => {
-            Invocation::Restore { from, store: RestoreTarget::from_options(config, dir)? }
+        DaemonCommand::Restore(RestoreArgs { from, config, dir, encryption_key_file }) => {
+            let store = RestoreTarget::from_options(config, dir, default_dir)?;
+            Invocation::Restore { from, store, encryption_key_file }
         }
         DaemonCommand::Salvage(SalvageArgs { config, dir }) => {
-            Invocation::Salvage(RestoreTarget::from_options(config, dir)?)
+            Invocation::Salvage(RestoreTarget::from_options(config, dir, default_dir)?)
         }
     })
 }
@@ -416,168 +461,5 @@ impl Quickstart {
             ("--admin-addr", self.admin_address()),
         ];
         list_address_conflicts(&all).next().map_or(Ok(()), Err)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse_line(line: &str) -> Invocation {
-        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        parse("/usr/bin/mewsd", &args, |_| None)
-    }
-
-    #[test]
-    fn quickstart_reads_key_and_buckets_from_the_environment() {
-        let start = |line: &str, set: &[(&str, &str)]| {
-            let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let value = |name: &str| set.iter().find(|(each, _)| *each == name);
-            parse("mewsd", &args, |name| value(name).map(|(_, value)| (*value).to_owned()))
-        };
-        let set = [
-            ("MEWS_ACCESS_KEY", "me"),
-            ("MEWS_SECRET_KEY", "my-secret"),
-            ("MEWS_BUCKETS", "uploads, assets:public"),
-        ];
-        let Invocation::Quickstart(args) = start("quickstart", &set) else { panic!("refused") };
-        assert_eq!(
-            (args.access_key.as_deref(), args.secret_key.as_deref()),
-            (Some("me"), Some("my-secret"))
-        );
-        let buckets = args.buckets().into_iter().map(|bucket| (bucket.name, bucket.public));
-        let expected = [("uploads".to_owned(), false), ("assets".to_owned(), true)];
-        assert_eq!(buckets.collect::<Vec<_>>(), expected);
-        let line = "quickstart --bucket photos --access-key you --secret-key your-secret";
-        let Invocation::Quickstart(args) = start(line, &set) else { panic!("refused") };
-        assert_eq!(
-            (args.bucket, args.access_key),
-            (vec!["photos".to_owned()], Some("you".to_owned()))
-        );
-        for (set, what) in [
-            (&[("MEWS_ACCESS_KEY", "me")], "MEWS_ACCESS_KEY requires MEWS_SECRET_KEY"),
-            (&[("MEWS_BUCKETS", "a_b:public")], "MEWS_BUCKETS a_b"),
-        ] {
-            let Invocation::UsageError(text) = start("quickstart", set) else { panic!("accepted") };
-            assert!(text.contains(what), "{text}");
-        }
-    }
-
-    fn expect_usage_error(line: &str) -> String {
-        match parse_line(line) {
-            Invocation::UsageError(text) => text,
-            other => panic!("{line}: {other:?}"),
-        }
-    }
-
-    #[test]
-    fn command_of_minio_gets_advice() {
-        assert!(expect_usage_error("server /data").contains("remove the command"));
-    }
-
-    #[test]
-    fn quickstart_has_defaults() {
-        let Invocation::Quickstart(args) = parse_line("quickstart") else {
-            panic!("not understood")
-        };
-        assert_eq!(args.dir, "./mews-data");
-        assert_eq!(args.s3_address().to_string(), "127.0.0.1:3900");
-        assert_eq!(args.admin_address().to_string(), "127.0.0.1:3903");
-        assert_eq!(
-            (args.web_addr, args.web_address().to_string().as_str()),
-            (None, "127.0.0.1:3902")
-        );
-        assert_eq!((args.bucket, args.access_key), (vec![], None));
-    }
-
-    #[test]
-    fn serve_and_check_take_a_file() {
-        let config = || "mews.toml".to_owned();
-        assert_eq!(
-            parse_line("serve"),
-            Invocation::Serve { config: config(), adopt_data: false, join: None }
-        );
-        assert_eq!(parse_line("check --config mews.toml"), Invocation::Check { config: config() });
-        let config = "/etc/m.toml".to_owned();
-        let adopts = Invocation::Serve { config, adopt_data: true, join: None };
-        assert_eq!(parse_line("serve --config /etc/m.toml --adopt-data"), adopts);
-        assert!(expect_usage_error("serve mews.toml").contains("mews.toml"));
-    }
-
-    #[test]
-    fn restore_takes_a_snapshot_and_a_store() {
-        let Invocation::Restore { from, store } = parse_line("restore --from x --dir d") else {
-            panic!("not understood")
-        };
-        let expected = RestoreTarget::Quickstart(Box::new(Quickstart::with_dir("d".into())));
-        assert_eq!((from.as_str(), store), ("x", expected));
-        let Invocation::Restore { store, .. } = parse_line("restore --from x --config m") else {
-            panic!("not understood")
-        };
-        assert_eq!(store, RestoreTarget::Config("m".to_owned()));
-        for line in ["restore --from x", "restore --from x --dir d --config m"] {
-            assert!(expect_usage_error(line).contains("--config or --dir"), "{line}");
-        }
-        assert!(expect_usage_error("restore --dir d").contains("--from"));
-    }
-
-    #[test]
-    fn version_and_help_go_to_stdout() {
-        let version = Invocation::Version;
-        assert_eq!(parse_line("--version"), version);
-        let Invocation::Print(help) = parse_line("--help") else { panic!("help is an error") };
-        assert!(help.contains("mewsd quickstart --dir /srv/mews"), "no example in:\n{help}");
-        let Invocation::Print(help) = parse_line("quickstart --help") else {
-            panic!("help is an error")
-        };
-        assert!(help.contains("--s3-addr"), "{help}");
-    }
-
-    #[test]
-    fn usage_errors_name_the_invalid_argument() {
-        for (line, says) in [
-            ("serv", "serv"),
-            ("--dir d quickstart", "must follow the command"),
-            ("quickstart --s3-addr nonsense", "s3-addr"),
-            ("quickstart --s3-addr 127.0.0.1:3901", "--s3-addr and --rpc-addr are both"),
-            ("quickstart --access-key a", "--secret-key"),
-            ("quickstart --secret-key abcdefghi", "--access-key"),
-            ("quickstart --access-key a/b --secret-key abcdefghi", "visible ASCII"),
-            ("quickstart --access-key a --secret-key short", "8 to 256"),
-            ("export out --data d", "missing --at, --dir, --config or --metadata"),
-            ("export out --at 2h --metadata m", "--at chooses the snapshot"),
-            ("quickstart --bucket Photos", "--bucket Photos"),
-            ("quickstart --bucket 127.0.0.1", "must not be IP addresses"),
-        ] {
-            let text = expect_usage_error(line);
-            assert!(text.contains(says), "{line}: {text}");
-            assert!(text.contains("mewsd --help"), "{line}: {text}");
-        }
-    }
-
-    #[test]
-    fn port_zero_never_conflicts() {
-        let line = "quickstart --s3-addr 127.0.0.1:0 --rpc-addr 127.0.0.1:0";
-        assert!(matches!(parse_line(line), Invocation::Quickstart(_)));
-    }
-
-    #[test]
-    fn short_options_print_the_help_or_the_version() {
-        assert_eq!(parse_line("-V"), Invocation::Version);
-        assert_eq!(parse_line("serve -h"), parse_line("serve --help"));
-        assert_eq!(parse_line("-h"), parse_line("--help"));
-        assert_eq!(parse_line("check --config -h"), Invocation::Check { config: "-h".to_owned() });
-    }
-
-    #[test]
-    fn listen_addresses_may_omit_the_host_or_name_localhost() {
-        let line = "quickstart --s3-addr :9000 --web-addr localhost:9002";
-        let Invocation::Quickstart(args) = parse_line(line) else { panic!("refused") };
-        assert_eq!(args.s3_address().to_string(), "0.0.0.0:9000");
-        assert_eq!(args.web_address().to_string(), "127.0.0.1:9002");
-        for wrong in ["9000", ":", ":70000", "example.org:9000"] {
-            let text = expect_usage_error(&format!("quickstart --rpc-addr {wrong}"));
-            assert!(text.contains("expected IP:PORT, localhost:PORT or :PORT"), "{text}");
-        }
     }
 }

@@ -129,11 +129,11 @@ pub fn format_banner(ready: &StartupInfo<'_>, private: bool) -> String {
             text +=
                 &format_examples(dir, &endpoint_url(s3), &setup.config.region, bucket.as_deref());
         }
-        (_, Some(QuickstartOutcome { key: None, .. }), _) => {
+        (Some(_), Some(QuickstartOutcome { key: None, .. }), _) => {
             text += "\nThe access key of quickstart was deleted or renamed. To create a new one, \
                      start `quickstart` with --access-key and --secret-key.\n";
         }
-        (_, Some(QuickstartOutcome { key: Some(_), .. }) | None, _) => {}
+        (_, Some(_) | None, _) => {}
     }
     text += "\nStop with Ctrl-C.";
     if let Some(dir) = dir {

@@ -6,6 +6,10 @@ use crate::startup::StartupError;
 
 /// Quickstart's directory without `--dir`.
 pub const DEFAULT_DIR: &str = "./mews-data";
+/// The directory of the node of a package or a container. Commands other than `quickstart` use it without [`DEFAULT_DIR`].
+pub const SYSTEM_DIR: &str = "/var/lib/mews";
+/// The configuration of the node of a package.
+pub const SYSTEM_CONFIG: &str = "/etc/mews/mews.toml";
 /// In quickstart's directory: an optional configuration.
 pub const CONFIG_FILE: &str = "mews.toml";
 /// In quickstart's directory: metadata.

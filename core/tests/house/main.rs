@@ -146,7 +146,7 @@ fn core_does_not_depend_on_crates_with_io() {
     assert_independent("sim", &CRATES_WITH_IO);
 }
 
-const CRATES_WITH_IO: [&str; 3] = ["host", "backup", "lookup"];
+const CRATES_WITH_IO: [&str; 4] = ["host", "backup", "local", "lookup"];
 
 /// The folder of the crate `mews-NAME`, relative to `core`.
 fn locate_crate(name: &str) -> String {

@@ -64,6 +64,12 @@ impl Folder {
         dir.join(IDENTITY_FILE).exists() || dir.join(RUNS_DIR).exists()
     }
 
+    /// A file that belongs to the user of the last run. `None` without a backup.
+    pub fn locate_last_write(dir: &Path) -> Option<PathBuf> {
+        let files = [SPARE_RUN_FILE, IDENTITY_FILE].map(|name| dir.join(name));
+        files.into_iter().find(|file| file.exists())
+    }
+
     /// Opens a backup without writing to it.
     pub fn open_for_reading(dir: &Path) -> Result<Self, BackupError> {
         if !Self::is_backup(dir) {

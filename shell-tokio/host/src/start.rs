@@ -11,6 +11,7 @@ mod data_dirs_tests;
 mod folder;
 #[cfg(test)]
 mod folder_tests;
+mod identity;
 mod join;
 mod join_options;
 mod late_disks;
@@ -18,6 +19,7 @@ mod listen;
 pub(crate) mod logger;
 pub mod machine;
 pub(crate) mod new_disk;
+mod new_folder;
 mod probe;
 pub mod process;
 mod reload;

@@ -66,11 +66,35 @@ fn wait_until(daemon: &Daemon, is_done: impl Fn() -> bool) {
 
 fn start_without_a_command_creates_no_store(binary: &Path) {
     let dir = create_dir();
+    // Without this folder, the command would use a node that the machine has.
+    let folder = dir.path().join(plan::DEFAULT_DIR);
+    fs::create_dir(&folder).expect("created");
     let output = Command::new(binary).current_dir(dir.path()).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{text}");
     assert!(text.contains("mewsd quickstart") && text.contains("mewsd join"), "{text}");
-    assert_eq!(fs::read_dir(dir.path()).expect("it exists").count(), 0);
+    assert_eq!(fs::read_dir(folder).expect("it exists").count(), 0);
+}
+
+#[test]
+fn refused_first_start_leaves_no_folder() {
+    let binary = programs::mewsd();
+    let mut home = Daemon::start(&binary);
+    let parent = create_dir();
+    let dir = parent.path().join("new/node").display().to_string();
+    let expect_refusal = |words: &[&str], reason: &str| {
+        let ports = ["--rpc-addr", ANY_PORT, "--web-addr", ANY_PORT, "--admin-addr", ANY_PORT];
+        let text = expect_exit(&binary, &[words, &ports, &["--dir", &dir]].concat(), 1);
+        assert!(text.contains(reason), "{text}");
+        assert_eq!(fs::read_dir(parent.path()).expect("it exists").count(), 0, "{words:?}");
+    };
+    expect_refusal(&["quickstart", "--s3-addr", &home.s3().to_string()], "in use");
+    let token = create_invitation(&home);
+    let status = call_ok(&home, "GET GetClusterStatus", None);
+    let taken = status["nodes"][0]["hostname"].as_str().expect("a name");
+    expect_refusal(&["join", &token, "--name", taken, "--s3-addr", ANY_PORT], "already has a node");
+    home.kill();
+    expect_refusal(&["join", &token, "--s3-addr", ANY_PORT], "is not reachable");
 }
 
 fn start_without_a_command_has_the_last_addresses_and_reads_the_file(binary: &Path) {

@@ -155,6 +155,16 @@ pub fn is_complete(text: &str) -> Option<bool> {
     Some(reader.check_table(&TOP_LEVEL, &file).has("metadata_dir"))
 }
 
+/// The metadata directory and then the data directories that a file names, whatever its other errors.
+pub fn list_dirs(text: &str) -> Vec<String> {
+    let mut reader = ConfigReader::new(text);
+    let Some(file) = reader.parse() else { return Vec::new() };
+    let top = reader.check_table(&TOP_LEVEL, &file);
+    let meta = read_path(&mut reader, top, "metadata_dir");
+    let data = data_dirs::read_data_dirs(&mut reader, top);
+    meta.into_iter().chain(data.into_iter().map(|dir| dir.path)).collect()
+}
+
 /// Returns `None` only if a required value is missing, which is then among the errors.
 fn read_setup(
     reader: &mut ConfigReader<'_>,

@@ -3,7 +3,6 @@
 use argh::FromArgs;
 
 use super::moment::{Moment, parse_moment};
-use crate::plan;
 
 /// Export objects from snapshots or stopped nodes to a folder, as plain files in the format of `mews backup`. Needs no cluster, and never writes to its sources.
 #[derive(FromArgs, Debug, PartialEq, Eq)]
@@ -27,7 +26,7 @@ pub struct ExportArgs {
     /// folder for the files
     #[argh(positional)]
     pub target: String,
-    /// read the last snapshot before this time, such as 2h or 2026-01-31T12:00:00Z; the node may run (default node: that of ./mews-data)
+    /// read the last snapshot before this time, such as 2h or 2026-01-31T12:00:00Z; the node may run (default node: that of ./mews-data, then /var/lib/mews)
     #[argh(option, from_str_fn(parse_moment))]
     pub at: Option<Moment>,
     /// directory of a quickstart or package, with meta and data in it; repeatable
@@ -61,12 +60,12 @@ pub struct ExportArgs {
 
 impl ExportArgs {
     /// Fails with the reason for a usage error.
-    pub(crate) fn check(mut self) -> Result<Self, String> {
+    pub(crate) fn check(mut self, default_dir: &str) -> Result<Self, String> {
         if self.at.is_some() && !self.metadata.is_empty() {
             return Err("--at chooses the snapshot; remove it or --metadata".to_owned());
         }
         if self.at.is_some() && self.dir.is_empty() && self.config.is_empty() {
-            self.dir.push(plan::DEFAULT_DIR.to_owned());
+            self.dir.push(default_dir.to_owned());
         }
         let sources = [&self.dir, &self.config, &self.metadata, &self.data];
         if sources[..3].iter().all(|paths| paths.is_empty()) {

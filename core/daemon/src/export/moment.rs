@@ -46,9 +46,8 @@ pub fn choose_snapshot<T>(snapshots: Vec<(Timestamp, T)>, time: Timestamp) -> Re
 /// The error for a directory without a store. The advice of a start, to create one, would not help.
 pub fn describe_no_node(dir: &str) -> String {
     format!(
-        "{dir} has no store. Name the node with --dir DIR or --config FILE; that of a package has \
-         --config /etc/mews/mews.toml. If its metadata is lost, name a snapshot with --metadata \
-         and --data instead of --at."
+        "{dir} has no store. Name the node with --dir DIR or --config FILE. If its metadata is \
+         lost, name a snapshot with --metadata and --data instead of --at."
     )
 }
 

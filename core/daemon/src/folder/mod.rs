@@ -119,6 +119,13 @@ impl FolderFacts {
         Ok(setup)
     }
 
+    /// Whether the node of a package founds a store from what is left of its own, as the node of a folder does. Nodes
+    /// with a common secret get their layout from the operator instead.
+    pub fn founds_store_again(&self, setup: &Setup) -> bool {
+        let has_common_secret = setup.rpc_secret.is_some() || !setup.bootstrap.is_empty();
+        setup.adopt_data && !self.has_layout && !has_common_secret
+    }
+
     /// Release 0.4.0 has recorded only how this machine reaches the Admin API.
     fn guess_last_start(&self, usual: &Quickstart) -> LastStart {
         let url = self.admin_url.as_deref().and_then(|url| url.trim().strip_prefix("http://"));

@@ -146,3 +146,13 @@ fn file_in_the_folder_changes_only_what_it_names() {
     let complete = parse("metadata_dir = '/m'\ndata_dir = '/d'");
     assert!(complete.s3.is_none() && complete.quickstart_dir.is_none());
 }
+
+#[test]
+fn package_founds_a_store_again_only_on_request_and_without_a_common_secret() {
+    let lost = FolderFacts::default();
+    let adopting = set_up_folder(&lost, "--adopt-data").unwrap();
+    assert!(lost.founds_store_again(&adopting));
+    assert!(!lost.founds_store_again(&set_up_folder(&lost, "").unwrap()));
+    assert!(!leave_folder("quickstart", &[]).founds_store_again(&adopting));
+    assert!(!lost.founds_store_again(&Setup { rpc_secret: Some([7; 32]), ..adopting }));
+}

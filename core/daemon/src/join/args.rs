@@ -9,7 +9,6 @@ use mews_cluster::{placement::layout::Role, trust::check_node_name};
 use super::JoinOptions;
 use crate::{
     args::{Invocation, Quickstart},
-    plan,
     setup::parse_listen_address,
 };
 
@@ -39,7 +38,7 @@ pub struct JoinArgs {
     /// configuration file, instead of --dir and the addresses
     #[argh(option)]
     config: Option<String>,
-    /// data directory (default ./mews-data)
+    /// data directory (default ./mews-data, then /var/lib/mews)
     #[argh(option)]
     dir: Option<String>,
     /// address of the S3 API (default 127.0.0.1:3900)
@@ -63,7 +62,11 @@ pub struct JoinArgs {
 }
 
 impl JoinArgs {
-    pub(crate) fn check(self, environment: Environment<'_>) -> Result<Invocation, String> {
+    pub(crate) fn check(
+        self,
+        environment: Environment<'_>,
+        default_dir: &str,
+    ) -> Result<Invocation, String> {
         let options = self.read_options(environment)?;
         let Self { dir, s3_addr, rpc_addr, web_addr, admin_addr, adopt_data, .. } = self;
         if let Some(config) = self.config {
@@ -72,7 +75,7 @@ impl JoinArgs {
             }
             return Ok(Invocation::Serve { config, adopt_data, join: Some(options) });
         }
-        let usual = Quickstart::with_dir(dir.unwrap_or_else(|| plan::DEFAULT_DIR.to_owned()));
+        let usual = Quickstart::with_dir(dir.unwrap_or_else(|| default_dir.to_owned()));
         let args = Quickstart { s3_addr, rpc_addr, web_addr, admin_addr, adopt_data, ..usual };
         join_in_dir(args.apply_environment(environment)?, options)
     }
@@ -134,6 +137,6 @@ mod tests {
     #[test]
     fn zone_without_a_token_names_the_command_that_changes_it() {
         let args = JoinArgs { zone: Some("attic".to_owned()), ..JoinArgs::default() };
-        assert!(args.check(&|_| None).unwrap_err().contains("`mews node set`"));
+        assert!(args.check(&|_| None, "d").unwrap_err().contains("`mews node set`"));
     }
 }

@@ -51,9 +51,27 @@ pub enum JoinError {
     Wire(WireError),
     /// With the reason of the inviting node.
     Refused(String),
+    /// The inviting node has not answered the request. With the error.
+    Unanswered(String),
 }
 
 impl JoinError {
+    /// Whether the inviting node may have counted this one as a guest. Only the same node key can then repeat the join.
+    pub fn may_have_used_token(&self) -> bool {
+        match self {
+            Self::Lookup(_) | Self::Connect(_) | Self::Refused(_) => false,
+            Self::Wire(error) => !matches!(
+                error,
+                WireError::NotMews
+                    | WireError::Version { .. }
+                    | WireError::Refused
+                    | WireError::WrongPeer { .. }
+                    | WireError::Myself
+            ),
+            Self::Unanswered(_) => true,
+        }
+    }
+
     /// `address` is that in the token.
     pub fn explain(&self, address: &str) -> String {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
@@ -84,10 +102,18 @@ impl JoinError {
                 "{address} does not answer like the inviting node ({error}). Check that {forward}"
             ),
             Self::Refused(reason) => reason.clone(),
+            Self::Unanswered(error) => {
+                format!("the inviting node has failed ({error}); see its log")
+            }
         };
         format!("cannot join: {reason}")
     }
 }
+
+/// The refusal of `mewsd join` without `--dir` on a machine with a package. Its service would not run that node.
+pub const PACKAGE_JOINS_BY_SETUP: &str = "this machine has the node of a package. Join it with \
+     `sudo mews-setup --join TOKEN`, which takes the same options. For another node, add --dir \
+     or --config";
 
 /// Decides whether a node starts although an interrupted join still gets no secrets. Returns the warning if so.
 pub fn judge_resumed_failure(setup: &Setup, error: &StartupError) -> Result<String, StartupError> {

@@ -1,6 +1,6 @@
 //! Reads what a node's directory knows of its last start, and records this one.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, sync::LazyLock};
 
 use mews_core::daemon::{
     args::{self, Invocation},
@@ -56,7 +56,19 @@ pub(super) fn find_own_config(dir: &str) -> Option<String> {
 
 /// The configuration file for a start without a command.
 pub(super) fn find_config(dir: &str) -> Option<String> {
-    find_own_config(dir).or_else(|| read_facts(dir).last_start?.config)
+    if let Some(path) = find_own_config(dir) {
+        return Some(path);
+    }
+    match read_facts(dir).last_start {
+        Some(last) => last.config,
+        // The node of a package has lost its metadata, or keeps it elsewhere.
+        None if is_package_dir(dir) => Some(plan::SYSTEM_CONFIG.to_owned()),
+        None => None,
+    }
+}
+
+pub(super) fn is_package_dir(dir: &str) -> bool {
+    mews_local::is_system_dir(dir) && mews_local::has_package_config()
 }
 
 /// The configuration file for `quickstart` or `join`.
@@ -76,7 +88,14 @@ pub(super) fn is_partial_config(path: &Path) -> bool {
 /// The command line of this process.
 pub(super) fn parse_invocation() -> Invocation {
     let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    args::parse("", &Vec::from_iter(words), |name| std::env::var(name).ok())
+    parse_words("", &Vec::from_iter(words))
+}
+
+/// The directory of a command without `--dir`. It stays the same while the process runs.
+pub(super) static DEFAULT_DIR: LazyLock<&str> = LazyLock::new(mews_local::find_default_dir);
+
+pub(super) fn parse_words(program: &str, words: &[String]) -> Invocation {
+    args::parse_with_default_dir(program, words, |name| std::env::var(name).ok(), *DEFAULT_DIR)
 }
 
 /// The environment of this process. Without a command, it includes variables of the last start.

@@ -37,7 +37,9 @@ use crate::{
     start::{
         folder,
         machine::{self, random_bytes},
-        store_dir::{StoreDir, read_or_create_random, startup_error, write_if_changed},
+        store_dir::{
+            StoreDir, add_key_lines, read_or_create_random, startup_error, write_if_changed,
+        },
     },
 };
 
@@ -150,9 +152,10 @@ async fn fetch_secrets<R: Runtime>(
     }
     let files = StateFiles { meta: meta.to_owned() };
     let mut keyring = files.load_keyring()?;
-    let path = meta.join(plan::NODE_KEY);
-    let key = NodeKey::from_text(&read_or_create_random(&path)?);
-    let key = key.ok_or_else(|| StartupError::NodeKey { path: path.display().to_string() })?;
+    let key_file = meta.join(plan::NODE_KEY);
+    let is_key_new = !key_file.exists();
+    let key = NodeKey::from_text(&read_or_create_random(&key_file)?);
+    let key = key.ok_or_else(|| StartupError::NodeKey { path: key_file.display().to_string() })?;
     let history = files.load()?.layout.map(|bytes| Lineage::decode(&bytes)).transpose();
     let path = files.path(StateFile::Layout).display().to_string();
     let history = history.map_err(|reason| StartupError::InvalidLayout { path, reason })?;
@@ -178,6 +181,9 @@ async fn fetch_secrets<R: Runtime>(
         let connection = Connection::dial(&identity, Some(token.node), seed, clock.now());
         request_welcome(stream, connection, &request, clock)
     });
+    if is_key_new && welcome.as_ref().is_err_and(|error| !error.may_have_used_token()) {
+        fs::remove_file(&key_file).map_err(startup_error(&key_file))?;
+    }
     let welcome =
         welcome.map_err(|error| StartupError::explained(error.explain(&token.address)))?;
     if !has_role {
@@ -208,15 +214,9 @@ fn store_secrets(setup: &Setup, welcome: &Welcome) -> Result<(), StartupError> {
         ));
     }
     write_if_changed(&meta.join(plan::RPC_SECRET), &identity::format_secret(secret))?;
-    let path = meta.join(plan::ENCRYPTION_KEY);
-    let mut keys: String =
+    let keys: String =
         welcome.configured_keys.iter().map(|key| identity::format_secret(key.0)).collect();
-    for own in read_text(&path)?.split_whitespace() {
-        if !keys.contains(own) {
-            keys += &format!("{own}\n");
-        }
-    }
-    if keys.is_empty() { Ok(()) } else { write_if_changed(&path, &keys) }
+    add_key_lines(meta, &keys)
 }
 
 async fn connect_to<R: Runtime>(address: &str) -> Result<TcpStream, JoinError> {
@@ -245,8 +245,7 @@ fn request_welcome(
 ) -> Result<Welcome, JoinError> {
     let mut input = BytesMut::new();
     let deadline = clock.mono().after(STEP_TIMEOUT);
-    let failed =
-        |error| JoinError::Refused(format!("the inviting node has failed ({error}); see its log"));
+    let failed = |error: PeerError| JoinError::Unanswered(error.to_string());
     loop {
         let message = rpc::encode_request(request, Bytes::new());
         connection

@@ -13,7 +13,8 @@ use mews_core::daemon::{
     config::ValidConfig,
     export::moment::describe_no_node,
     folder::{ADDRESSES_UNKNOWN, StartArgs, describe_no_store},
-    join::JoinOptions,
+    identity::parse_encryption_keys,
+    join::{JoinOptions, PACKAGE_JOINS_BY_SETUP},
     log::LogConfig,
     messages::{self, StartupInfo},
     plan,
@@ -28,8 +29,10 @@ use crate::{
     export,
     start::{
         config::{self, ConfigError},
-        data_dirs, folder, logger, machine, probe,
-        store_dir::StoreDir,
+        data_dirs, folder, identity, logger, machine,
+        new_folder::NewFolder,
+        probe,
+        store_dir::{self, StoreDir},
     },
 };
 
@@ -85,7 +88,16 @@ fn run_command(
     let logging = LogConfig::parse(rules.as_deref(), form.as_deref());
     logger::start(logging.map_err(|text| Exit::Usage(format!("{text}\n")))?);
     let failed = |error| Exit::from_startup_error(name, &error);
-    let mut setup = match args::parse(&program, &words, variable) {
+    let refuse = |reason: String| failed(StartupError::explained(reason));
+    let invocation = folder::parse_words(&program, &words);
+    let has_option = |option: &str| words.iter().any(|word| word == option);
+    if invocation.node_dir() == Some(plan::SYSTEM_DIR) && !has_option("--dir") {
+        announce_system_node(&invocation).map_err(refuse)?;
+    }
+    // The copy may be readable only for root.
+    let encryption_keys = read_encryption_keys(&invocation).map_err(refuse)?;
+    identity::assume_owner(&invocation).map_err(refuse)?;
+    let mut setup = match invocation {
         Invocation::Start(args) => recall_setup(name, &args)?,
         Invocation::Quickstart(args) => build_setup(name, args, None)?,
         Invocation::Join(args, options) => build_setup(name, args, Some(*options))?,
@@ -97,10 +109,20 @@ fn run_command(
             warnings.iter().for_each(|note| log::warn!("{config}: {note}"));
             Setup { adopt_data, join: join.map(|options| *options), quickstart: None, ..setup }
         }
-        Invocation::Check { config } => return check_config(name, &config),
-        Invocation::Restore { from, store } => {
+        Invocation::Check { mut config } => {
+            if !has_option("--config") && !Path::new(&config).exists() {
+                config = folder::find_config(*folder::DEFAULT_DIR).unwrap_or(config);
+            }
+            return check_config(name, &config);
+        }
+        Invocation::Restore { from, store, .. } => {
             let setup = read_target(name, store)?;
-            return StoreDir::restore(&setup, &from, Clock::start().now().wall).map_err(failed);
+            let now = Clock::start().now().wall;
+            let report = StoreDir::restore(&setup, &from, now).map_err(failed)?;
+            if let Some(keys) = encryption_keys {
+                store_dir::add_key_lines(Path::new(&setup.metadata_dir), &keys).map_err(failed)?;
+            }
+            return Ok(report);
         }
         Invocation::Salvage(store) => {
             let setup = read_target(name, store)?;
@@ -125,9 +147,39 @@ fn run_command(
         Invocation::UsageError(text) => return Err(Exit::Usage(text)),
     };
     setup.config.commit = commit;
-    let ended = run(&setup, &machine::measure_bounds(setup.memory_limit));
-    ended.map_err(|error| failed(Snapshots::new(&setup).name_in_refusal(error)))?;
+    let new_folder = NewFolder::find(&setup);
+    if let Err(error) = run(&setup, &machine::measure_bounds(setup.memory_limit)) {
+        if let Some(new_folder) = new_folder {
+            new_folder.remove_if_unused(&error);
+        }
+        return Err(failed(Snapshots::new(&setup).name_in_refusal(error)));
+    }
     Ok(String::new())
+}
+
+/// Says that a command without `--dir` uses the node of the system, or fails with the reason why it cannot.
+fn announce_system_node(invocation: &Invocation) -> Result<(), String> {
+    if matches!(invocation, Invocation::Join(..)) && mews_local::has_package_config() {
+        return Err(PACKAGE_JOINS_BY_SETUP.to_owned());
+    }
+    identity::check_system_access()?;
+    log::info!("using the node in {}, because there is no {}", plan::SYSTEM_DIR, plan::DEFAULT_DIR);
+    Ok(())
+}
+
+/// The contents of `restore --encryption-key-file`.
+fn read_encryption_keys(invocation: &Invocation) -> Result<Option<String>, String> {
+    let Invocation::Restore { encryption_key_file: Some(path), .. } = invocation else {
+        return Ok(None);
+    };
+    let text = if path == "-" { io::read_to_string(io::stdin()) } else { config::read_text(path) };
+    let text = text.map_err(|error| format!("cannot read the encryption key {path}: {error}"))?;
+    if parse_encryption_keys(&text).is_none() {
+        return Err("--encryption-key-file needs lines of 64 hexadecimal digits. Nothing was \
+                    changed"
+            .to_owned());
+    }
+    Ok(Some(text))
 }
 
 /// The setup of `quickstart` or `join`.
@@ -186,14 +238,20 @@ fn recall_setup(name: &str, args: &StartArgs) -> Result<Setup, Exit> {
             let setup = read_folder_config(name, &path, &base)?;
             let resolve = |setup: &Setup| probe::resolve_path(Path::new(&setup.metadata_dir));
             // Relative paths in the file begin at the working directory.
-            if folder::find_own_config(&args.dir).is_none() && resolve(&setup) != resolve(&base) {
+            let is_recalled =
+                facts.last_start.is_some() && folder::find_own_config(&args.dir).is_none();
+            if is_recalled && resolve(&setup) != resolve(&base) {
                 return Err(refuse(format!(
                     "the last start read {path}, whose metadata_dir is now {}. Start in the same \
                      working directory, or with `serve --config`",
                     resolve(&setup)
                 )));
             }
-            Setup { adopt_data: args.adopt_data, ..setup }
+            let mut setup = Setup { adopt_data: args.adopt_data, ..setup };
+            if folder::is_package_dir(&args.dir) && facts.founds_store_again(&setup) {
+                setup.quickstart = base.quickstart;
+            }
+            setup
         }
     };
     if !folder::has_store(&setup).map_err(|error| Exit::from_startup_error(name, &error))? {
@@ -293,6 +351,13 @@ fn read_target(name: &str, store: RestoreTarget) -> Result<Setup, Exit> {
     Ok(match store {
         RestoreTarget::Quickstart(quickstart) => {
             let path = folder::find_own_config(&quickstart.dir);
+            // Not for any other directory: that may be a copy, whose last start names the file of the original.
+            if path.is_none()
+                && mews_local::is_system_dir(&quickstart.dir)
+                && let Some(config) = folder::find_config(&quickstart.dir)
+            {
+                return Ok(read_config(name, &config)?.setup);
+            }
             let base = Setup::from(*quickstart);
             let Some(path) = path else { return Ok(base) };
             // The file may name other data directories. A complete one needs `--config`.

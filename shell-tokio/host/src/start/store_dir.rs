@@ -327,6 +327,16 @@ impl StoreDir {
     }
 }
 
+/// Makes these the first encryption keys in a metadata directory. Its other keys stay, because objects may need them.
+pub(super) fn add_key_lines(meta: &Path, keys: &str) -> Result<(), StartupError> {
+    let path = meta.join(plan::ENCRYPTION_KEY);
+    let present = if_found(read_text(&path)).map_err(startup_error(&path))?.unwrap_or_default();
+    let others = present.split_whitespace().filter(|own| !keys.contains(own));
+    let text: String =
+        keys.split_whitespace().chain(others).map(|key| format!("{key}\n")).collect();
+    if text.is_empty() { Ok(()) } else { write_if_changed(&path, &text) }
+}
+
 /// Refuses a home directory with foreign contents.
 fn check_home_dir(home: &Path) -> Result<(), StartupError> {
     if home.join(plan::DATA_DIR).join(plan::OWNER_FILE).exists()

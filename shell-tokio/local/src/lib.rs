@@ -1,0 +1,41 @@
+//! The node of this machine: its directory, and the user whose files it has. `mews` and both daemons use the same rules.
+
+mod user;
+
+use std::{fs, io::ErrorKind, path::Path};
+
+use mews_daemon::{config, plan};
+pub use user::{User, is_root};
+
+/// The directory of a command without `--dir`.
+pub fn find_default_dir() -> &'static str {
+    if !Path::new(plan::DEFAULT_DIR).exists() && Path::new(plan::SYSTEM_DIR).exists() {
+        plan::SYSTEM_DIR
+    } else {
+        plan::DEFAULT_DIR
+    }
+}
+
+pub fn is_system_dir(dir: &str) -> bool {
+    Path::new(dir) == Path::new(plan::SYSTEM_DIR)
+}
+
+/// Whether [`plan::SYSTEM_CONFIG`] describes a whole node, as that of a package does.
+pub fn has_package_config() -> bool {
+    match fs::read_to_string(plan::SYSTEM_CONFIG) {
+        Ok(text) => config::is_complete(&text) != Some(false),
+        Err(error) => error.kind() == ErrorKind::PermissionDenied,
+    }
+}
+
+/// The user who has last started the node with these metadata and data directories. Opens nothing in them.
+///
+/// Each start replaces [`plan::OWNER_FILE`]. The directories' own owners would not tell that root runs the daemon.
+pub fn find_node_user(dirs: impl IntoIterator<Item: AsRef<Path>>) -> Option<User> {
+    dirs.into_iter().find_map(|dir| User::find_owner(&dir.as_ref().join(plan::OWNER_FILE)))
+}
+
+/// The same for the directory of `quickstart`, of `join` or of the system.
+pub fn find_folder_user(dir: &str) -> Option<User> {
+    find_node_user([plan::META_DIR, plan::DATA_DIR].map(|name| Path::new(dir).join(name)))
+}

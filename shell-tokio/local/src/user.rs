@@ -1,0 +1,117 @@
+//! Lets a command under `sudo` continue as the user whose files it changes. Files of root would stop that user's service.
+//!
+//! Nothing here changes the owner of a file: in a folder of another user, root could be led to any file by a link.
+
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
+
+/// The owner of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct User {
+    uid: u32,
+    /// The group of that file, for a user without an account.
+    gid: u32,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Account {
+    /// As `sudo -u` takes it.
+    name: String,
+    gid: u32,
+    groups: Vec<u32>,
+}
+
+pub fn is_root() -> bool {
+    // SAFETY: the call has no arguments, and cannot fail.
+    unsafe { libc::geteuid() == 0 }
+}
+
+impl User {
+    /// `None` if the file does not exist, or is out of reach. A link counts by its target only if that is a directory.
+    pub fn find_owner(path: &Path) -> Option<Self> {
+        let found = if path.is_dir() { fs::metadata(path) } else { fs::symlink_metadata(path) };
+        found.ok().map(|found| Self { uid: found.uid(), gid: found.gid() })
+    }
+
+    /// The owner of a path, or else of its nearest existing parent.
+    pub fn find_nearest_owner(path: &Path) -> Option<Self> {
+        std::path::absolute(path).ok()?.ancestors().find_map(Self::find_owner)
+    }
+
+    pub fn id(self) -> u32 {
+        self.uid
+    }
+
+    pub fn is_root(self) -> bool {
+        self.uid == 0
+    }
+
+    /// The name of the account, or else its number.
+    pub fn name(self) -> String {
+        self.read_account().name.trim_start_matches('#').to_owned()
+    }
+
+    /// Continues as this user for good, if the process is root. Returns whether its identity has changed.
+    pub fn assume(self) -> Result<bool, String> {
+        if self.is_root() || !is_root() {
+            return Ok(false);
+        }
+        let Account { name, gid, groups } = self.read_account();
+        match set_identity(self.uid, gid, &groups) {
+            Ok(()) => Ok(true),
+            Err(error) => Err(format!(
+                "cannot continue as {name}, who owns these files: {error}. Run the command with \
+                 `sudo -u '{name}'`"
+            )),
+        }
+    }
+
+    /// From the files, because a static program cannot load the system's modules for accounts.
+    fn read_account(self) -> Account {
+        // A container has neither file.
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        self.parse_account(&read("/etc/passwd"), &read("/etc/group"))
+    }
+
+    fn parse_account(self, users: &str, groups: &str) -> Account {
+        let find_user = |line: &str| {
+            let [name, _, uid, gid, ..] = Vec::from_iter(line.split(':'))[..] else { return None };
+            if uid.parse() != Ok(self.uid) {
+                return None;
+            }
+            Some((name.to_owned(), gid.parse().ok()?))
+        };
+        let found = users.lines().find_map(find_user);
+        let (name, gid) = found.unwrap_or_else(|| (format!("#{}", self.uid), self.gid));
+        let find_group = |line: &str| {
+            let [_, _, gid, members] = Vec::from_iter(line.split(':'))[..] else { return None };
+            if members.split(',').any(|member| member == name) { gid.parse().ok() } else { None }
+        };
+        let groups = groups.lines().filter_map(find_group).collect();
+        Account { name, gid, groups }
+    }
+}
+
+/// The user comes last, because only root may change its groups.
+fn set_identity(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
+    // SAFETY: the pointer and the length are those of a live slice. The C library applies each call to all threads.
+    let has_failed = unsafe {
+        libc::setgroups(groups.len() as _, groups.as_ptr()) != 0
+            || libc::setgid(gid) != 0
+            || libc::setuid(uid) != 0
+    };
+    if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_gets_the_groups_of_its_account_or_else_that_of_its_file() {
+        let users = "root:x:0:0::/root:/bin/sh\nmews:x:998:997::/var/lib/mews:/usr/sbin/nologin\n";
+        let groups = "root:x:0:\ndisk:x:6:pi,mews\nmewsers:x:7:mewser\nmews:x:997:\n";
+        let parse = |uid| User { uid, gid: 5 }.parse_account(users, groups);
+        assert_eq!(parse(998), Account { name: "mews".to_owned(), gid: 997, groups: vec![6] });
+        assert_eq!(parse(65532), Account { name: "#65532".to_owned(), gid: 5, groups: Vec::new() });
+    }
+}
