@@ -26,4 +26,5 @@ EXPOSE 3900 3902
 # The admin token is in the volume; with `serve`, in MEWS_ADMIN_TOKEN.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10s CMD ["/mews", "--dir", "/var/lib/mews", "health", "-q", "--serving"]
 ENTRYPOINT ["/mewsd"]
-CMD ["quickstart", "--dir", "/var/lib/mews", "--s3-addr", "0.0.0.0:3900", "--rpc-addr", "0.0.0.0:3901", "--web-addr", "0.0.0.0:3902", "--admin-addr", "0.0.0.0:3903"]
+# The addresses are defaults, which /var/lib/mews/mews.toml may override.
+CMD ["quickstart", "--dir", "/var/lib/mews", "--prefer-config", "--s3-addr", "0.0.0.0:3900", "--rpc-addr", "0.0.0.0:3901", "--web-addr", "0.0.0.0:3902", "--admin-addr", "0.0.0.0:3903"]

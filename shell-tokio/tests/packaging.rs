@@ -111,6 +111,7 @@ fn docker_image_exposes_its_ports_and_has_a_health_check() {
     let published =
         [store.s3_address(), store.web_address()].map(|address| address.port().to_string());
     assert_eq!(split_words(line_after_prefix(file, "EXPOSE ")), published, "clients only");
+    assert!(store.prefer_config, "a file in the volume may set other addresses");
     assert_eq!(line_after_prefix(file, "VOLUME "), store.dir);
     let (_, health) =
         line_after_prefix(file, "HEALTHCHECK ").split_once("CMD ").expect("a command");

@@ -1,10 +1,6 @@
 //! Calls about invitations.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use mews_admin_api::api::{self, ErrorCode, InvitationRequest, RevokeInvitationRequest};
 use mews_base::{date, time::Timestamp};
@@ -57,7 +53,7 @@ pub(super) async fn choose_address(
         AdminError::invalid(message).with_refusal(api::Refusal::NoAddress)
     })?;
     let port = control_trust(cx, TrustCommand::Read).await?.port.unwrap_or_default();
-    let address = complete_address(address.trim(), port).ok_or_else(|| {
+    let address = Contact::complete_address(address.trim(), port).ok_or_else(|| {
         AdminError::invalid(format!(
             "invalid address {address:?}; expected HOST or HOST:PORT, such as home.example.org"
         ))
@@ -103,18 +99,6 @@ async fn save_invitation(
     })
 }
 
-/// `HOST:PORT`, with this port if the text has none.
-fn complete_address(text: &str, port: u16) -> Option<String> {
-    let address = match text.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(ip) => SocketAddr::new(ip, port).to_string(),
-        Err(_) if text.contains(':') => text.to_owned(),
-        Err(_) => format!("{text}:{port}"),
-    };
-    let is_wildcard = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified());
-    (address.parse::<Contact>().is_ok() && !address.contains(['/', '@']) && !is_wildcard)
-        .then_some(address)
-}
-
 fn describe_invitation(invitation: &Invitation, now: Timestamp) -> api::InvitationResp {
     api::InvitationResp {
         id: invitation.id(),
@@ -143,7 +127,7 @@ pub(super) async fn revoke(
 
 #[cfg(test)]
 mod tests {
-    use super::complete_address;
+    use super::Contact;
 
     #[test]
     fn address_of_an_invitation_gets_the_port_of_the_node() {
@@ -154,10 +138,10 @@ mod tests {
             ("[::1]", "[::1]:9"),
             ("[::1]:1", "[::1]:1"),
         ] {
-            assert_eq!(complete_address(text, 9).as_deref(), Some(address));
+            assert_eq!(Contact::complete_address(text, 9).as_deref(), Some(address));
         }
         for text in ["", "http://home", "http://home:1", "0.0.0.0", "a b", "home:0"] {
-            assert_eq!(complete_address(text, 9), None, "{text}");
+            assert_eq!(Contact::complete_address(text, 9), None, "{text}");
         }
     }
 }

@@ -268,6 +268,9 @@ pub struct Quickstart {
     /// address of the Admin API (default 127.0.0.1:3903)
     #[argh(option, from_str_fn(parse_listen_address))]
     pub admin_addr: Option<SocketAddr>,
+    /// take these addresses as defaults, which the directory's mews.toml may override
+    #[argh(switch)]
+    pub prefer_config: bool,
     /// bucket to create if missing, repeatable; NAME:public lets everybody read it (default at first start: default)
     #[argh(option)]
     pub bucket: Vec<String>,
@@ -360,6 +363,10 @@ fn check_command(
                 {
                     return Err("MEWS_NAME, MEWS_ZONE and MEWS_CAPACITY need MEWS_JOIN".to_owned());
                 }
+                // A join without a token starts any member of a cluster, and nothing else.
+                None if read_switch(&environment, "MEWS_CREATE_STORE")? == Some(false) => {
+                    join_args::join_in_dir(args, Box::default())?
+                }
                 None => Invocation::Quickstart(args),
             }
         }
@@ -381,6 +388,17 @@ fn check_command(
             Invocation::Salvage(RestoreTarget::from_options(config, dir, default_dir)?)
         }
     })
+}
+
+/// A variable that is `true` or `false`. An empty one counts as unset.
+pub(crate) fn read_switch(
+    environment: impl Fn(&str) -> Option<String>,
+    name: &str,
+) -> Result<Option<bool>, String> {
+    match environment(name).as_deref() {
+        None | Some("") => Ok(None),
+        Some(text) => text.parse().map(Some).map_err(|_| format!("{name} must be true or false")),
+    }
 }
 
 impl Quickstart {

@@ -90,7 +90,7 @@ pub enum QuickstartError {
     /// `--access-key` names a key with another secret.
     #[error(
         "the access key {0} exists with another secret. Use that secret, another --access-key, or \
-         omit both options"
+         omit both options. To change its secret, run `mews key rotate {0}`"
     )]
     OtherSecret(String),
     #[error("{0}")]

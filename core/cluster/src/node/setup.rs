@@ -1,6 +1,10 @@
 //! The inputs for starting a node.
 
-use std::{fmt, str::FromStr};
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    str::FromStr,
+};
 
 use mews_base::{
     id::{ClusterId, NodeId},
@@ -96,6 +100,23 @@ pub struct Contact {
     pub id: Option<NodeId>,
     /// `HOST:PORT`.
     pub address: String,
+}
+
+impl Contact {
+    /// The `HOST:PORT` for what an operator has typed, with this port if the text has none. `None` if no node can have it.
+    pub fn complete_address(text: &str, port: u16) -> Option<String> {
+        let address = match text.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(ip) => SocketAddr::new(ip, port).to_string(),
+            Err(_) if text.contains(':') => text.to_owned(),
+            Err(_) => format!("{text}:{port}"),
+        };
+        let is_wildcard = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified());
+        if is_address(&address) && !address.contains('/') && !is_wildcard {
+            Some(address)
+        } else {
+            None
+        }
+    }
 }
 
 impl FromStr for Contact {

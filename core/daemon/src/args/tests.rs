@@ -164,3 +164,18 @@ fn each_command_but_quickstart_uses_the_node_of_the_system() {
     }
     assert_eq!(find_dir("quickstart").as_deref(), Some(plan::DEFAULT_DIR));
 }
+
+#[test]
+fn container_of_a_cluster_never_creates_a_store() {
+    let start = |value: &str| {
+        let read =
+            |name: &str| if name == "MEWS_CREATE_STORE" { Some(value.to_owned()) } else { None };
+        parse("mewsd", &["quickstart".to_owned()], read)
+    };
+    assert!(matches!(start("false"), Invocation::Join(_, options) if options.token.is_none()));
+    assert!(matches!(
+        [start("true"), start("")],
+        [Invocation::Quickstart(_), Invocation::Quickstart(_)]
+    ));
+    assert!(matches!(start("no"), Invocation::UsageError(text) if text.contains("true or false")));
+}

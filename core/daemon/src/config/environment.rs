@@ -1,6 +1,7 @@
 //! The environment of `quickstart`, which has no configuration file. Each variable of Mews takes effect, or is refused.
 
 use mews_base::size;
+use mews_cluster::node::Contact;
 use mews_domain::key;
 
 use super::{
@@ -14,10 +15,12 @@ use crate::{identity::KeyPair, setup::Setup};
 const SECRET_KEYS: [&str; 4] = ["admin_token", "metrics_token", "rpc_secret", "encryption_key"];
 
 /// The variables that have no form with `_FILE`.
-pub(super) const PLAIN_VARIABLES: [&str; 10] = [
+pub(super) const PLAIN_VARIABLES: [&str; 12] = [
     "MEWS_ACCESS_KEY",
     "MEWS_SECRET_KEY",
     "MEWS_BUCKETS",
+    "MEWS_CREATE_STORE",
+    ADDRESS_VARIABLE,
     "MEWS_JOIN",
     "MEWS_NAME",
     "MEWS_ZONE",
@@ -28,6 +31,7 @@ pub(super) const PLAIN_VARIABLES: [&str; 10] = [
 ];
 
 const MEMORY_VARIABLE: &str = "MEWS_MEMORY_LIMIT";
+const ADDRESS_VARIABLE: &str = "MEWS_ADDRESS";
 
 /// The smallest buffers need this much. A lower number probably lacks its unit.
 const MEMORY_MIN: u64 = 64 << 20;
@@ -70,6 +74,7 @@ pub fn apply_environment(
     let NodeSecrets { rpc_secret, encryption_keys, admin_token, metrics_token } =
         read_node_secrets(&mut reader, &secrets, None, None);
     setup.memory_limit = read_memory_limit(&mut reader, &source, None);
+    apply_public_address(&mut reader, &source, setup);
     if let Some(wanted) = setup.quickstart.as_mut().filter(|wanted| wanted.key.is_none()) {
         wanted.minio_key = read_minio_key(&secrets);
     } else if variables
@@ -139,6 +144,23 @@ pub(super) fn read_memory_limit(
         reader.error(format!("{name} must be a size of at least 64MiB, such as 512MiB"));
     }
     limit
+}
+
+/// The variable takes precedence over the option. Without a port, it has the one at which the node listens.
+pub(super) fn apply_public_address(
+    reader: &mut ConfigReader<'_>,
+    source: &ConfigSource<'_>,
+    setup: &mut Setup,
+) {
+    let Some(text) = (source.read_env)(ADDRESS_VARIABLE).filter(|text| !text.is_empty()) else {
+        return;
+    };
+    setup.rpc_public = Contact::complete_address(&text, setup.rpc.address.port());
+    if setup.rpc_public.is_none() {
+        reader.error(format!(
+            "{ADDRESS_VARIABLE} must be HOST or HOST:PORT, such as home.example.org:4901"
+        ));
+    }
 }
 
 #[cfg(test)]
@@ -249,5 +271,14 @@ mod tests {
             ("HOME", "/root"),
         ]);
         assert_eq!(setup.expect("valid").admin_token, None);
+    }
+
+    #[test]
+    fn container_names_its_public_address_and_port() {
+        let read = |text| start_with(&[(ADDRESS_VARIABLE, text)]).map(|setup| setup.rpc_public);
+        assert_eq!(read("nas:4901"), Ok(Some("nas:4901".to_owned())));
+        assert_eq!(read("nas"), Ok(Some("nas:3901".to_owned())));
+        assert_eq!(read(""), Ok(None));
+        assert!(read("http://nas").unwrap_err().contains("HOST or HOST:PORT"));
     }
 }

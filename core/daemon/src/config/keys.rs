@@ -251,12 +251,13 @@ pub(super) const TOP_LEVEL: Section = Section {
             "\"[::]:3901\"",
             "Listen address for connections between nodes: IP:PORT.",
         ),
-        key(
-            "rpc_public_addr",
-            Described("`rpc_bind_addr`"),
-            "\"node1.example.org:3901\"",
-            "Public address of this node for other nodes: HOST:PORT.",
-        ),
+        ConfigKey {
+            name: "rpc_public_addr",
+            default: Described("`rpc_bind_addr`"),
+            example: "\"node1.example.org:3901\"",
+            description: "Public address of this node for other nodes: HOST:PORT.",
+            source: ExtraSource::Environment("MEWS_ADDRESS"),
+        },
         key(
             "bootstrap_peers",
             Value("[]"),

@@ -267,6 +267,7 @@ fn read_setup(
     if let Some(base) = base {
         folder::fill_defaults(&mut setup, base, top.has("rpc_bind_addr"));
     }
+    environment::apply_public_address(reader, source, &mut setup);
     Some(setup)
 }
 

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::{args::Quickstart, setup::Setup};
 
 /// Their values are no secrets.
-const KEPT_VARIABLES: [&str; 6] = [
+const KEPT_VARIABLES: [&str; 7] = [
+    "MEWS_ADDRESS",
     "MEWS_RPC_SECRET_FILE",
     "MEWS_ENCRYPTION_KEY_FILE",
     "MEWS_ADMIN_TOKEN_FILE",

@@ -121,11 +121,10 @@ pub(crate) fn join_in_dir(
     options: Box<JoinOptions>,
 ) -> Result<Invocation, String> {
     if args.access_key.is_some() || !args.bucket.is_empty() {
-        return Err(
-            "a joining node gets keys and buckets from its cluster; remove MEWS_ACCESS_KEY, \
-             MEWS_SECRET_KEY, MEWS_BUCKETS and their options"
-                .to_owned(),
-        );
+        return Err("a joining node gets keys and buckets from its cluster, and so does one with \
+             MEWS_CREATE_STORE=false; remove MEWS_ACCESS_KEY, MEWS_SECRET_KEY, MEWS_BUCKETS and \
+             their options"
+            .to_owned());
     }
     Ok(Invocation::Join(args, options))
 }

@@ -32,7 +32,7 @@ pub const STEP_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinOptions {
     pub token: Option<JoinToken>,
     pub name: Option<String>,

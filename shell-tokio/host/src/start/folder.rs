@@ -79,6 +79,16 @@ pub(super) fn find_command_config(dir: &str, is_join: bool) -> Option<String> {
     (!is_ignored).then_some(path)
 }
 
+/// Users of containers expect that the file of a package is read there, too.
+pub(super) fn warn_of_unread_config(setup: &Setup) {
+    let Some(dir) = &setup.quickstart_dir else { return };
+    let Ok(unread) = fs::canonicalize(plan::SYSTEM_CONFIG) else { return };
+    let own = Path::new(dir).join(plan::CONFIG_FILE);
+    if !fs::canonicalize(&own).is_ok_and(|own| own == unread) {
+        log::warn!("ignoring {}: this node reads only {}", plan::SYSTEM_CONFIG, own.display());
+    }
+}
+
 /// Whether this is a [`plan::CONFIG_FILE`] that only changes the options of its directory.
 pub(super) fn is_partial_config(path: &Path) -> bool {
     path.ends_with(plan::CONFIG_FILE)

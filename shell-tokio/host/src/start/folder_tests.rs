@@ -87,3 +87,28 @@ fn interrupted_join_does_not_keep_a_configured_node_from_starting() {
     let join = read_setup(&home, "join").unwrap().join;
     judge(&Setup { join, ..configured }).expect_err("the operator has asked for the join");
 }
+
+#[test]
+fn file_overrides_the_addresses_of_the_image() {
+    let home = TestHome::new("image");
+    let text = "[s3_api]\ntls_bind_addr = ':443'\n[s3_web]\nbind_addr = '[::]:3902'\n\
+                [tls]\nself_signed = true";
+    write_config(&home, text);
+    let line = "quickstart --prefer-config --s3-addr :3900 --web-addr :3902 --admin-addr :3903";
+    let setup = read_setup(&home, line).unwrap();
+    assert!(setup.s3.is_none() && setup.tls.is_some(), "the file opens no further port");
+    let addresses = [setup.web, setup.admin].map(|it| it.unwrap().address.to_string());
+    assert_eq!(addresses, ["[::]:3902", "0.0.0.0:3903"]);
+}
+
+#[test]
+fn first_start_uses_an_empty_disk_that_is_mounted_in_its_folder() {
+    let home = TestHome::new("mounted");
+    let data = home.0.join(plan::DATA_DIR);
+    fs::create_dir_all(data.join("lost+found")).unwrap();
+    fs::write(data.join("notes.txt"), "").unwrap();
+    let error = open_node(&home.setup()).map(drop).unwrap_err();
+    assert!(error.contains("is not a Mews data directory"), "{error}");
+    fs::remove_file(data.join("notes.txt")).unwrap();
+    store_a_block(&open_node(&home.setup()).unwrap().1);
+}

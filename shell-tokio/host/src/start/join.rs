@@ -99,8 +99,10 @@ pub(super) async fn begin_join<'a, R: Runtime>(
     let Some(mut progress) = given.or(saved) else {
         if setup.join.is_some() && joined.is_empty() && !has_layout {
             return Err(StartupError::explained(
-                "missing token: this node has not joined a cluster. Get one with `mews node \
-                 invite`, or check --dir",
+                "missing token: this node has not joined a cluster, or has lost its metadata. \
+                 Check --dir and the mounts. A new node gets its token from `mews node invite`, \
+                 and one that has lost its disk from `mews fix` at another node. In a container, \
+                 set MEWS_JOIN to it",
             ));
         }
         if setup.join.is_some() {

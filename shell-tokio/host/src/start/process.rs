@@ -147,6 +147,7 @@ fn run_command(
         Invocation::UsageError(text) => return Err(Exit::Usage(text)),
     };
     setup.config.commit = commit;
+    folder::warn_of_unread_config(&setup);
     let new_folder = NewFolder::find(&setup);
     if let Err(error) = run(&setup, &machine::measure_bounds(setup.memory_limit)) {
         if let Some(new_folder) = new_folder {
@@ -189,6 +190,7 @@ pub(super) fn build_setup(
     join: Option<JoinOptions>,
 ) -> Result<Setup, Exit> {
     let given = StartArgs::from_command(&args);
+    let prefers_config = args.prefer_config;
     let base = folder::read_facts(&given.dir).build_setup(args, join.clone());
     let Some(path) = folder::find_command_config(&given.dir, join.is_some()) else {
         if let Some(path) = folder::find_own_config(&given.dir) {
@@ -201,9 +203,10 @@ pub(super) fn build_setup(
     // The first key of a new store may be in the environment.
     let base = if join.is_none() { add_environment(name, base)? } else { base };
     let setup = read_folder_config(name, &path, &base)?;
-    given
-        .check_addresses(&setup)
-        .map_err(|reason| Exit::from_startup_error(name, &StartupError::explained(reason)))?;
+    if !prefers_config {
+        let refuse = |reason| Exit::from_startup_error(name, &StartupError::explained(reason));
+        given.check_addresses(&setup).map_err(refuse)?;
+    }
     Ok(Setup { adopt_data: given.adopt_data, join, ..setup })
 }
 

@@ -345,14 +345,20 @@ fn check_home_dir(home: &Path) -> Result<(), StartupError> {
         // A Mews directory, even if its metadata is missing.
         return Ok(());
     }
-    let Some(entries) = if_found(fs::read_dir(home)).map_err(startup_error(home))? else {
-        return Ok(());
-    };
-    let names = entries
-        .map(|entry| entry.map(|e| e.file_name().to_string_lossy().into_owned()))
-        .collect::<Result<Vec<String>, _>>()
-        .map_err(startup_error(home))?;
+    let mut names = list_names(home)?;
+    // The mount point of a new disk.
+    let data = home.join(plan::DATA_DIR);
+    if data.is_dir() && list_names(&data)?.iter().all(|name| plan::is_system_entry(name)) {
+        names.retain(|name| name != plan::DATA_DIR);
+    }
     plan::inspect_dir(&home.display().to_string(), &names).map(drop)
+}
+
+/// A missing directory has none.
+fn list_names(dir: &Path) -> Result<Vec<String>, StartupError> {
+    let entries = if_found(fs::read_dir(dir)).map_err(startup_error(dir))?.into_iter().flatten();
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    names.collect::<std::io::Result<_>>().map_err(startup_error(dir))
 }
 
 /// The file system, with paths as in the setup.
