@@ -385,6 +385,9 @@ impl Connection {
         let error = match &self.state {
             ConnectionState::Ended(error) => return error.clone(),
             ConnectionState::Open(session) if session.auth_deadline.is_some() => WireError::Refused,
+            ConnectionState::Handshaking { opening, .. } if opening.awaits_dialer_proof() => {
+                WireError::Abandoned
+            }
             ConnectionState::Open(_) | ConnectionState::Handshaking { .. } => WireError::Closed,
         };
         self.end(error.clone());

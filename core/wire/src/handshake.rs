@@ -55,6 +55,11 @@ impl Handshaker {
         Self { identity: identity.clone(), is_dialer, expected_peer, seed, progress: None }
     }
 
+    /// Whether this end has accepted the connection, and has told the dialer its ID.
+    pub fn awaits_dialer_proof(&self) -> bool {
+        !self.is_dialer && self.progress.as_ref().is_some_and(|it| it.expects_last_message)
+    }
+
     /// Handles all complete messages in `input` and writes the responses to `output`. Returns the result at the end of
     /// the handshake, and must not be called after that.
     pub fn handle_input(

@@ -48,12 +48,20 @@ fn advise_stranded_node(status: &Status, node: NodeId, mut remedy: Remedy) -> Re
     Remedy { kind: RemedyKind::Outside, step, question: None, ..remedy }
 }
 
+/// The address of a node, if a node of another store answers there.
+fn find_taken_address(status: &Status, node: NodeId) -> Option<&str> {
+    status.find_node(node).filter(|it| it.is_displaced)?.address.as_deref()
+}
+
 fn describe_absence(status: &Status, node: NodeId) -> String {
     let name = format_id(node);
     if status.is_locked_out(node) {
         return format!("{name} is locked out by a ban, and is still expected.");
     }
     let known = status.find_node(node);
+    if let Some(address) = find_taken_address(status, node) {
+        return format!("Another store answers in the place of {name}, at {address}.");
+    }
     let mut summary = match known.and_then(|it| it.last_seen) {
         Some(seen) => {
             let seconds = status.now.wall.0.saturating_sub(seen.0) / 1000;
@@ -85,6 +93,12 @@ fn describe_absence(status: &Status, node: NodeId) -> String {
 
 fn advise_reconnecting(status: &Status, node: NodeId) -> String {
     let name = format_id(node);
+    if find_taken_address(status, node).is_some() {
+        return format!(
+            "Stop that store, whose clients see none of your objects. Check that the disk or \
+             volume of {name} is mounted."
+        );
+    }
     match status.find_lost_relay(node) {
         Some(relay) => format!(
             "Start {}. Or forward port 3901 to {name}, and run `mews node connect HOST:PORT` with \

@@ -55,10 +55,18 @@ impl Node {
         self.cluster.membership.record_refused_dial(link);
     }
 
+    /// Reports that another node than the expected one answers at a dialled address. Call this before [`Node::handle_link_down`].
+    pub fn record_wrong_peer(&mut self, link: LinkId, found: NodeId) {
+        self.cluster.membership.record_wrong_peer(link, found);
+    }
+
     /// Reports an incoming connection that ended before the other node had proven that it belongs to the cluster.
     pub fn record_refused_link(&mut self, now: Now, address: &str, error: &WireError) {
         self.cluster.view.metrics.refused.handshakes.increment();
         self.cluster.membership.log_refused_link(now, address, error);
+        if *error == WireError::Abandoned {
+            self.health.record_seeker(now, address, &mut self.cluster);
+        }
     }
 
     /// Reports that a connection from this address exceeded the limit. The host has closed either that connection

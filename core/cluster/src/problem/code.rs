@@ -294,6 +294,12 @@ codes! {
     DUPLICATE_NODE = "duplicate-node": Error, Soon, Separation, Sound,
         meaning: "Two running machines have the same node ID.",
         way: Outside("Stop the clone or the restored backup. The original rejoins by itself.");
+    SECOND_STORE = "second-store": Warning, Soon, Own, Sound,
+        meaning: "Other nodes look for another node at the address of a single one. It may have \
+            founded its store in the place of a cluster's node that had lost its disk.",
+        way: Ask(Question::Weakness, "If this machine belongs to a cluster, keep clients away \
+            from it, and check its mounts. If its disk is lost, run `mews fix` at another node, \
+            and join with an empty directory.");
     SPARE_COPIES = "spare-copies": Warning, Soon, Absence, Sound,
         meaning: "A lost node is back without a role, and objects have fewer copies than \
             before.",

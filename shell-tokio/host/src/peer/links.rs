@@ -537,6 +537,9 @@ impl<R: Runtime> Drop for LinkLoop<'_, R> {
                 LinkEvent::Cancelled(serving) => drop(serving),
             }
         }
+        if closed == WireError::Abandoned && matches!(self.close_reason, CloseReason::Socket(_)) {
+            self.close_reason = CloseReason::Wire(WireError::Abandoned);
+        }
         let mut reason = self.close_reason.describe(&closed);
         if let (Some(reached), None) = (self.reached, self.peer) {
             reason = format!("failed handshake with {reached}: {reason}");

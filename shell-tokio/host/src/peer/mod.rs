@@ -172,6 +172,9 @@ impl<H, P> LinkEnd<H, P> {
         if cause.is_self_connection() {
             node.handle_self_dial(now, id, self.address.clone());
         }
+        if let CloseReason::Wire(WireError::WrongPeer { found, .. }) = cause {
+            node.record_wrong_peer(id, *found);
+        }
         node.handle_link_down(now, id, reason);
     }
 }

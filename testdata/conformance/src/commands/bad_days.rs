@@ -135,6 +135,30 @@ fn dead_node_is_replaced_by_one_command_and_one_join() {
 
 #[test]
 #[ignore = "runs a cluster"]
+fn second_store_at_the_address_of_a_node_is_reported_by_both_sides() {
+    let [mut home, parents, _office] = start_three_homes();
+    let address = home.daemon.rpc().to_string();
+    home.daemon.kill();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut args = build_args(dir.path(), &["quickstart"]);
+    let option = args.iter().position(|word| word == "--rpc-addr").expect("that option");
+    args[option + 1] = address;
+    let second = CliRunner { daemon: Daemon::launch(&programs::mewsd(), dir.into(), args) };
+    wait_until("the new store warns", || {
+        second.read_status().problems.iter().any(|it| it.code == "second-store")
+    });
+    second.run_ok(&["health"]);
+    second.expect_err(&["health", "--strict"], 1, "needs attention");
+    let read_text = || String::from_utf8_lossy(&parents.output(&["status"]).stdout).into_owned();
+    wait_until("the cluster names it", || read_text().contains("Another store answers"));
+    assert!(!read_text().contains("Start or reconnect"), "{}", read_text());
+
+    drop(second);
+    wait_until("the node is only down", || read_text().contains("Start or reconnect"));
+}
+
+#[test]
+#[ignore = "runs a cluster"]
 fn dead_node_stays_if_its_replacement_could_not_connect() {
     let [home, _parents, mut office] = start_three_homes();
     office.daemon.kill();

@@ -10,6 +10,7 @@ pub mod metrics_series;
 mod problems;
 pub mod quota_watch;
 pub mod salvage;
+mod seekers;
 pub(super) mod shortage;
 mod slowness;
 
@@ -24,6 +25,7 @@ use super::{
     gossip::{DiskReport, NodeInfo, Notices},
     jobs::Schedule,
     pace::Waits,
+    peers::canonicalize_address,
     state::{CLOCK_CHANGE_MIN, ClusterState},
 };
 use crate::{
@@ -38,6 +40,7 @@ use line_watch::LineWatch;
 use metrics_series::MetricsSeries;
 pub(super) use problems::Problems;
 use quota_watch::QuotaWatch;
+use seekers::Seekers;
 use shortage::ShortageWatch;
 use slowness::Slowness;
 
@@ -67,6 +70,7 @@ pub(super) struct Health {
     shortage: ShortageWatch,
     slowness: Slowness,
     lines: LineWatch,
+    seekers: Seekers,
     /// The time of the last failed client request.
     failed_at: Instant,
     /// Since when nothing speaks against a salvage of the damaged database.
@@ -85,6 +89,7 @@ impl Health {
             shortage: ShortageWatch::default(),
             slowness: Slowness::default(),
             lines: LineWatch::default(),
+            seekers: Seekers::default(),
             failed_at: now,
             may_salvage_since: None,
         }
@@ -103,6 +108,17 @@ impl Health {
             *failed = failed.saturating_add(1);
             self.failed_at = now.mono;
         }
+    }
+
+    /// Records that a node at `address` has left once it knew the ID of this one.
+    pub(super) fn record_seeker(&mut self, now: Now, address: &str, cluster: &mut ClusterState) {
+        self.seekers.record_attempt(now.mono, &canonicalize_address(address));
+        self.report_seekers(now, cluster);
+    }
+
+    fn report_seekers(&mut self, now: Now, cluster: &mut ClusterState) {
+        let problem = self.seekers.find_problem(now.mono, cluster.membership.peers.is_empty());
+        self.problems.set(now, code::SECOND_STORE, problem, cluster);
     }
 
     pub(super) fn record_disks(
@@ -142,6 +158,7 @@ impl Health {
             return;
         }
         self.lines.observe_lines(now, cluster);
+        self.report_seekers(now, cluster);
         let findings = [
             (code::SLOW_REQUESTS, self.slowness.find_problem(&cluster.view)),
             (code::DISK_SLOW, self.slowness.find_slow_disks()),

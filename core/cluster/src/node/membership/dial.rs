@@ -42,6 +42,8 @@ pub(super) struct DialAttempt {
     pub(super) address: String,
     pub(super) deadline: Instant,
     segment_size: Option<u16>,
+    /// The node that has answered in place of the expected one.
+    wrong_peer: Option<NodeId>,
 }
 
 impl Membership {
@@ -89,6 +91,17 @@ impl Membership {
         }
     }
 
+    pub(in crate::node) fn record_wrong_peer(&mut self, link: LinkId, found: NodeId) {
+        if let Some(attempt) = self.attempts.get_mut(&link) {
+            attempt.wrong_peer = Some(found);
+        }
+    }
+
+    /// Whether an unknown node answers at the last address of a peer. A member there only means that the address is outdated.
+    pub(in crate::node) fn is_displaced(&self, peer: &PeerState) -> bool {
+        peer.wrong_peer.is_some_and(|found| !self.peers.contains_key(&found))
+    }
+
     /// Handles an attempt that has reached this node itself.
     fn handle_self_dial(&mut self, now: Now, attempt: DialAttempt) {
         match attempt.target {
@@ -112,6 +125,10 @@ impl Membership {
             DialTarget::Peer(id) => {
                 let Some(peer) = self.peers.get_mut(&id) else { return };
                 peer.dialling = false;
+                // The other addresses are guesses, and may well lead to strangers.
+                if peer.addresses.first() == Some(&attempt.address) {
+                    peer.wrong_peer = attempt.wrong_peer;
+                }
                 peer.dial_errors.insert(attempt.address.clone(), reason.to_owned());
                 peer.dial_errors.retain(|address, _| peer.addresses.contains(address));
                 let round = peer.addresses.len();
@@ -192,8 +209,14 @@ impl Membership {
         let deadline = now.mono.after(DIAL_TIMEOUT);
         let leg = if let DialTarget::Relayed { leg, .. } = target { Some(leg) } else { None };
         let segment_size = self.choose_segment_size(&target);
-        self.attempts
-            .insert(link, DialAttempt { target, address: address.clone(), deadline, segment_size });
+        let attempt = DialAttempt {
+            target,
+            address: address.clone(),
+            deadline,
+            segment_size,
+            wrong_peer: None,
+        };
+        self.attempts.insert(link, attempt);
         effects.push(NodeEffect::Dial { link, address, expected, leg, segment_size });
     }
 

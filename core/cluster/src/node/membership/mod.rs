@@ -367,6 +367,7 @@ impl Membership {
         entry.relays_asked = 0;
         entry.gossiped_at = None;
         entry.dial_errors.clear();
+        entry.wrong_peer = None;
         let expected =
             self.bootstrap.iter_mut().filter(|bootstrap| bootstrap.expected == Some(peer));
         expected.for_each(|bootstrap| bootstrap.error = None);

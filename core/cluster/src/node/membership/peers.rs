@@ -146,6 +146,8 @@ pub(in crate::node) struct PeerState {
     pub(in crate::node) mtu: PathMtu,
     /// The last error at each of its addresses, since its latest connection.
     pub(in crate::node) dial_errors: BTreeMap<String, String>,
+    /// The node that answers at its best address instead, since its latest connection.
+    pub(in crate::node) wrong_peer: Option<NodeId>,
     /// When the latest gossip that it has answered was sent.
     pub(in crate::node) gossiped_at: Option<Instant>,
     /// Possible addresses, best first.

@@ -31,6 +31,7 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
             duplicates: cluster.membership.list_duplicates(*id),
             refusal: cluster.membership.explain_refusal(*id),
             dial_errors: peer.list_dial_errors(),
+            is_displaced: !up && cluster.membership.is_displaced(peer),
             last_seen: (!up && info.is_some()).then_some(peer.last_seen),
             rtt: peer.rtt.filter(|_| up),
             clock_skew: peer.clock_skew.filter(|_| up),

@@ -298,6 +298,8 @@ pub struct NodeStatus {
     pub refusal: Option<String>,
     /// Why the queried node cannot connect to each of its addresses.
     pub dial_errors: Vec<String>,
+    /// It is down, and a node of another store answers at its address.
+    pub is_displaced: bool,
     /// The machines that run with its ID, if there are several. All are refused.
     pub duplicates: Vec<Machine>,
     /// It is connected, and follows another ban than the queried node.
