@@ -61,8 +61,8 @@ in
   };
 
   config = lib.mkIf cfg.enable {
-    # The same defaults as in the other packages.
-    services.mews.settings = lib.mapAttrsRecursive (_: lib.mkDefault) (lib.importTOML ./mews.toml);
+    # The same defaults as in the other packages, but without websites: an upgrade must open no port.
+    services.mews.settings = lib.mapAttrsRecursive (_: lib.mkDefault) (removeAttrs (lib.importTOML ./mews.toml) [ "s3_web" ]);
 
     environment.systemPackages = [ cfg.package ];
     users.users.mews = {

@@ -31,7 +31,8 @@ put 755 $from/mews-setup /usr/bin/mews-setup
 put 644 $from/mewsd.service /usr/lib/systemd/system/mewsd.service
 put 644 $from/mews-backup.service /usr/lib/systemd/system/mews-backup.service
 put 644 $from/mews-backup.timer /usr/lib/systemd/system/mews-backup.timer
-put 644 $from/mews.toml /etc/mews/mews.toml
+# postinst copies it for a new node. As a configuration file of the package, an upgrade would replace it, and open its ports.
+put 644 $from/mews.toml /usr/share/mews/mews.toml
 # It may get a token. systemd reads it as root.
 put 600 $from/backup.env /etc/mews/backup.env
 put 644 core/CONFIGURATION.md /usr/share/doc/mews/CONFIGURATION.md
@@ -83,7 +84,7 @@ $(sed 1d $from/prerm)
 
 %files
 %defattr(-,root,root)
-%config(noreplace) /etc/mews/mews.toml
+%ghost %config(noreplace) %attr(644,root,root) /etc/mews/mews.toml
 %config(noreplace) /etc/mews/backup.env
 $files
 SPEC
@@ -97,7 +98,8 @@ if command -v dpkg-deb > /dev/null; then
   put 755 $from/preinst /DEBIAN/preinst
   put 755 $from/postinst /DEBIAN/postinst
   put 755 $from/prerm /DEBIAN/prerm
-  printf '%s\n' /etc/mews/mews.toml /etc/mews/backup.env > "$root/DEBIAN/conffiles"
+  put 755 $from/postrm /DEBIAN/postrm
+  echo /etc/mews/backup.env > "$root/DEBIAN/conffiles"
   cat > "$root/DEBIAN/control" <<CONTROL
 Package: mews
 Version: $version

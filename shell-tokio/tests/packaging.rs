@@ -1,8 +1,11 @@
 //! Tests that the packaged files match the programs' options.
 
-use mews_core::daemon::{
-    args::{self, Invocation},
-    config::{self, ConfigSource, SecretFile},
+use mews_core::{
+    daemon::{
+        args::{self, Invocation},
+        config::{self, ConfigSource, SecretFile},
+    },
+    options::StoreOptions,
 };
 
 fn split_words(line: &str) -> Vec<String> {
@@ -136,6 +139,30 @@ fn packaged_config_enables_the_local_admin_api() {
     assert!(admin.ip().is_loopback() && checked.setup.s3.is_some(), "{admin}");
     // Where `mews --dir /var/lib/mews` looks for its address.
     assert_eq!(checked.setup.metadata_dir, "/var/lib/mews/meta");
+}
+
+#[test]
+fn new_package_serves_websites_unless_its_store_has_no_public_access() {
+    let serves_websites = |text: &str| {
+        let token = || SecretFile { text: "0123456789abcdef".to_owned(), mode: 0o100_600 };
+        let source = ConfigSource {
+            path: "mews.toml",
+            text,
+            mode: 0o100_644,
+            read_env: &|_| None,
+            read_file: &|_| Ok(token()),
+        };
+        let setup = config::parse_config(&source).unwrap_or_else(|it| panic!("{it}")).setup;
+        assert_eq!(setup.web.is_some(), setup.config.allow_public_access, "{text}");
+        setup.web.is_some()
+    };
+    let text = include_str!("../packaging/mews.toml");
+    assert!(serves_websites(text));
+    let private = StoreOptions([("allow_public_access".to_owned(), "false".to_owned())].into());
+    let joined = config::complete_file(text, &private).expect("a join copies the option");
+    assert!(!serves_websites(&joined.text));
+    let chosen = text.replace("web.localhost\"\n", "web.localhost\"\nserve_stale = true\n");
+    assert_eq!(config::complete_file(&chosen, &private), None, "the operator wants websites");
 }
 
 /// The configuration of the Helm chart: the map `config` of its values, and what its template adds.

@@ -9,6 +9,14 @@ use toml::de::DeTable;
 
 use super::{ConfigSource, parse_config};
 
+/// The section with which a new package serves websites. No operator has chosen it, so a store without public access removes it.
+const PACKAGED_WEBSITES: &str = r#"
+# Websites, for the buckets of `mews bucket website`.
+[s3_web]
+bind_addr = "[::]:3902"
+root_domain = "web.localhost"
+"#;
+
 /// The file with the options that it has lacked.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CompletedFile {
@@ -20,6 +28,12 @@ pub struct CompletedFile {
 /// Changes nothing that the file says itself, and adds nothing that would make it invalid. [`list_uncopied`] names the
 /// rest. `None` if there is nothing to add.
 pub fn complete_file(text: &str, theirs: &StoreOptions) -> Option<CompletedFile> {
+    let without_websites = text.replace(PACKAGED_WEBSITES, "");
+    let is_private = theirs.get("allow_public_access") == Some("false");
+    let may_remove = is_private
+        && !has_key(text, None, "allow_public_access")
+        && list_keys(text, "s3_web") == list_keys(PACKAGED_WEBSITES, "s3_web");
+    let text = if may_remove { &without_websites } else { text };
     let mut completed = text.to_owned();
     let mut added = Vec::new();
     let mut names = Vec::new();
@@ -94,6 +108,13 @@ fn has_key(text: &str, section: Option<&str>, key: &str) -> bool {
         None => Some(file.get_ref()),
     };
     table.is_some_and(|table| table.contains_key(key))
+}
+
+/// The options in a section.
+fn list_keys(text: &str, section: &str) -> Option<Vec<String>> {
+    let file = DeTable::parse(text).ok()?;
+    let table = file.get_ref().get(section)?.get_ref().as_table()?;
+    Some(table.keys().map(|key| key.get_ref().to_string()).collect())
 }
 
 /// One value of TOML, whatever the other node has sent.

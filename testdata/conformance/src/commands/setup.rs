@@ -14,7 +14,7 @@ fn start_packaged_node() -> (Daemon, Command) {
         .replace("/var/lib/mews", &dir.path().to_string_lossy())
         .replace("# rpc_bind_addr", "rpc_bind_addr")
         .replace("admin_token_file", "# admin_token_file");
-    let config = ["[::]:3900", "[::]:3901", "127.0.0.1:3903"]
+    let config = ["[::]:3900", "[::]:3901", "[::]:3902", "127.0.0.1:3903"]
         .iter()
         .fold(config, |config, address| config.replace(address, "127.0.0.1:0"));
     let file = dir.path().join("mews.toml");
