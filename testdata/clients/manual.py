@@ -116,7 +116,7 @@ def follow_configuration_file(folder, programs):
 
 def start_service(machine):
     """Does what systemd does with the tutorial's unit."""
-    unit = dict(line.split("=", 1) for line in machine.read("mews.service").splitlines() if "=" in line)
+    unit = dict(line.split("=", 1) for line in machine.read("mewsd.service").splitlines() if "=" in line)
     assert unit["WorkingDirectory"] == str(machine.folder), unit
     machine.start(unit["ExecStart"])
 
@@ -169,7 +169,7 @@ def follow_tutorial(folder, programs):
         office.run(download)
         assert office.read("from-home.jpg") == PHOTO
 
-        describe_service = page.take("mews.service")
+        describe_service = page.take("mewsd.service")
         page.take("systemctl enable")  # A test may not change the machine's services.
         for machine in machines:
             machine.stop()
@@ -188,7 +188,7 @@ def follow_tutorial(folder, programs):
         assert_three_copies(home)
 
         home.run("mkdir -p /mnt/usb")
-        home.run(page.take("mews backup"), expect="The backup is complete")
+        home.run(page.take("mews backup").replace("sudo ", ""), expect="The backup is complete")
         home.run(page.take("mews restore"), expect="30000 cat.jpg")
         backup = Page("backup.md")
         home.run(backup.take("backup verify"), expect="The backup is intact")

@@ -3,7 +3,7 @@
 import re
 import shutil
 
-from manual_machine import Network, Page, create_token, follow_all, start_without_invitations, wait_until
+from manual_machine import FLAGS, Network, Page, create_token, follow_all, start_without_invitations, wait_until
 
 # Too large for the metadata, so it is stored in a block.
 PHOTO = "a cat\n" * 5000
@@ -20,7 +20,7 @@ def take_steps(*parts):
 
 UNDO, EXPORT = take_steps("mews undo", "mewsd export")
 FIX, RESTORE_KEPT, LIST_LOST = take_steps("mews fix", "kept list", "mews lost")
-REBUILD = take_steps("mewsd --adopt-data", "mewsd join")
+REBUILD = take_steps("mewsd\n", "mewsd --adopt-data", "mewsd join")
 # manual.py runs these, at the end of the life of its cluster.
 take_steps("node ban", "node replace")
 PAGE.assert_all_taken()
@@ -115,7 +115,7 @@ def join_homes(machines, join):
 
 
 def rebuild_metadata_by_joins(folder, programs):
-    restore, join = REBUILD
+    start, restore, join = REBUILD
     *restore, adopt = restore.splitlines()
     with Network(folder, programs, HOMES) as machines:
         home = machines[0]
@@ -129,8 +129,9 @@ def rebuild_metadata_by_joins(folder, programs):
             machine.stop()
         for machine in machines:
             shutil.rmtree(machine.folder / "mews-data/meta")
-        home.write("mews-data/meta/encryption_key", key)
-        home.run("chmod 600 mews-data/meta/encryption_key")
+        home.write("encryption_key", key)
+        ports = " ".join(f"{flag} 127.0.0.1:{port}" for port, flag in FLAGS.items())
+        home.run_refused(f"{start.strip()} {ports}", snapshot)
         home.run("\n".join(restore).replace("SNAPSHOT", snapshot))
         home.start(adopt)
         join_homes(machines, join)

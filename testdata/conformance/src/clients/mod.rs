@@ -125,6 +125,17 @@ fn the_steps_for_disasters_bring_the_objects_back() {
     follow_manual("manual_disasters.py");
 }
 
+/// These tests make machines from namespaces, so they need root.
+mod installed {
+    use super::{ClientScript, programs, run_with_own_daemons};
+
+    #[test]
+    #[ignore = "needs root, Python, dpkg, iproute2, strip and curl"]
+    fn the_manual_works_in_a_folder_a_package_and_a_container() {
+        run_with_own_daemons(ClientScript::Python("manual_installed.py"), &programs::mewsd());
+    }
+}
+
 fn follow_manual(script: &'static str) {
     run_with_own_daemons(ClientScript::Debian(script), &programs::mewsd());
 }
