@@ -125,10 +125,12 @@ class Story:
         threading.Thread(target=receiver.serve_forever, daemon=True).start()
         home.run(page.take("alert add").replace("https://ntfy.sh", f"http://{self.lan.own_ip}"))
 
-        form.stop(self.parents)
+        form.stop(home)
         step = page.take("unreachable", "text").splitlines()[1]
-        wait_until("the status names the next step", lambda: step in home.attempt(status)[1])
-        form.start(self.parents)
+        wait_until("the status names the next step", lambda: step in self.office.attempt(status)[1])
+        self.office.run(f"rm from-home.jpg\n{download}")
+        home.run_refused(download, "Could not connect")
+        form.start(home)
         self.wait_for_copies()
 
         home.run(page.take("mews backup"), expect="The backup is complete")

@@ -1,4 +1,4 @@
-//! `AssignJoinedNode`: gives a new node its role, and applies it if that makes missing copies or replaces a node.
+//! `AssignJoinedNode`: gives a new node its role, and applies it if that makes missing copies, replaces a node or adds a gateway.
 
 use mews_admin_api::{api::JoinedNodeRequest, node_names::NodeNames};
 use mews_base::{id::NodeId, shell};
@@ -53,7 +53,13 @@ pub(super) async fn assign_role(
     };
     let name = proposed.zone.clone();
     let mut predecessor = find_predecessor(cx, id).await?;
-    let is_guessed = request.zone.is_none() && predecessor.is_none();
+    if request.is_gateway && predecessor.as_ref().is_some_and(|it| it.role.capacity.is_some()) {
+        return Err(AdminError::invalid(
+            "this token replaces a node that stores copies; join without --gateway, or with a \
+             token of `mews node invite`",
+        ));
+    }
+    let is_guessed = request.zone.is_none() && predecessor.is_none() && !request.is_gateway;
     if is_guessed {
         let vacancy = spare::find_vacancy(&status, node);
         predecessor = vacancy.map(|(node, role)| Predecessor { node, name: None, role });
@@ -100,7 +106,8 @@ fn choose_role(
     });
     let role = inherited.unwrap_or(proposed);
     let zone = request.zone.clone().unwrap_or(role.zone);
-    Role { zone, capacity: request.capacity.or(role.capacity), tags: role.tags }
+    let capacity = if request.is_gateway { None } else { request.capacity.or(role.capacity) };
+    Role { zone, capacity, tags: role.tags }
 }
 
 /// Applies the layout that the join leads to, if there is one. Returns the lines that say what has happened.
@@ -139,6 +146,7 @@ async fn apply_join(
             return Ok(ask_operator("It stores nothing yet: the old node has a question for you."));
         }
         let plan = draft.plan.clone();
+        let is_gateway = !draft.layout.storage.contains(&newcomer.id);
         match cx.ask(control::Apply(*draft)).await {
             Err(CommandError::Apply(ApplyError::WrongVersion { .. } | ApplyError::Changed)) => {
                 continue;
@@ -146,6 +154,7 @@ async fn apply_join(
             applied => applied?,
         };
         let heading = match plan.replication {
+            _ if is_gateway => "It serves all requests, and stores no copies.",
             3 if status.history.copies() < 3 => "The store now makes three copies of each object.",
             _ => "It now fetches its copies.",
         };

@@ -363,6 +363,13 @@ fn check_command(
                 {
                     return Err("MEWS_NAME, MEWS_ZONE and MEWS_CAPACITY need MEWS_JOIN".to_owned());
                 }
+                None if read_switch(&environment, "MEWS_GATEWAY")? == Some(true)
+                    && read_switch(&environment, "MEWS_CREATE_STORE")? != Some(false) =>
+                {
+                    return Err(
+                        "MEWS_GATEWAY needs MEWS_JOIN or MEWS_CREATE_STORE=false".to_owned()
+                    );
+                }
                 // A join without a token starts any member of a cluster, and nothing else.
                 None if read_switch(&environment, "MEWS_CREATE_STORE")? == Some(false) => {
                     join_args::join_in_dir(args, Box::default())?

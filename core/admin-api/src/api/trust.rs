@@ -65,6 +65,9 @@ pub struct JoinedNodeRequest {
     pub zone: Option<String>,
     /// The default is the size of its data disks.
     pub capacity: Option<u64>,
+    /// It serves requests, and stores no copies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_gateway: bool,
     /// Its data disks have the blocks of the node that it replaces, so it needs no further room for these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_blocks: bool,

@@ -15,7 +15,7 @@ use crate::{identity::KeyPair, setup::Setup};
 const SECRET_KEYS: [&str; 4] = ["admin_token", "metrics_token", "rpc_secret", "encryption_key"];
 
 /// The variables that have no form with `_FILE`.
-pub(super) const PLAIN_VARIABLES: [&str; 12] = [
+pub(super) const PLAIN_VARIABLES: [&str; 13] = [
     "MEWS_ACCESS_KEY",
     "MEWS_SECRET_KEY",
     "MEWS_BUCKETS",
@@ -25,6 +25,7 @@ pub(super) const PLAIN_VARIABLES: [&str; 12] = [
     "MEWS_NAME",
     "MEWS_ZONE",
     "MEWS_CAPACITY",
+    "MEWS_GATEWAY",
     MEMORY_VARIABLE,
     "MEWS_LOG",
     "MEWS_LOG_FORMAT",

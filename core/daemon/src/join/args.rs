@@ -8,7 +8,7 @@ use mews_cluster::{placement::layout::Role, trust::check_node_name};
 
 use super::JoinOptions;
 use crate::{
-    args::{Invocation, Quickstart},
+    args::{Invocation, Quickstart, read_switch},
     setup::parse_listen_address,
 };
 
@@ -35,6 +35,9 @@ pub struct JoinArgs {
     /// share of the data, not a limit: 500G, 2T (default: MEWS_CAPACITY, or the size of the disk)
     #[argh(option)]
     capacity: Option<String>,
+    /// serve requests, but store no copies, as beside an application (default: MEWS_GATEWAY)
+    #[argh(switch)]
+    gateway: bool,
     /// configuration file, instead of --dir and the addresses
     #[argh(option)]
     config: Option<String>,
@@ -96,6 +99,13 @@ impl JoinArgs {
                     .to_owned(),
             );
         }
+        let is_gateway = self.gateway || read_switch(environment, "MEWS_GATEWAY")? == Some(true);
+        if is_gateway && capacity.is_some() {
+            return Err("a gateway stores no copies; remove the capacity".to_owned());
+        }
+        if self.gateway && token.is_none() {
+            return Err("--gateway needs a token".to_owned());
+        }
         // A later refusal would have used up the token.
         name.as_deref().map(check_node_name).transpose()?;
         let role = Role {
@@ -104,7 +114,7 @@ impl JoinArgs {
             tags: Vec::new(),
         };
         role.check().map_err(|error| error.to_string())?;
-        Ok(Box::new(JoinOptions { token, name, zone, capacity, exits: self.no_serve }))
+        Ok(Box::new(JoinOptions { token, name, zone, capacity, is_gateway, exits: self.no_serve }))
     }
 }
 
@@ -131,11 +141,31 @@ pub(crate) fn join_in_dir(
 
 #[cfg(test)]
 mod tests {
+    use mews_base::id::NodeId;
+    use mews_cluster::trust::{JoinToken, Secret};
+
     use super::*;
 
     #[test]
     fn zone_without_a_token_names_the_command_that_changes_it() {
         let args = JoinArgs { zone: Some("attic".to_owned()), ..JoinArgs::default() };
         assert!(args.check(&|_| None, "d").unwrap_err().contains("`mews node set`"));
+    }
+
+    #[test]
+    fn gateway_has_no_capacity() {
+        let token = JoinToken {
+            node: NodeId([1; 32]),
+            address: "home:1".to_owned(),
+            secret: Secret([2; 32]),
+        };
+        let read = |name: &str| match name {
+            "MEWS_JOIN" => Some(token.encode()),
+            "MEWS_GATEWAY" => Some("true".to_owned()),
+            _ => None,
+        };
+        assert!(read_environment(&read).unwrap().unwrap().is_gateway);
+        let args = JoinArgs { capacity: Some("1T".to_owned()), ..JoinArgs::default() };
+        assert!(args.check(&read, "d").unwrap_err().contains("remove the capacity"));
     }
 }

@@ -38,6 +38,7 @@ pub struct JoinOptions {
     pub name: Option<String>,
     pub zone: Option<String>,
     pub capacity: Option<u64>,
+    pub is_gateway: bool,
     /// `--no-serve`.
     pub exits: bool,
 }
@@ -139,6 +140,7 @@ pub fn create_role_task(view: Arc<View>, join: &JoinProgress, seed: Seed) -> (Ta
         id: view.node.to_string(),
         zone: join.zone.clone(),
         capacity: join.capacity,
+        is_gateway: join.is_gateway,
         has_blocks: join.has_blocks,
     };
     let call = AdminCall {

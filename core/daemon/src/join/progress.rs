@@ -15,6 +15,7 @@ pub struct JoinProgress {
     pub name: Option<String>,
     pub zone: Option<String>,
     pub capacity: Option<u64>,
+    pub is_gateway: bool,
     /// Whether the node has stored the secrets of the cluster.
     pub is_admitted: bool,
     /// The node that this one replaces.
@@ -31,6 +32,7 @@ impl JoinProgress {
             name: options.name.clone(),
             zone: options.zone.clone(),
             capacity: options.capacity,
+            is_gateway: options.is_gateway,
             is_admitted: false,
             predecessor: saved.and_then(|saved| saved.predecessor),
             has_blocks: saved.is_some_and(|saved| saved.has_blocks),
@@ -53,6 +55,7 @@ impl JoinProgress {
             "name": self.name,
             "zone": self.zone,
             "capacity": self.capacity,
+            "is_gateway": self.is_gateway,
             "is_admitted": self.is_admitted,
             "predecessor": self.predecessor.map(|node| node.to_string()),
             "has_blocks": self.has_blocks,
@@ -68,6 +71,8 @@ impl JoinProgress {
             name: file["name"].as_str().map(str::to_owned),
             zone: file["zone"].as_str().map(str::to_owned),
             capacity: file["capacity"].as_u64(),
+            // Release 0.5.0 does not write it.
+            is_gateway: file["is_gateway"] == true,
             is_admitted: file["is_admitted"].as_bool()?,
             predecessor: file["predecessor"].as_str().and_then(NodeId::from_hex),
             has_blocks: file["has_blocks"].as_bool()?,
@@ -94,6 +99,7 @@ mod tests {
             name: None,
             zone: Some("attic".to_owned()),
             capacity: Some(5),
+            is_gateway: true,
             exits: false,
         };
         let role = layouts::default_role(1);

@@ -134,6 +134,12 @@ mod installed {
     fn the_manual_works_in_a_folder_a_package_and_a_container() {
         run_with_own_daemons(ClientScript::Python("manual_installed.py"), &programs::mewsd());
     }
+
+    #[test]
+    #[ignore = "needs root, Python, iproute2, caddy and curl"]
+    fn clients_of_a_proxy_and_of_a_gateway_survive_a_silent_node() {
+        run_with_own_daemons(ClientScript::Python("failover.py"), &programs::mewsd());
+    }
 }
 
 fn follow_manual(script: &'static str) {

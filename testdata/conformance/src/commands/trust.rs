@@ -172,3 +172,21 @@ fn failed_join_names_its_cause() {
     home.daemon.kill();
     expect_refusal(fresh.path(), &[&text], "is not reachable");
 }
+
+#[test]
+fn gateway_serves_after_one_join_and_leaves_the_store_to_grow() {
+    let home = CliRunner::start(&programs::mewsd());
+    home.put_encrypted("first");
+    let join = ["join", &home.create_token(), "--name", "app", "--gateway"];
+    let gateway = launch_node(&programs::mewsd(), &join, &[]);
+    assert!(gateway.daemon.output().contains("stores no copies"), "{}", gateway.daemon.output());
+    gateway.wait_for_object("first");
+    home.expect(&["node", "list"], "up, gateway");
+
+    let join_storage = |name| {
+        wait_until("no change is under way", || home.json(&["status"])["waitingFor"][0].is_null());
+        launch_node(&programs::mewsd(), &["join", &home.create_token(), "--name", name], &[])
+    };
+    let _others = ["parents", "office"].map(join_storage);
+    wait_until("three copies", || home.json(&["status"])["completeCopies"] == 3);
+}

@@ -156,7 +156,10 @@ fn choose_join(status: &Status, newcomer: Newcomer) -> Result<Change, Growth> {
     let leaving = newcomer.predecessor.filter(|node| history.role(*node).is_some());
     let goal = find_goal(history);
     if leaving.is_some() || is_gateway || goal <= history.copies() {
-        newcomer.predecessor.ok_or(Growth::NotAutomatic)?;
+        // A further gateway moves no data, so it needs no consent.
+        if newcomer.predecessor.is_none() && !is_gateway {
+            return Err(Growth::NotAutomatic);
+        }
         roles.extend(leaving.map(|node| (node, None)));
         return Ok(Change { roles, ..Change::default() });
     }

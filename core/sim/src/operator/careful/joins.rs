@@ -107,6 +107,7 @@ impl CarefulOperator<'_> {
             name: None,
             zone: has_zone.then(|| format!("zone-{}", cluster.net.zone(host))),
             capacity: None,
+            is_gateway: false,
             is_admitted: true,
             predecessor,
             has_blocks,
