@@ -76,6 +76,9 @@ class Form:
     def start_at_boot(self, machine):
         """Step 4 of the tutorial."""
 
+    def show_disk(self, machine, path):
+        """What the manual asks for before `mews disk add`."""
+
     def stop(self, machine):
         machine.run(self.look_up("stop the node"))
 
@@ -150,6 +153,10 @@ class Container(Form):
 
     def locate_node(self, machine):
         return machine.locate("/var/lib/volumes/mews")
+
+    def show_disk(self, machine, path):
+        machine.write("compose.yaml", machine.read("compose.yaml").replace('"/mnt/usb:/mnt/usb"', f'"/mnt/usb:/mnt/usb", "{path}:{path}"'))
+        self.start(machine)
 
     def use_cluster_variables(self, machine):
         variables = "".join(f"    {line}\n" for line in Page("install.md").take("MEWS_CREATE_STORE", "yaml").splitlines())

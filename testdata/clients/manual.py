@@ -211,6 +211,7 @@ def wait_for_change(machine):
 def follow_cluster(folder, programs):
     page = Page("cluster.md")
     invite = page.take("node invite")
+    page.take("disk add")  # manual_installed.py has disks to mount.
     names = ["home", "parents", "office", "cabin", "cellar", "attic"]
     with Network(folder, programs, names) as (home, parents, office, cabin, cellar, attic):
         start_without_invitations([home, parents, office])

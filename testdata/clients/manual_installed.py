@@ -215,6 +215,17 @@ class Story:
         self.wait_for_copies()
         self.wait_for_photo(self.office)
 
+    def add_disk(self):
+        home = self.home
+        home.mount_disk("/mnt/disk2", "root")
+        self.form.show_disk(home, "/mnt/disk2")
+        command = Page("cluster.md").take("disk add")
+        home.run(re.search(r"sudo install .*", home.run_refused(command, "may not write"))[0])
+        for printed in re.findall(r"^  (.*)", home.run(command), re.M):
+            home.run(printed)
+        self.wait_for_copies()
+        assert re.search(r"/mnt/disk2 +data +ok", home.run("mews disk list"))
+
     def check_files(self):
         """No command has left a file of another user with the node or the backup, or a folder that hides the node."""
         for machine in self.lan.machines:
@@ -238,6 +249,7 @@ class Story:
         self.replace_stolen_node()
         self.rebuild_all_metadata()
         self.replace_two_homes()
+        self.add_disk()
         self.page.assert_all_taken()
         self.check_files()
 

@@ -41,6 +41,8 @@ pub struct Client {
     token: Sourced<String>,
     /// The directory of the node, if the URL was found there.
     dir: Option<String>,
+    /// The configuration file of the node, if the URL was found there.
+    config: Option<String>,
     timeout: Duration,
     /// Whether this is the cluster that `mews import` reads from.
     is_import_source: bool,
@@ -64,9 +66,11 @@ impl Client {
     pub fn new(options: AdminOptions) -> Result<Self, Failure> {
         let options = options.prefer_package_config();
         let dir = options.config.is_none().then(|| options.select_dir().to_owned());
+        let config = options.config.clone();
         let (url, token) = locate_api(options)?;
         Ok(Self {
             dir: dir.filter(|_| url.file.is_some()),
+            config: if url.file.is_some() { config } else { None },
             url,
             token,
             timeout: RESPONSE_TIMEOUT,
@@ -121,6 +125,11 @@ impl Client {
     /// The directory of the node that answers, if its address was found there.
     pub fn node_dir(&self) -> Option<&Path> {
         self.dir.as_deref().map(Path::new)
+    }
+
+    /// The configuration file of the node that answers, if its address was found there.
+    pub fn node_config(&self) -> Option<&Path> {
+        self.config.as_deref().map(Path::new)
     }
 
     /// The file that contained the token, if any.

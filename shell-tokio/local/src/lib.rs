@@ -2,7 +2,12 @@
 
 mod user;
 
-use std::{fs, io::ErrorKind, path::Path};
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind},
+    os::unix::fs::FileExt,
+    path::Path,
+};
 
 use mews_daemon::{config, plan};
 pub use user::{User, is_root};
@@ -38,4 +43,16 @@ pub fn find_node_user(dirs: impl IntoIterator<Item: AsRef<Path>>) -> Option<User
 /// The same for the directory of `quickstart`, of `join` or of the system.
 pub fn find_folder_user(dir: &str) -> Option<User> {
     find_node_user([plan::META_DIR, plan::DATA_DIR].map(|name| Path::new(dir).join(name)))
+}
+
+/// Replaces the contents `old` of a configuration file, and keeps its owner, its mode and its links. Its directory may be
+/// read-only, as for a package or a container.
+pub fn write_in_place(file: &File, old: &[u8], new: &[u8]) -> io::Result<()> {
+    let write = |bytes: &[u8]| {
+        file.write_all_at(bytes, 0)?;
+        file.set_len(bytes.len() as u64)?;
+        file.sync_all()
+    };
+    // The old text needs no further space.
+    write(new).or_else(|error| write(old).and(Err(error)))
 }

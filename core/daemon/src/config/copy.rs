@@ -118,7 +118,7 @@ fn list_keys(text: &str, section: &str) -> Option<Vec<String>> {
 }
 
 /// One value of TOML, whatever the other node has sent.
-fn format_value(value_type: ValueType, value: &str) -> Option<String> {
+pub(super) fn format_value(value_type: ValueType, value: &str) -> Option<String> {
     match value_type {
         ValueType::Boolean => value.parse::<bool>().ok().map(|it| it.to_string()),
         ValueType::Integer => value.parse::<u32>().ok().map(|it| it.to_string()),

@@ -2,6 +2,7 @@
 //!
 //! Pure: the caller reads the file, the environment and the files with secrets.
 
+mod add_dir;
 mod copy;
 mod data_dirs;
 mod environment;
@@ -23,6 +24,7 @@ mod webhooks;
 use core::{net::SocketAddr, time::Duration};
 use std::fmt;
 
+pub use add_dir::{MeasuredDir, add_data_dir, format_capacity, round_capacity};
 pub use copy::{CompletedFile, complete_file, list_uncopied};
 pub use environment::apply_environment;
 use ipnet::IpNet;
@@ -160,9 +162,15 @@ pub fn list_dirs(text: &str) -> Vec<String> {
     let mut reader = ConfigReader::new(text);
     let Some(file) = reader.parse() else { return Vec::new() };
     let top = reader.check_table(&TOP_LEVEL, &file);
-    let meta = read_path(&mut reader, top, "metadata_dir");
-    let data = data_dirs::read_data_dirs(&mut reader, top);
-    meta.into_iter().chain(data.into_iter().map(|dir| dir.path)).collect()
+    read_path(&mut reader, top, "metadata_dir").into_iter().chain(list_data_dirs(text)).collect()
+}
+
+/// The same without the metadata directory.
+pub fn list_data_dirs(text: &str) -> Vec<String> {
+    let mut reader = ConfigReader::new(text);
+    let Some(file) = reader.parse() else { return Vec::new() };
+    let top = reader.check_table(&TOP_LEVEL, &file);
+    data_dirs::read_data_dirs(&mut reader, top).into_iter().map(|dir| dir.path).collect()
 }
 
 /// Returns `None` only if a required value is missing, which is then among the errors.

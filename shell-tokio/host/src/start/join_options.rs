@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, OpenOptions},
     io,
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -84,18 +84,9 @@ fn open_incomplete_file(
     Ok(Some((file, completed)))
 }
 
-/// Keeps the owner, the mode and the links of the file. Its directory may be read-only, as for a package or a container.
 fn write_in_place(path: &Path, file: &File, text: &str) -> io::Result<()> {
     let old = fs::read(path)?;
-    let write = |bytes: &[u8]| {
-        file.write_all_at(bytes, 0)?;
-        file.set_len(bytes.len() as u64)?;
-        file.sync_all()
-    };
-    if let Err(error) = write(text.as_bytes()) {
-        // The old text needs no further space.
-        return write(&old).and(Err(error));
-    }
+    mews_local::write_in_place(file, &old, text.as_bytes())?;
     // It may be new.
     if old.is_empty() { sync_dir(parent_dir(path)) } else { Ok(()) }
 }

@@ -5,6 +5,7 @@ mod apply;
 mod bad_days;
 mod buckets;
 mod cluster;
+mod disks;
 mod history;
 mod keys;
 mod losses;

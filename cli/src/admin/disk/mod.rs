@@ -1,5 +1,8 @@
 //! `mews disk`.
 
+mod add;
+mod service;
+
 use std::collections::BTreeMap;
 
 use argh::{ArgsInfo, FromArgs};
@@ -13,12 +16,12 @@ use super::{
 };
 use crate::page::Page;
 
-/// Show the state of disks, or clear their errors.
+/// Add a disk, show the state of disks, or clear their errors.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
     name = "disk",
-    example = "  {command_name} list\n  {command_name} clear /mnt/disk2 --node attic"
+    example = "  {command_name} add /mnt/disk2\n  {command_name} list\n  {command_name} clear /mnt/disk2 --node attic"
 )]
 pub struct DiskArgs {
     #[argh(subcommand)]
@@ -28,6 +31,7 @@ pub struct DiskArgs {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand)]
 enum DiskCommand {
+    Add(add::DiskAdd),
     List(DiskList),
     Clear(DiskClear),
 }
@@ -52,6 +56,7 @@ struct DiskClear {
 /// `mews disk`.
 pub fn run_disk(client: &Client, args: DiskArgs) -> Result<Output, Failure> {
     match args.command {
+        DiskCommand::Add(args) => run_with_node_names(client, add::add_disk, &args),
         DiskCommand::List(_) => {
             let status = find::fetch_status(client)?;
             let disks: BTreeMap<_, _> = status.nodes.iter().map(|it| (&it.id, &it.disks)).collect();

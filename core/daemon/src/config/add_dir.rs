@@ -1,0 +1,125 @@
+//! Adds a directory to `data_dir` in the text of a configuration file, for `mews disk add`.
+
+use mews_cluster::options::ValueType;
+use mews_store::block::files::DataDir;
+use toml::de::DeTable;
+
+use super::{copy::format_value, data_dirs::read_data_dirs, keys::TOP_LEVEL, reader::ConfigReader};
+
+/// A directory, and the size of its file system.
+#[derive(Clone, Copy, Debug)]
+pub struct MeasuredDir<'a> {
+    pub path: &'a str,
+    pub bytes: u64,
+}
+
+impl MeasuredDir<'_> {
+    fn to_data_dir(self) -> DataDir {
+        DataDir {
+            path: self.path.to_owned(),
+            capacity: round_capacity(self.bytes),
+            read_only: false,
+        }
+    }
+}
+
+/// Changes nothing but the value of `data_dir`. `first` is the node's directory if the file names none, and gives its
+/// size to a single one without a capacity. `None` if the file has errors, or the form `[[data_dir]]`.
+pub fn add_data_dir(text: &str, first: MeasuredDir<'_>, new: MeasuredDir<'_>) -> Option<String> {
+    let file = DeTable::parse(text).ok()?;
+    let place = file.get_ref().get("data_dir").map(|value| value.span());
+    let mut dirs = if place.is_some() { read_dirs(text)? } else { vec![first.to_data_dir()] };
+    if let [only @ DataDir { capacity: 1, read_only: false, .. }] = &mut dirs[..] {
+        only.capacity = round_capacity(first.bytes);
+    }
+    dirs.push(new.to_data_dir());
+    let lines: Option<String> = dirs.iter().map(format_line).collect();
+    let list = format!("[\n{}]", lines?);
+    let changed = match place {
+        Some(place) => format!("{}{list}{}", &text[..place.start], &text[place.end..]),
+        None => format!("data_dir = {list}\n{text}"),
+    };
+    if read_dirs(&changed)? == dirs { Some(changed) } else { None }
+}
+
+fn read_dirs(text: &str) -> Option<Vec<DataDir>> {
+    let mut reader = ConfigReader::new(text);
+    let file = reader.parse()?;
+    let top = reader.check_table(&TOP_LEVEL, &file);
+    let dirs = read_data_dirs(&mut reader, top);
+    if reader.errors.is_empty() { Some(dirs) } else { None }
+}
+
+fn format_line(dir: &DataDir) -> Option<String> {
+    let path = format_value(ValueType::Text, &dir.path)?;
+    Some(if dir.read_only {
+        format!("  {{ path = {path}, read_only = true }},\n")
+    } else {
+        format!("  {{ path = {path}, capacity = \"{}\" }},\n", format_capacity(dir.capacity))
+    })
+}
+
+/// Keeps three digits.
+pub fn round_capacity(bytes: u64) -> u64 {
+    let unit = 10_u64.pow(bytes.checked_ilog10().unwrap_or(0).saturating_sub(2));
+    bytes / unit * unit
+}
+
+/// One word that stands for exactly this size.
+pub fn format_capacity(bytes: u64) -> String {
+    const UNITS: [(u64, &str); 6] = [
+        (1 << 40, "TiB"),
+        (1_000_000_000_000, "T"),
+        (1 << 30, "GiB"),
+        (1_000_000_000, "G"),
+        (1 << 20, "MiB"),
+        (1_000_000, "M"),
+    ];
+    match UNITS.into_iter().find(|(unit, _)| bytes.is_multiple_of(*unit)) {
+        Some((unit, name)) => format!("{}{name}", bytes / unit),
+        None => bytes.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(text: &str) -> Option<String> {
+        let first = MeasuredDir { path: "/home/me/mews-data/data", bytes: 500_107_862_016 };
+        add_data_dir(text, first, MeasuredDir { path: "/mnt/disk2", bytes: 8_001_563_222_016 })
+    }
+
+    #[test]
+    fn new_disk_is_added_to_each_form_of_the_option_and_all_else_stays() {
+        let new = "  { path = \"/mnt/disk2\", capacity = \"8T\" },\n]";
+        for (before, after) in [
+            (
+                "[s3_api]\n",
+                "data_dir = [\n  { path = \"/home/me/mews-data/data\", capacity = \"500G\" },\nNEW\n[s3_api]\n",
+            ),
+            (
+                "# mine\ndata_dir = '/d' # blocks\nblock_size = '4MiB'\n",
+                "# mine\ndata_dir = [\n  { path = \"/d\", capacity = \"500G\" },\nNEW # blocks\nblock_size = '4MiB'\n",
+            ),
+            (
+                "data_dir = [{ path = '/a', capacity = '2TiB' }, { path = '/b', read_only = true }]",
+                "data_dir = [\n  { path = \"/a\", capacity = \"2TiB\" },\n  { path = \"/b\", read_only = true },\nNEW",
+            ),
+        ] {
+            assert_eq!(add(before), Some(after.replace("NEW", new)));
+        }
+    }
+
+    #[test]
+    fn file_that_would_become_invalid_is_left_alone() {
+        for text in [
+            "data_dir = '/mnt/disk2'",
+            "[[data_dir]]\npath = '/a'\n",
+            "data_dir = ",
+            "date_dir = '/a'",
+        ] {
+            assert_eq!(add(text), None, "{text}");
+        }
+    }
+}
