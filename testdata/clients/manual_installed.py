@@ -157,6 +157,11 @@ class Story:
         self.wait_for_copies()
         self.wait_for_photo(machine)
 
+    def invite_at_joined_node(self):
+        """That node was never told its address."""
+        shown = self.parents.run("mews node invite", reply=lambda question: "1" if question.endswith("reach this one? ") else None)
+        assert f"They connect to {self.parents.ip}:3901" in shown, shown
+
     def rejoin_after_lost_metadata(self):
         form, machine = self.form, self.office
         form.stop(machine)
@@ -243,6 +248,7 @@ class Story:
     def follow(self):
         self.follow_tutorial()
         self.check_listeners()
+        self.invite_at_joined_node()
         self.undelete_bucket()
         self.repair_database()
         self.rejoin_after_lost_metadata()

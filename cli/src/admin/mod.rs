@@ -1,5 +1,6 @@
 //! Commands for operators. Each makes a few calls of the Admin API, and formats the answers.
 
+mod address;
 pub mod alert;
 mod answer;
 pub mod apply;

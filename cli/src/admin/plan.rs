@@ -5,7 +5,7 @@ use mews_admin_api::{
     call,
 };
 
-use super::{Client, Failure, Json, confirm, trust};
+use super::{Client, Failure, Json, address::ask_for_own_address, confirm, trust};
 use crate::{page::Page, terminal};
 
 pub(super) enum Action {
@@ -62,7 +62,7 @@ impl Plan {
     ) -> Result<Self, Failure> {
         let mut answer = action.send(client, address.clone(), None);
         if answer.as_ref().is_err_and(|failure| failure.is_refusal(Refusal::NoAddress)) {
-            address = Some(ask_for_address()?);
+            address = Some(ask_for_own_address(client)?);
             answer = action.send(client, address.clone(), None);
         }
         let StepResp { message, loses_data, state, .. } = answer?.parse()?;
@@ -86,18 +86,6 @@ impl Plan {
         confirm::require_confirmation(yes, self.describe_effect())?;
         self.apply(client)
     }
-}
-
-fn ask_for_address() -> Result<String, Failure> {
-    if !confirm::can_ask() {
-        return Err(Failure::Unconfirmed(
-            "this node does not know the name or IP address at which a new machine reaches it; add \
-             --address HOST"
-                .to_owned(),
-        ));
-    }
-    let question = "At which name or IP address does the new machine reach this one? ";
-    confirm::ask_for_line(question).ok_or_else(confirm::abort)
 }
 
 /// Has the operator state that machines are gone for good. `--yes` never does.

@@ -10,7 +10,9 @@ use mews_admin_api::{
 use mews_base::shell;
 
 use super::{
-    Client, Failure, Json, NamedItem, Output, confirm, find, format_node_errors,
+    Client, Failure, Json, NamedItem, Output,
+    address::ask_for_own_address,
+    confirm, find, format_node_errors,
     value::{format_count, format_time, join_or_dash, or_dash, parse_duration, shorten_id},
 };
 use crate::{page::Page, terminal};
@@ -64,9 +66,15 @@ pub struct NodeBan {
 
 pub fn create_invitation(client: &Client, args: NodeInvite) -> Result<Output, Failure> {
     let expires_in_secs = args.expires_in.map(|time| time.as_secs());
-    let request =
+    let mut request =
         api::InvitationRequest { address: args.address, nodes: args.nodes, expires_in_secs };
-    Output::parse(client.post(call::CreateInvitation, &request)?, |it| show_invitation(&it))
+    let mut answer = client.post(call::CreateInvitation, &request);
+    let lacks_address = answer.as_ref().is_err_and(|it| it.is_refusal(api::Refusal::NoAddress));
+    if lacks_address && confirm::can_ask() {
+        request.address = Some(ask_for_own_address(client)?);
+        answer = client.post(call::CreateInvitation, &request);
+    }
+    Output::parse(answer?, |it| show_invitation(&it))
 }
 
 pub(super) fn show_invitation(created: &api::CreateInvitationResponse) -> Page {

@@ -11,7 +11,7 @@ async function inviteNodes(context) {
   const created = await dialog({
     title: "Add a node", action: "Create a token",
     body: [
-      addressField(),
+      await addressField(),
       field("New machines", h("input", { name: "nodes", type: "number", min: 1, max: 100, value: 1, required: true }), "A single node needs two more for three copies."),
     ],
     submit: ({ address, nodes }) => post("CreateInvitation", { address, nodes: Number(nodes) }),

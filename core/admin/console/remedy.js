@@ -1,12 +1,29 @@
 // The remedies of problems. The node builds them, so nothing here knows the code of a problem.
 
+import { post } from "./api.js";
 import { runStep, showMessage } from "./step.js";
-import { badge, button, formatCommands, h } from "./ui.js";
+import { badge, button, dialog, field, formatCommands, h } from "./ui.js";
+
+async function askForNewAddress(context, title) {
+  const input = h("input", { name: "address", required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const isConnected = await dialog({
+    title, action: "Connect",
+    body: field("New address", input, "HOST or HOST:PORT. Behind a router, forward the port for nodes, usually 3901."),
+    submit: async ({ address }) => {
+      const text = address.trim();
+      if (!text) throw new Error("Enter an address.");
+      const [{ error }] = await post("ConnectClusterNodes", [/:\d+$/.test(text) ? text : `${text}:3901`]);
+      if (error) throw new Error(error);
+    },
+  });
+  if (isConnected) await context.refresh();
+}
 
 function offerChoice({ remedy, seen, advice }, { id, kind, label, calls, command }, context) {
   const properties = { "data-kind": kind };
   // The operator acts instead of Mews.
   if (kind === "leave" || kind === "restoreBackup") return button(label, () => showMessage(label, [seen, advice, command && `\`${command}\``].filter(Boolean)), properties);
+  if (kind === "newAddress") return context.permits("ConnectClusterNodes") && button(label, () => askForNewAddress(context, label), properties);
   const request = { problem: remedy.problem, choice: id };
   return context.permits("ApplyRemedy", ...calls) && button(label, () => runStep(context, label, "ApplyRemedy", request), properties);
 }

@@ -1,6 +1,6 @@
 // The dialogs of a call with two halves: its plan, the confirmation, and the result. The node decides, and writes the texts.
 
-import { post } from "./api.js";
+import { get, only, post } from "./api.js";
 import { count, localHint, time } from "./format.js";
 import { checkbox, copyable, dialog, field, formatCommands, h, tabs } from "./ui.js";
 
@@ -17,17 +17,26 @@ export function describeInvitation({ token, invitation }) {
   ];
 }
 
-/** Proposes the host name of the page. */
-export function addressField() {
-  const input = h("input", { name: "address", value: location.hostname, required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  const warning = localHint(location.origin) && " Other machines cannot reach the proposed address.";
+/** An address at which another node knows the one that answers, unless that is a loopback address. */
+async function findKnownAddress() {
+  const [own, all] = await Promise.all([get("GetNodeInfo"), get("GetNodeInfo", { node: "*" })]);
+  const { nodeId } = only(own);
+  const others = Object.values(all.success).filter((info) => info.nodeId !== nodeId);
+  return others.flatMap((info) => info.nodeAddresses?.[nodeId] ?? []).find((address) => !localHint(`http://${address}`));
+}
+
+/** Proposes an address that other nodes know, or else the host name of the page. The token may not permit the former. */
+export async function addressField() {
+  const known = await findKnownAddress().catch(() => undefined);
+  const input = h("input", { name: "address", value: known ?? location.hostname, required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const warning = known ? " Other nodes know it by the proposed address." : localHint(location.origin) && " Other machines cannot reach the proposed address.";
   return field("Address of this node", input, `HOST or HOST:PORT at which a new machine reaches it. Behind a router, forward the port for nodes, usually 3901.${warning}`);
 }
 
 /** The questions with which the operator answers a refusal of a plan. Each resolves with further fields of the request. */
 const QUESTIONS = {
-  NoAddress: (title) => dialog({
-    title, body: addressField(), action: "Continue",
+  NoAddress: async (title) => dialog({
+    title, body: await addressField(), action: "Continue",
     submit: ({ address }) => {
       if (!address.trim()) throw new Error("Enter an address.");
       return { address: address.trim() };

@@ -128,7 +128,7 @@ pub(super) async fn run_locally(
     body: &[u8],
 ) -> Result<NodeAnswer, AdminError> {
     Ok(match call {
-        NodeCall::GetNodeInfo(call) => call.encode_own(get_node_info(cx.view())),
+        NodeCall::GetNodeInfo(call) => call.encode_own(get_node_info(cx).await),
         NodeCall::GetNodeHistory(call) => {
             call.encode_own(metrics_series::get_node_history(cx).await?)
         }
@@ -208,7 +208,14 @@ pub(super) fn describe_s3_api(view: &View) -> api::NodeEndpoint {
     }
 }
 
-fn get_node_info(view: &View) -> api::LocalGetNodeInfoResponse {
+async fn get_node_info(cx: &Cx) -> api::LocalGetNodeInfoResponse {
+    let status = crate::cluster::read_status(cx).await;
+    let node_addresses = status.nodes.into_iter().map(|node| {
+        let is_own = node.id == status.node;
+        let all = if is_own { node.network.local_addresses } else { Vec::from_iter(node.address) };
+        (node.id.to_string(), all)
+    });
+    let view = cx.view();
     let config = &view.config;
     api::LocalGetNodeInfoResponse {
         node_id: view.node.to_string(),
@@ -221,6 +228,7 @@ fn get_node_info(view: &View) -> api::LocalGetNodeInfoResponse {
         metadata_fsync: Some(config.metadata_fsync),
         allow_public_access: Some(config.allow_public_access),
         region: config.region.clone(),
+        node_addresses: node_addresses.collect(),
         s3_api: describe_s3_api(view),
         s3_web: api::NodeEndpoint {
             public_url: None,

@@ -15,7 +15,9 @@ use super::{
 };
 use crate::{
     admin::{
-        Client, Failure, Output, confirm, fetch_status,
+        Client, Failure, Output,
+        address::ask_for_new_address,
+        confirm, fetch_status,
         node_change::{parse_away_time, set_away_time},
         status::Cause,
         trust::describe_invited_machine,
@@ -74,6 +76,9 @@ impl Dialog<'_> {
             Some(choice) if choice.kind == ChoiceKind::Away => {
                 self.ask_for_away_time(choice).map(|()| false)
             }
+            Some(choice) if choice.kind == ChoiceKind::NewAddress => {
+                Ok(self.find_moved_node(choice))
+            }
             Some(choice) => self.apply_choice(remedy, choice),
             None => Ok(false),
         };
@@ -105,6 +110,12 @@ impl Dialog<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the node is connected.
+    fn find_moved_node(&self, choice: &ChoiceResp) -> bool {
+        let found = choice.nodes.first().and_then(|node| ask_for_new_address(self.client, node));
+        found.inspect(|output| terminal::print_to_stderr(&output.page)).is_some()
     }
 
     fn restore_backup(&mut self, remedy: &RemedyResp, choice: &ChoiceResp) {

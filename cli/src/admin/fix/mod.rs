@@ -15,7 +15,7 @@ use mews_admin_api::{
 use serde_json::{Value, json};
 
 use super::{
-    Client, Failure, Json, Output, confirm,
+    Client, Failure, Json, Output, address, confirm,
     plan::{Action, Plan, require_destroyed, show_result},
     status::{Cause, describe_accepted, has_remedies, is_deliberate, list_causes},
     trust,
@@ -41,7 +41,7 @@ pub struct FixArgs {
     /// with an answer: the machines that it names are gone for good
     #[argh(switch)]
     destroyed: bool,
-    /// HOST or HOST:PORT at which a new machine reaches this node (default: as for an invitation)
+    /// HOST or HOST:PORT at which a new machine reaches this node (default: as for an invitation), or the new address of a node
     #[argh(option)]
     address: Option<String>,
     /// accept plans without asking; this never answers a question
@@ -175,6 +175,10 @@ fn apply_answer(
     }
     if choice.kind == ChoiceKind::RestoreBackup {
         return backup::restore_lost_objects(client, choice, args.yes);
+    }
+    if let (ChoiceKind::NewAddress, [node]) = (&choice.kind, &choice.nodes[..]) {
+        let missing = || Failure::usage("give the node's new address with --address HOST");
+        return address::connect_at(client, node, args.address.as_deref().ok_or_else(missing)?);
     }
     let gives_up_nodes =
         matches!(choice.kind, ChoiceKind::Replace | ChoiceKind::Remove | ChoiceKind::Ban);

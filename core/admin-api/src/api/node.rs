@@ -26,6 +26,8 @@ pub struct LocalGetNodeInfoResponse {
     pub region: String,
     pub s3_api: NodeEndpoint,
     pub s3_web: NodeEndpoint,
+    /// By node ID: the `HOST:PORT` at which this node knows each other one, and its own in its local network. Absent before 0.6.0.
+    pub node_addresses: BTreeMap<String, Vec<String>>,
 }
 
 /// The S3 API or the websites. Only the S3 API has `publicUrl`.

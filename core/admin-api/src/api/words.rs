@@ -115,6 +115,8 @@ words! {
         Accept = "accept",
         /// Send no alert while a node is away for a limited time. `SetNodeAbsence` chooses that time.
         Away = "away",
+        /// The node runs at another address. The client asks for it, and calls `ConnectClusterNodes`.
+        NewAddress = "newAddress",
         /// Want no more copies than there are.
         KeepCopies = "keepCopies",
         Apply = "apply",

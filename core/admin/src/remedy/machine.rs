@@ -158,6 +158,12 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     }
     if !is_locked_out {
         offers.extend(offer_absence(status, node));
+        let command = Some("mews node connect HOST:PORT".to_owned());
+        offers.push(Offer {
+            nodes: vec![node],
+            command,
+            ..Offer::new(ChoiceKind::NewAddress, None)
+        });
     }
     let step = match absence::find_time_left(status, node) {
         _ if is_locked_out => format!("Replace or remove {name} with `mews fix`."),
@@ -166,7 +172,9 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
              `mews fix`.",
             format_duration(left.as_secs())
         ),
-        None => format!("{reconnect} If it is gone for good, run `mews fix`."),
+        None => {
+            format!("{reconnect} If it is gone for good, or has a new address, run `mews fix`.")
+        }
     };
     let mut remedy =
         offer_answers(Question::MachineOrWait, Texts { summary, step }, Some(node), offers);

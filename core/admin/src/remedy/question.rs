@@ -43,6 +43,7 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
                 (Kind::Ban, "It was stolen: lock it out, then replace it"),
                 (Kind::Invite, "It is destroyed: invite its successor, and wait for it"),
                 (Kind::Away, "It is off on purpose"),
+                (Kind::NewAddress, "Its address has changed"),
             ],
         ),
         Question::Copies => (

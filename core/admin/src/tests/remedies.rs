@@ -86,7 +86,7 @@ fn two_nodes_that_are_down_are_the_only_causes_of_an_outage() {
     let questions: Vec<&str> = causes.iter().filter_map(|it| it.question.as_deref()).collect();
     assert_eq!(questions, ["What has happened to cellar?", "What has happened to shed?"]);
     assert_eq!(causes.len(), 2);
-    assert_eq!(list_choices(&causes[0]), ["leave", "replace", "remove", "ban"]);
+    assert_eq!(list_choices(&causes[0]), ["leave", "replace", "remove", "ban", "newAddress"]);
     let replace = &causes[0].choices[1];
     assert_eq!(replace.command.as_deref(), Some("mews node replace cellar --destroyed"));
     assert_eq!(replace.calls, ["RemoveNode", "CreateInvitation"]);

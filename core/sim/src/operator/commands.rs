@@ -187,7 +187,13 @@ impl Operator<'_> {
     /// Gives any answer to each remedy of a host, whether it is true or not. Only those that delete are left out.
     pub(super) fn follow_advice(&mut self, host: usize) {
         let Some(status) = self.read_status(host) else { return };
-        let avoided = [ChoiceKind::Leave, ChoiceKind::Discard, ChoiceKind::DeleteObjects];
+        // No address changes here.
+        let avoided = [
+            ChoiceKind::Leave,
+            ChoiceKind::NewAddress,
+            ChoiceKind::Discard,
+            ChoiceKind::DeleteObjects,
+        ];
         for remedy in status.problems.into_iter().filter_map(|problem| problem.remedy) {
             let choices = remedy.choices.iter().filter(|choice| !avoided.contains(&choice.kind));
             let choices: Vec<_> = choices.collect();

@@ -158,6 +158,41 @@ fn second_store_at_the_address_of_a_node_is_reported_by_both_sides() {
 }
 
 #[test]
+fn invitation_asks_again_for_an_address_that_is_none() {
+    let home = CliRunner::start(&programs::mewsd());
+    let (code, shown) = converse(&home, &["node", "invite"], |shown| {
+        let answer = if shown.contains("is not an address") { "127.0.0.1" } else { "y" };
+        shown.ends_with("reach this one? ").then(|| answer.to_owned())
+    });
+    assert!(code == Some(0) && shown.contains("They connect to 127.0.0.1:"), "{shown}");
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn fix_finds_nodes_whose_addresses_have_all_changed() {
+    let mut nodes = start_three_homes();
+    for node in &mut nodes {
+        node.daemon.kill();
+    }
+    // Each start has other ports.
+    for node in &mut nodes {
+        node.daemon.start_again();
+    }
+    let [home, parents, office] = &nodes;
+    wait_until("the question", || !home.list_choices(&[ChoiceKind::NewAddress]).is_empty());
+    let (code, shown) = converse(home, &["fix"], |shown| {
+        if shown.ends_with("decide later: ") {
+            let line = shown.lines().find(|line| line.ends_with("Its address has changed"));
+            return Some(line.and_then(|it| it.split_whitespace().next()).unwrap_or("").to_owned());
+        }
+        let moved = if shown.contains("address of parents") { parents } else { office };
+        shown.ends_with("(Enter skips): ").then(|| moved.daemon.rpc().to_string())
+    });
+    assert!(code == Some(0) && shown.contains("Connected to office at"), "{shown}");
+    wait_for_copies(3, &[home, parents, office]);
+}
+
+#[test]
 #[ignore = "runs a cluster"]
 fn dead_node_stays_if_its_replacement_could_not_connect() {
     let [home, _parents, mut office] = start_three_homes();

@@ -142,7 +142,7 @@ pub(super) struct Membership {
     /// The `HOST:PORT` at which this node listens: for people on this machine, if no other address is known.
     pub(super) listen_address: Option<String>,
     /// Its addresses in its own network, the latest first.
-    local_addresses: Vec<String>,
+    pub(super) local_addresses: Vec<String>,
     pub(super) links: Links,
     relays: Relays,
     survey: RelaySurvey,

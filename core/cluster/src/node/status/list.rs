@@ -14,7 +14,11 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
         address: info.address.as_ref().or(cluster.membership.listen_address.as_ref()).cloned(),
         level: Some(own_level),
         duplicates: cluster.membership.list_duplicates(cluster.view.node),
-        network: Network { lines: cluster.membership.list_lines(), ..info.network.clone() },
+        network: Network {
+            lines: cluster.membership.list_lines(),
+            local_addresses: cluster.membership.local_addresses.clone(),
+            ..info.network.clone()
+        },
         ..NodeStatus::from_info(info, None)
     };
     let peers = cluster.membership.peers.iter().map(|(id, peer)| {

@@ -168,6 +168,7 @@ impl CarefulOperator<'_> {
             | ChoiceKind::Apply
             | ChoiceKind::Leave
             | ChoiceKind::Away
+            | ChoiceKind::NewAddress
             | ChoiceKind::RestoreBackup
             | ChoiceKind::Other(_) => 0,
         }
