@@ -1,6 +1,9 @@
 //! `mews key`.
 
-use std::time::Duration;
+use std::{
+    io::{IsTerminal, stdout},
+    time::Duration,
+};
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
@@ -16,7 +19,7 @@ use mews_cluster::placement::explain::BinarySize;
 use super::{
     Client, Failure, Json, LIST_PAGE_SIZE, Output,
     bucket::{format_grant, format_quotas, update_quotas},
-    expire, find, saved_key,
+    endpoints, expire, find, saved_key,
     value::{
         format_count, format_expiry, format_time, join_or_dash, labelled_row, or_dash,
         parse_duration, shorten_id,
@@ -70,7 +73,7 @@ struct KeyInfo {
     show_secret: bool,
 }
 
-/// Create a key and print its secret. Grant permissions with `mews bucket allow`.
+/// Create a key and print its secret, at a terminal also the settings for applications. Grant permissions with `mews bucket allow`.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -225,7 +228,18 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
         KeyCommand::Create(args) => {
             let expiration = expire::to_expiration(args.expires_in, false)?;
             let json = create_key(client, &args.name, expiration)?;
-            Output::parse(json, if args.env { show_shell_exports } else { show_created_key })
+            if args.env {
+                return Output::parse(json, show_shell_exports);
+            }
+            Output::parse(json, |key| {
+                // Scripts read this output.
+                let settings = if stdout().is_terminal() {
+                    endpoints::show_client_settings(client, &key)
+                } else {
+                    Page::new()
+                };
+                show_created_key(key).append(settings)
+            })
         }
         KeyCommand::Import(args) => run_import(client, args),
         KeyCommand::Rename(args) => {

@@ -14,6 +14,7 @@ pub mod confirm;
 pub mod console;
 pub mod disk;
 pub mod encryption;
+mod endpoints;
 pub mod expire;
 mod find;
 pub mod fix;

@@ -26,7 +26,7 @@ pub use show::{format_grant, format_quotas};
 
 use super::{
     Client, Failure, INFO_PAGE_SIZE, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
-    confirm::require_confirmation, find, history::read_clock, undo, value::shorten_id,
+    confirm::require_confirmation, endpoints, find, history::read_clock, undo, value::shorten_id,
 };
 use crate::{page::Page, terminal};
 
@@ -308,7 +308,11 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     Output::parse(json, |bucket| {
         let page =
             Page::new().line(site::describe_change(&bucket, site::list_rules(&before).len()));
-        if args.deny { page.append(public::warn_if_public(&bucket)) } else { page }
+        if args.deny {
+            page.append(public::warn_if_public(&bucket))
+        } else {
+            page.append(endpoints::show_website(client, &bucket))
+        }
     })
 }
 

@@ -28,3 +28,19 @@ pub(super) fn fill_defaults(setup: &mut Setup, base: &Setup, has_rpc_address: bo
     setup.quickstart.clone_from(&base.quickstart);
     setup.last_start.clone_from(&base.last_start);
 }
+
+/// A warning for each API whose plain port the file has closed without naming it.
+pub(super) fn list_closed_ports(setup: &Setup) -> impl Iterator<Item = String> {
+    let apis = [
+        (Api::S3, setup.s3, "[s3_api]", "api_bind_addr", 3900),
+        (Api::Web, setup.web, "[s3_web]", "bind_addr", 3902),
+        (Api::Admin, setup.admin, "[admin]", "api_bind_addr", 3903),
+    ];
+    let closed = apis.into_iter().filter(|(api, plain, ..)| plain.is_none() && setup.has_api(*api));
+    closed.map(|(_, _, section, option, port)| {
+        format!(
+            "{section} has only tls_bind_addr, so its port for plain HTTP, usually {port}, is \
+             closed. To keep that port, also set {option}"
+        )
+    })
+}

@@ -537,6 +537,9 @@ fn collect_warnings(setup: &Setup) -> Vec<String> {
     if !setup.has_api(Api::S3) {
         notes.push("no [s3_api] api_bind_addr: the S3 API is disabled".to_owned());
     }
+    if setup.quickstart_dir.is_some() {
+        notes.extend(folder::list_closed_ports(setup));
+    }
     if !setup.has_api(Api::Admin) {
         notes.push(
             "no [admin] api_bind_addr: the Admin API is disabled, so `mews` cannot manage this \

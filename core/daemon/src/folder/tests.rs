@@ -156,3 +156,22 @@ fn package_founds_a_store_again_only_on_request_and_without_a_common_secret() {
     assert!(!leave_folder("quickstart", &[]).founds_store_again(&adopting));
     assert!(!lost.founds_store_again(&Setup { rpc_secret: Some([7; 32]), ..adopting }));
 }
+
+#[test]
+fn tls_alone_closes_the_plain_port_with_a_warning() {
+    let base = set_up_folder(&FolderFacts::default(), "quickstart").unwrap();
+    let parse = |more: &str| {
+        let source = ConfigSource {
+            path: "d/mews.toml",
+            text: &format!("[tls]\nself_signed = true\n[s3_api]\ntls_bind_addr = ':443'\n{more}"),
+            mode: 0,
+            read_env: &|_| None,
+            read_file: &|_| Err(String::new()),
+        };
+        parse_folder_config(&source, Some(&base)).unwrap()
+    };
+    let valid = parse("");
+    assert!(valid.setup.s3.is_none());
+    assert!(valid.warnings.concat().contains("usually 3900, is closed"), "{:?}", valid.warnings);
+    assert_eq!(parse("api_bind_addr = ':3900'").warnings, Vec::<String>::new());
+}

@@ -241,3 +241,14 @@ fn forced_deletion_removes_versions_markers_and_uploads(binary: &Path) {
     cli.expect(&["bucket", "rm", BUCKET, "--force", "--yes"], "Deleted bucket");
     cli.expect(&["bucket", "list"], "No buckets.");
 }
+
+#[test]
+fn website_names_its_url_or_the_missing_listener() {
+    let mut cli = CliRunner::start(&crate::programs::mewsd());
+    cli.run_ok(&["bucket", "create", "blog"]);
+    let publish = ["bucket", "website", "blog", "--allow"];
+    let port = cli.daemon.web().expect("it serves websites").port();
+    cli.expect(&publish, &format!("http://blog.web.localhost:{port}/"));
+    cli.daemon.restart_with("", "");
+    cli.expect(&publish, "No running node serves websites");
+}

@@ -16,7 +16,7 @@ use rustix::{
 };
 
 use super::{CliRunner, trust::TIMEOUT};
-use crate::{daemon::BUCKET, signed};
+use crate::{daemon::BUCKET, programs, signed};
 
 /// End of input, as typed at a terminal.
 const CONTROL_D: &str = "\x04";
@@ -67,6 +67,17 @@ fn public_access_by_abbreviated_bucket_name_asks_or_warns(binary: &Path) {
     assert!(output.status.success() && is_public());
     let (code, shown) = run_in_terminal(cli, &["bucket", "public", "logs-archive", "--read"], "");
     assert!(code == Some(0) && !shown.contains("Continue?"), "{shown}");
+}
+
+#[test]
+fn new_key_comes_with_the_settings_for_applications_only_at_a_terminal() {
+    let cli = &CliRunner::start(&programs::mewsd());
+    let (code, shown) = converse(cli, &["key", "create", "person"], |_| None);
+    let endpoint = format!("endpoint    http://{}", cli.daemon.s3());
+    assert!(code == Some(0) && shown.contains(&endpoint), "{shown}");
+    let output = cli.output(&["key", "create", "script"]);
+    assert_eq!(String::from_utf8_lossy(&output.stdout).lines().count(), 6, "{output:?}");
+    assert!(output.stderr.is_empty(), "{output:?}");
 }
 
 fn control_characters_in_names_are_shown_as_text(binary: &Path) {
