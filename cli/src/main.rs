@@ -19,6 +19,7 @@ mod metrics;
 mod page;
 mod restore;
 mod terminal;
+mod times;
 mod transfer;
 mod words;
 

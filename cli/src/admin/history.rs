@@ -4,11 +4,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{api, call};
-use mews_base::{date, span, time::Timestamp};
+use mews_base::{date, time::Timestamp};
 use mews_cluster::history::{ActorKind, EntryKind};
 
 use super::{Client, Failure, Output, undo::advise_after_history, value::format_time};
-use crate::page::Page;
+use crate::{
+    page::Page,
+    times::{parse_since, parse_until},
+};
 
 /// Show who has deleted or changed what, and why requests were slow.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -37,12 +40,12 @@ pub struct HistoryArgs {
     /// change, deletion, object-setting or slow (default: all)
     #[argh(option)]
     kind: Option<String>,
-    /// earliest time: an age such as 2d, or 2026-01-31T12:00:00Z
-    #[argh(option, from_str_fn(parse_time))]
-    since: Option<String>,
+    /// earliest time: an age such as 2d, or 2026-01-31, or 2026-01-31T12:00:00Z
+    #[argh(option, from_str_fn(parse_since))]
+    since: Option<Timestamp>,
     /// latest time, in the same form
-    #[argh(option, from_str_fn(parse_time))]
-    until: Option<String>,
+    #[argh(option, from_str_fn(parse_until))]
+    until: Option<Timestamp>,
     /// continue with older entries, at the cursor that ends a shortened list
     #[argh(option)]
     before: Option<String>,
@@ -55,14 +58,6 @@ pub(super) fn read_clock() -> Timestamp {
     Timestamp(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-pub(super) fn parse_time(text: &str) -> Result<String, String> {
-    let now = read_clock();
-    let time =
-        date::parse_iso8601(text.as_bytes()).or(span::parse(text).map(|age| now.before(age)));
-    time.map(date::to_iso8601)
-        .ok_or_else(|| "invalid time; examples: 90min, 2d, 2026-01-31T12:00:00Z".to_owned())
-}
-
 /// `mews history`.
 pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure> {
     let HistoryArgs { bucket, key, prefix, by: actor, kind, since, until, before, limit } = args;
@@ -72,8 +67,8 @@ pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure
         key,
         prefix,
         actor,
-        since,
-        until,
+        since: since.map(date::to_iso8601),
+        until: until.map(date::to_iso8601),
         before,
         limit,
         group: false,

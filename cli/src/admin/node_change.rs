@@ -13,6 +13,7 @@ use mews_admin_api::{
 };
 use mews_base::level::Feature;
 use mews_cluster::problem::code;
+use mews_daemon::moment;
 
 use super::{
     Client, Failure, Json, Output, confirm, find,
@@ -21,7 +22,7 @@ use super::{
     status::{advise_switching_off, list_causes},
     wait::{WaitStatus, format_bytes_left, poll_until_complete},
 };
-use crate::{page::Page, terminal};
+use crate::{page::Page, terminal, times};
 
 /// Replace a node, running or destroyed, by a new machine that inherits its name and zone.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -238,14 +239,11 @@ pub(super) fn set_node(client: &Client, args: NodeSet) -> Result<Output, Failure
 }
 
 pub(super) fn parse_away_time(text: &str) -> Result<Duration, Failure> {
-    // A number without a unit would be seconds, which nobody means.
-    let lacks_unit = text.trim().parse::<u64>().is_ok_and(|number| number > 0);
-    match mews_base::span::parse(text) {
-        Some(time) if !lacks_unit => Ok(time),
-        Some(_) | None => {
-            Err(Failure::Usage(format!("invalid time `{text}`; examples: 12h, 3d, 3w, 0")))
-        }
+    // No script relies on seconds here.
+    if let Some(number) = moment::find_bare_number(text) {
+        moment::check_bare_number(number, true).map_err(Failure::Usage)?;
     }
+    times::parse_duration(text).map_err(Failure::Usage)
 }
 
 pub(super) fn set_away_time(

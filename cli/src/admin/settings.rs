@@ -15,7 +15,7 @@ use super::{
     plan::{Action, Plan, show_result},
     value::{or_dash, shorten_id},
 };
-use crate::{page::Page, terminal};
+use crate::{page::Page, terminal, times};
 
 const COPIES: &str = "copies";
 
@@ -135,6 +135,7 @@ fn set_copies(client: &Client, value: &str, args: &SettingsArgs) -> Result<Outpu
 }
 
 fn set_variable(client: &Client, node: &str, name: &str, value: &str) -> Result<Output, Failure> {
+    times::check_variable(name, value).map_err(Failure::Usage)?;
     let request = api::SetVariableRequest { variable: name.to_owned(), value: value.to_owned() };
     let json = find::call_nodes(client, call::SetWorkerVariable, node, &request)?;
     let answers = json.parse()?;

@@ -1,13 +1,12 @@
 //! Formats fields of the Admin API's answers.
 
-use std::time::Duration;
-
 use mews_admin_api::api;
 pub use mews_admin_api::value::{format_duration, shorten_id};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::Failure;
+pub use crate::times::parse_duration;
 
 /// Converts an answer of a daemon of any release.
 /// For parts of answers. A whole one has its type: see [`Json`](super::Json).
@@ -78,14 +77,10 @@ pub fn format_count(number: u64, one: &str, several: &str) -> String {
     if number == 1 { format!("1 {one}") } else { format!("{number} {several}") }
 }
 
-/// Parses a duration in a command-line argument.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    mews_base::span::parse(text)
-        .ok_or_else(|| format!("invalid duration `{text}`; examples: 45s, 90min, 12h, 30d, 6w, 1y"))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

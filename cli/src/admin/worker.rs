@@ -14,7 +14,7 @@ use super::{
     find,
     value::{format_duration, labelled_row, or_dash},
 };
-use crate::page::Page;
+use crate::{page::Page, times};
 
 /// Manage background workers.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -120,6 +120,7 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
             Output::per_node(json, show_variables)
         }
         WorkerCommand::Set(args) => {
+            times::check_variable(&args.variable, &args.value).map_err(Failure::Usage)?;
             confirm_removal(client, &args)?;
             let body = api::SetVariableRequest { variable: args.variable, value: args.value };
             let json = find::call_nodes(client, call::SetWorkerVariable, &args.node, &body)?;

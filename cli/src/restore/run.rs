@@ -8,12 +8,12 @@
 use std::{collections::BTreeSet, path::Path};
 
 use mews_backup::{BucketState, Folder, RunRecord};
-use mews_base::{date, span, time::Timestamp};
+use mews_base::time::Timestamp;
 
 use crate::{
     admin::value::{format_count, format_time},
-    client::wall_clock,
     failure::Failure,
+    times,
     transfer::model::notes::Notes,
 };
 
@@ -31,31 +31,12 @@ enum RunChoice {
     Before(Timestamp),
 }
 
-/// Parses `--at`: the number of a run, a time, or an age such as `2d` or `2 days ago`.
-fn parse_choice(text: &str, now: Timestamp) -> Option<RunChoice> {
-    let text = text.trim();
-    if let Ok(number) = text.parse() {
-        return Some(RunChoice::Number(number));
+/// Parses `--at`: the number of a run, a time, or an age.
+fn parse_choice(text: &str) -> Option<RunChoice> {
+    match text.trim().parse() {
+        Ok(number) => Some(RunChoice::Number(number)),
+        Err(_) => times::parse_until(text).ok().map(RunChoice::Before),
     }
-    if let Some(time) = parse_time(text) {
-        return Some(RunChoice::Before(time));
-    }
-    let age = span::parse(text.trim_end_matches("ago"))?;
-    Some(RunChoice::Before(now.before(age)))
-}
-
-/// Parses a time in ISO 8601, which may lack its last parts. It then means the end of that second,
-/// minute or day. So `2026-12-24` includes a run of that evening.
-fn parse_time(text: &str) -> Option<Timestamp> {
-    let written = text.replacen(' ', "T", 1);
-    if let Some(time) = date::parse_iso8601(written.as_bytes()) {
-        let has_millis = text.contains('.');
-        return Some(if has_millis { time } else { Timestamp(time.0 + 999) });
-    }
-    let endings = [".999Z", ":59.999Z", "T23:59:59.999Z"];
-    endings
-        .into_iter()
-        .find_map(|ending| date::parse_iso8601(format!("{written}{ending}").as_bytes()))
 }
 
 /// Reads the run that `at` names, or else the last one. The notes tell the user which run that is.
@@ -69,7 +50,7 @@ pub fn select_run(
             "--at: invalid run or time; examples: 12, 2026-12-24, 2026-12-24T18:00:00Z, 2d",
         )
     };
-    let choice = at.map(|text| parse_choice(text, wall_clock()).ok_or_else(invalid)).transpose()?;
+    let choice = at.map(|text| parse_choice(text).ok_or_else(invalid)).transpose()?;
     let mut numbers = folder.list_runs().map_err(Failure::failed)?;
     if numbers.is_empty() {
         // The files of all runs are lost, but the objects of the last one can still be restored.
@@ -149,12 +130,13 @@ pub fn advise_runs(dir: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mews_base::date;
+
     use super::*;
 
     #[test]
     fn a_run_is_chosen_by_number_time_or_age() {
-        let now = date::parse_iso8601(b"2026-12-28T12:00:00Z").unwrap();
-        let parse = |text| match parse_choice(text, now) {
+        let parse = |text| match parse_choice(text) {
             Some(RunChoice::Number(number)) => number.to_string(),
             Some(RunChoice::Before(time)) => date::to_iso8601(time),
             None => "invalid".to_owned(),
@@ -166,11 +148,10 @@ mod tests {
             ("2026-12-24T18:00:05Z", "2026-12-24T18:00:05.999Z"),
             ("2026-12-24T18:00:05+01:00", "2026-12-24T17:00:05.999Z"),
             ("2026-12-24T18:00:05.250Z", "2026-12-24T18:00:05.250Z"),
-            ("2d", "2026-12-26T12:00:00.000Z"),
-            ("2 days ago", "2026-12-26T12:00:00.000Z"),
             ("24.12.2026", "invalid"),
         ] {
             assert_eq!(parse(text), expected, "{text}");
         }
+        assert!(matches!(parse_choice("2 days ago"), Some(RunChoice::Before(_))));
     }
 }

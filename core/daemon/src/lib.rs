@@ -17,6 +17,7 @@ pub mod identity;
 pub mod join;
 pub mod log_throttle;
 pub mod messages;
+pub mod moment;
 
 pub mod log;
 pub mod owner;

@@ -2,7 +2,7 @@
 
 use argh::FromArgs;
 
-use super::moment::{Moment, parse_moment};
+use crate::moment::{Moment, parse_moment};
 
 /// Export objects from snapshots or stopped nodes to a folder, as plain files in the format of `mews backup`. Needs no cluster, and never writes to its sources.
 #[derive(FromArgs, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct ExportArgs {
     /// folder for the files
     #[argh(positional)]
     pub target: String,
-    /// read the last snapshot before this time, such as 2h or 2026-01-31T12:00:00Z; the node may run (default node: that of ./mews-data, then /var/lib/mews)
+    /// read the last snapshot before this time, such as 2h, 2026-01-31 or 2026-01-31T12:00:00Z; the node may run (default node: that of ./mews-data, then /var/lib/mews)
     #[argh(option, from_str_fn(parse_moment))]
     pub at: Option<Moment>,
     /// directory of a quickstart or package, with meta and data in it; repeatable

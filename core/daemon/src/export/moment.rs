@@ -1,33 +1,16 @@
 //! `mewsd export --at`: the choice of a snapshot, and of a target that leaves its blocks alone.
 
-use std::time::Duration;
-
-use mews_base::{date, span, time::Timestamp};
+use mews_base::{date, time::Timestamp};
 use mews_store::block::disk::is_nearly_full;
 
-use crate::plan;
+use crate::moment::Moment;
 
-/// A time as the operator has given it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
-    Ago(Duration),
-    At(Timestamp),
-}
-
-/// Also takes the name of a snapshot.
-pub(super) fn parse_moment(text: &str) -> Result<Moment, String> {
-    let time = date::parse_iso8601(text.as_bytes()).or_else(|| plan::find_snapshot_time(text));
-    let moment = time.map(Moment::At).or_else(|| span::parse(text).map(Moment::Ago));
-    moment.ok_or_else(|| "invalid time; examples: 90min, 2d, 2026-01-31T12:00:00Z".to_owned())
-}
-
-impl Moment {
-    pub fn to_time(self, now: Timestamp) -> Timestamp {
-        match self {
-            Self::Ago(age) => now.before(age),
-            Self::At(time) => time,
-        }
-    }
+/// The latest time at which the snapshot may have begun. The history shows a deletion to the second, so a snapshot of
+/// that second may already lack its objects.
+pub fn find_deadline(at: Moment, now: Timestamp) -> Timestamp {
+    let first = at.to_first(now);
+    let last = at.to_last(now);
+    if last.0 - first.0 < 1000 { first } else { last }
 }
 
 /// The last of these snapshots that was begun by `time`. The error names the others.
@@ -66,14 +49,19 @@ pub fn would_fill_disk(used: u64, available: u64, bytes: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::moment::parse_moment;
 
     #[test]
     fn time_selects_the_last_snapshot_before_it() {
         let choose = |text: &str| {
             let snapshots = [9, 1, 5].map(|hour| (Timestamp(hour * 3_600_000), hour));
-            choose_snapshot(snapshots.into(), parse_moment(text)?.to_time(Timestamp(36_000_000)))
+            choose_snapshot(
+                snapshots.into(),
+                find_deadline(parse_moment(text)?, Timestamp(36_000_000)),
+            )
         };
         assert_eq!(choose("2h"), Ok(5));
+        assert_eq!(choose("1970-01-01"), Ok(9));
         assert_eq!(choose("1970-01-01T09:00:00Z"), Ok(9));
         assert_eq!(choose("1970-01-01T01-00-00.000Z-daily"), Ok(1));
         let refusal = choose("570min").expect_err("too early");

@@ -15,8 +15,13 @@ use std::{
 use mews_backup::{Coverage, Folder, Operator, RunOptions, RunProgress, run_backup};
 use mews_core::{
     daemon::{
-        export::{args::ExportArgs, coverage::find_cluster, moment::HOLD_ADVICE},
+        export::{
+            args::ExportArgs,
+            coverage::find_cluster,
+            moment::{HOLD_ADVICE, find_deadline},
+        },
         log::escape_control,
+        moment::{Moment, check_bare_number},
         setup::Setup,
     },
     date, shell,
@@ -32,6 +37,18 @@ const THREADS: usize = 4;
 
 /// The time between two lines of progress, if stderr is no terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Says at a terminal how `--at` is understood. Fails there for a number without a unit.
+pub fn report_time(at: Moment) -> Result<(), String> {
+    let is_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
+    if let Moment::Number(number) = at {
+        print_to_stderr(&format!("warning: --at {}\n", check_bare_number(number, is_terminal)?));
+    } else if is_terminal {
+        let time = date::to_iso8601(find_deadline(at, read_wall_clock()));
+        print_to_stderr(&format!("Looking for the last snapshot up to {time}.\n"));
+    }
+    Ok(())
+}
 
 /// Returns the summary for stdout. Fails with the text for stderr unless the export is proven to be complete.
 pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String> {

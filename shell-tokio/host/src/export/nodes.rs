@@ -16,7 +16,12 @@ use mews_core::{
         encoding::{BLOCK_MAX, decode_block},
     },
     daemon::{
-        export::{args::ExportArgs, coverage::SourceFacts, moment::choose_snapshot, rows::Replica},
+        export::{
+            args::ExportArgs,
+            coverage::SourceFacts,
+            moment::{choose_snapshot, find_deadline},
+            rows::Replica,
+        },
         identity::{self, NodeKey},
         owner::DataDirOwner,
         plan,
@@ -166,7 +171,7 @@ impl StoppedNodes {
             check_target_outside(Path::new(&args.target), Path::new(source))?;
         }
         let mut databases = Vec::new();
-        if let Some(time) = args.at.map(|at| at.to_time(read_wall_clock())) {
+        if let Some(time) = args.at.map(|at| find_deadline(at, read_wall_clock())) {
             for setup in setups {
                 match DatabasePaths::find_by_time(setup, time) {
                     Ok(found) => databases.push(found),

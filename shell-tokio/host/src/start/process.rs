@@ -129,6 +129,10 @@ fn run_command(
             return StoreDir::salvage(&setup, Clock::start().now().wall).map_err(failed);
         }
         Invocation::Export(mut args) => {
+            if let Some(at) = args.at {
+                export::report_time(at)
+                    .map_err(|it| Exit::Usage(format!("{name}: --at {it}\n")))?;
+            }
             let setups = args.config.iter().map(|path| Ok(read_config(name, path)?.setup));
             let mut setups = setups.collect::<Result<Vec<_>, Exit>>()?;
             if args.at.is_some() {

@@ -80,6 +80,27 @@ fn new_key_comes_with_the_settings_for_applications_only_at_a_terminal() {
     assert!(output.stderr.is_empty(), "{output:?}");
 }
 
+#[test]
+fn duration_needs_its_unit_at_a_terminal_and_gets_a_warning_in_a_script() {
+    let cli = &CliRunner::start(&programs::mewsd());
+    cli.run_ok(&["key", "create", "app"]);
+    for command in [
+        &["key", "rotate", "app", "--overlap", "7"][..],
+        &["bucket", "cleanup-incomplete-uploads", BUCKET, "--older-than", "7"],
+        &["worker", "set", "metadata-snapshot-hold", "7"],
+        &["history", "--since", "7"],
+    ] {
+        let (code, shown) = run_in_terminal(cli, command, "");
+        assert!(code == Some(2) && shown.contains("7 needs a unit"), "{command:?}: {shown}");
+        let output = cli.output(command);
+        let warning = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && warning.contains("counts as seconds"), "{output:?}");
+    }
+    cli.expect(&["worker", "get", "metadata-snapshot-hold"], "7s");
+    let (code, shown) = run_in_terminal(cli, &["key", "rotate", "app", "--overlap", "6m"], "");
+    assert!(code == Some(0) && shown.contains("6m means 6 minutes"), "{shown}");
+}
+
 fn control_characters_in_names_are_shown_as_text(binary: &Path) {
     const KEY: &str = "a\u{9b}2J\nforged\u{202e}";
     let cli = &CliRunner::start(binary);
