@@ -1,7 +1,5 @@
 //! `mews history`.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{api, call};
 use mews_base::{date, time::Timestamp};
@@ -52,10 +50,6 @@ pub struct HistoryArgs {
     /// number of newest entries to show (default 100, at most 2000)
     #[argh(option)]
     limit: Option<u32>,
-}
-
-pub(super) fn read_clock() -> Timestamp {
-    Timestamp(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// `mews history`.

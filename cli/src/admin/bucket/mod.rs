@@ -26,9 +26,9 @@ pub use show::{format_grant, format_quotas};
 
 use super::{
     Client, Failure, INFO_PAGE_SIZE, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
-    confirm::require_confirmation, endpoints, find, history::read_clock, undo, value::shorten_id,
+    confirm::require_confirmation, endpoints, find, undo, value::shorten_id,
 };
-use crate::{page::Page, terminal};
+use crate::{client::wall_clock, page::Page, terminal};
 
 /// `mews bucket`.
 pub fn run_bucket(client: &Client, args: BucketArgs) -> Result<Output, Failure> {
@@ -166,7 +166,7 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
     }
     require_confirmation(args.yes, &effect)?;
     let delete = || client.call(call::DeleteBucket, &[("id", &bucket.id)]);
-    let since = undo::subtract_margin(read_clock());
+    let since = undo::subtract_margin(wall_clock());
     let mut advice = Vec::new();
     // The first attempt shows every other reason for a refusal, before any object is deleted.
     let json = match delete() {

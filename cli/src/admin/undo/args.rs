@@ -1,8 +1,9 @@
 //! The arguments of `mews undo`.
 
 use argh::{ArgsInfo, FromArgs};
+use mews_base::time::Timestamp;
 
-use crate::admin::history::parse_time;
+use crate::times::parse_since;
 
 /// Bring deleted or overwritten objects back, from the daily snapshots of all nodes.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -21,8 +22,8 @@ pub struct UndoArgs {
     #[argh(positional)]
     pub bucket: String,
     /// a time before the deletion: an age such as 2h, or 2026-01-31T12:00:00Z (default at a terminal: choose from the last deletions)
-    #[argh(option, from_str_fn(parse_time))]
-    pub since: Option<String>,
+    #[argh(option, from_str_fn(parse_since))]
+    pub since: Option<Timestamp>,
     /// only objects whose keys begin like this, such as 2026/
     #[argh(option)]
     pub prefix: Option<String>,

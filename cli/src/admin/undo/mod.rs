@@ -14,6 +14,7 @@ pub(super) use advice::{Accident, advise_after_history, advise_undo, describe_re
 pub use args::UndoArgs;
 pub(super) use deletions::subtract_margin;
 use mews_admin_api::api::{ErrorCode, UndoRequest, UndoTargetState};
+use mews_base::date;
 use pages::{Printer, Sums, read_pages};
 use serde_json::json;
 
@@ -32,7 +33,7 @@ const BAR_WIDTH: u64 = 20;
 pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output, Failure> {
     let printer = Printer { as_json };
     let since = match args.since {
-        Some(since) => since,
+        Some(since) => date::to_iso8601(since),
         None => deletions::ask_for_time(client, &args.bucket)?,
     };
     let mut request = UndoRequest {
