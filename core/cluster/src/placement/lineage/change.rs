@@ -355,6 +355,16 @@ mod tests {
     }
 
     #[test]
+    fn a_lost_node_makes_no_quorum_with_the_last_one() {
+        let mut history = build_history("abc", Parameters::default());
+        let pair = [node_id(0), node_id(1)].into();
+        assert!(history.has_quorum_among(&pair));
+        apply_change(&mut history, &lose_node(1));
+        apply_change(&mut history, &lose_node(2));
+        assert!(!history.has_quorum_among(&pair));
+    }
+
+    #[test]
     fn a_pruned_loss_is_no_fork() {
         let mut history = build_history("abcd", Parameters::default());
         apply_change(&mut history, &lose_node(3));

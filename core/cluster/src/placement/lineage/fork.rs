@@ -105,9 +105,10 @@ impl Lineage {
     }
 
     /// Whether these nodes can acknowledge writes without the others. A single node does not count, not even with one
-    /// copy of each object.
+    /// copy of each object. Lost nodes take no part in quorums, although their layout may still be in force.
     pub fn has_quorum_among(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let stores = |node: &NodeId| self.active().any(|layout| layout.storage.contains(node));
+        let stores =
+            |node: &NodeId| self.active().any(|layout| self.storage(layout).any(|it| it == *node));
         let storage: Vec<NodeId> = nodes.iter().copied().filter(stores).collect();
         storage.len() > 1 && self.is_write_quorum(&storage)
     }
