@@ -65,11 +65,7 @@ impl Layouts {
         let history = self.working();
         let mut own_side = membership.list_own_side();
         own_side.remove(&peer);
-        let mut other_side: BTreeSet<NodeId> = &theirs.members() & &history.members();
-        other_side.retain(|node| !own_side.contains(node));
-        if other_side.is_empty() {
-            other_side.insert(peer);
-        }
+        let other_side = self.list_other_side(peer, theirs, &own_side);
         let mut losses = theirs.list_losses_unknown_to(history);
         let is_disputed = losses.any(|(node, _)| node != peer && membership.is_reachable(node));
         let has_kept_quorum = membership.has_kept_quorum_without(&other_side);
@@ -79,6 +75,21 @@ impl Layouts {
         }
         // The rest of a quorum may be starting, or reconnecting.
         !(is_disputed || has_kept_quorum) || membership.time_on_other_side(peer, now) >= DEAD_AFTER
+    }
+
+    /// The members that may have gone on with the recovery in the history of `peer`. If none has, the peer stands for that
+    /// side: a node without a role can make a recovery, and members that are merely down are no side.
+    fn list_other_side(
+        &self,
+        peer: NodeId,
+        theirs: &Lineage,
+        own_side: &BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        let history = self.working();
+        let mut members: BTreeSet<NodeId> = &theirs.members() & &history.members();
+        members.retain(|node| !own_side.contains(node));
+        let has_recovery = |node: &NodeId| *node == peer || theirs.has_followed(*node, history);
+        if members.iter().any(has_recovery) { members } else { BTreeSet::from([peer]) }
     }
 
     /// Whether a peer that lacks a recovery has no reason to refuse it.

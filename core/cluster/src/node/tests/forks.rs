@@ -309,6 +309,33 @@ fn the_remaining_nodes_adopt_a_recovery_without_an_interruption() {
 }
 
 #[test]
+fn a_recovery_at_a_node_without_a_role_is_adopted_although_another_member_is_down() {
+    let mut net = start_cluster(4, 5);
+    [2, 3].into_iter().for_each(|host| net.stop(host));
+    net.run_for(LONG);
+    assert_eq!(recover_without(&mut net, 4, &[3]), Ok(3));
+    net.run_until(SECOND * 10, |net| {
+        assert!([0, 1, 4].iter().all(|host| find_fork(net.node(*host)).is_none()));
+        [0, 1].iter().all(|host| net.node(*host).history().version() == 3)
+    });
+}
+
+#[test]
+fn a_quorum_waits_before_it_adopts_the_recovery_of_a_member_that_was_cut_off() {
+    let mut net = start_cluster(4, 5);
+    net.stop(3);
+    set_cut(&mut net, &[0, 1], &[2, 4], true);
+    net.run_for(LONG);
+    assert_eq!(recover_without(&mut net, 2, &[3]), Ok(3));
+    net.run_for(SECOND * 10);
+    // Only the node without a role brings the recovery.
+    net.stop(2);
+    net.cut_pairs.clear();
+    net.run_until(LONG, |net| find_fork(net.node(0)).is_some());
+    net.run_until(LONG, |net| net.node(0).history().version() == 3);
+}
+
+#[test]
 fn a_fork_ends_in_a_cluster_of_an_earlier_level() {
     let mut net = Net::new(3);
     net.machines[2].level = Level(3);

@@ -125,6 +125,12 @@ impl Lineage {
             .filter(move |(node, since)| *since > pruned.max(other.lost_since(*node).unwrap_or(0)))
     }
 
+    /// Whether `node` has acknowledged a recovery of which `other` does not know.
+    pub fn has_followed(&self, node: NodeId, other: &Self) -> bool {
+        let acknowledged = self.trackers.get(Step::Ack, node);
+        self.list_losses_unknown_to(other).any(|(_, since)| since <= acknowledged)
+    }
+
     /// Whether this history has a recovery or a layout that `other` lacks.
     pub fn has_diverged_from(&self, other: &Self) -> bool {
         let is_known = |(version, layout): (&u64, &Arc<Layout>)| {
@@ -221,10 +227,8 @@ impl Fork {
         let mut yielding = BTreeSet::new();
         for side in self.sides.iter().filter(|side| *side != chosen) {
             let members = side.history.members();
-            let losses = side.history.list_losses_unknown_to(&chosen.history);
-            let recovery = losses.map(|(_, since)| since).min().unwrap_or(u64::MAX);
             let is_on_side = |node: &NodeId| {
-                let has_followed = side.history.trackers.get(Step::Ack, *node) >= recovery;
+                let has_followed = side.history.has_followed(*node, &chosen.history);
                 side.nodes.contains(node) || (has_followed && !is_connected(node))
             };
             yielding.extend(members.union(&side.nodes).filter(|node| {
