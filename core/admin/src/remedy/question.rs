@@ -18,7 +18,7 @@ use super::{
 };
 use crate::accepted::Acceptance;
 
-/// A lost node that is back alone has followed the others by then, unless it has gone on without them.
+/// Nodes that only wait before they adopt a recovery have done so by then.
 const REJOIN_TIME: Duration = Duration::from_secs(150);
 
 /// The question, and each answer that it may have. `{node}` stands for nodes, and `{copies}` for a number of copies.
@@ -352,13 +352,26 @@ fn ask_about_rivals(status: &Status, texts: Texts) -> Remedy {
 
 fn ask_about_fork(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
     let is_new = problem.since.is_some_and(|since| status.now.wall < since.after(REJOIN_TIME));
-    match status.fork.as_ref().and_then(Fork::find_lone_return).filter(|_| is_new) {
-        Some(node) => Remedy::wait(
-            format!("{} was declared gone for good, and is back.", format_id(node)),
-            "Keep it running. It rejoins within two minutes, unless other lost nodes return.",
-        ),
-        None => offer_answers(Question::Fork, texts, None, offer_sides(status)),
+    match status.fork.as_ref().and_then(wait_for_rejoin) {
+        Some(remedy) if is_new => remedy,
+        Some(_) | None => offer_answers(Question::Fork, texts, None, offer_sides(status)),
     }
+}
+
+/// `None` if the fork needs the operator. Any choice would take roles away, or undo the declaration of a loss.
+fn wait_for_rejoin(fork: &Fork) -> Option<Remedy> {
+    let lost = fork.list_undisputed_losses();
+    if !lost.is_empty() {
+        return Some(Remedy::wait(
+            format!("Some nodes have yet to accept the loss of {}.", format_ids(&lost)),
+            "Keep all nodes running. They agree within two minutes, unless lost nodes return.",
+        ));
+    }
+    let node = fork.find_lone_return()?;
+    Some(Remedy::wait(
+        format!("{} was declared gone for good, and is back.", format_id(node)),
+        "Keep it running. It rejoins within two minutes, unless other lost nodes return.",
+    ))
 }
 
 /// The largest side comes first.

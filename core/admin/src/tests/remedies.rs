@@ -166,9 +166,35 @@ fn a_lost_node_that_is_back_alone_gets_time_to_rejoin() {
     status.fork = Some(Fork { sides: vec![own, returned] });
     let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
     assert_eq!(cause.kind, RemedyKind::Wait);
+    make_fork_old(&mut status);
+    assert_eq!(list_causes(&status)[0].choices[0].label, "The group of cellar, attic");
+}
+
+fn find_remedy_of_fork(status: &Status) -> RemedyResp {
+    list_causes(status).into_iter().find(|it| it.problem == "fork").expect("a fork")
+}
+
+fn make_fork_old(status: &mut Status) {
     let long_ago = status.now.wall.before(std::time::Duration::from_secs(600));
     status.first_seen.insert((code::FORK.name.to_owned(), None, Subject::Cluster), long_ago);
-    assert_eq!(list_causes(&status)[0].choices[0].label, "The group of cellar, attic");
+}
+
+#[test]
+fn nodes_get_time_to_accept_the_loss_of_a_node_that_is_not_connected() {
+    let build_status = |own: &[NodeId]| {
+        let mut status = build_cluster(&[SHED]);
+        let nodes = own.iter().copied().collect();
+        let own = Side { history: Arc::clone(&status.history), nodes };
+        let other = Side { history: build_cluster_without(&[SHED]).history, nodes: NEW.into() };
+        status.fork = Some(Fork { sides: vec![own, other] });
+        status
+    };
+    let mut status = build_status(&[ME, CELLAR]);
+    assert_eq!(find_remedy_of_fork(&status).kind, RemedyKind::Wait);
+    make_fork_old(&mut status);
+    assert_eq!(find_remedy_of_fork(&status).kind, RemedyKind::Question);
+    let disputed = build_status(&[ME, CELLAR, SHED]);
+    assert_eq!(find_remedy_of_fork(&disputed).kind, RemedyKind::Question);
 }
 
 #[test]

@@ -22,14 +22,14 @@ fn find_fork(status: &Status) -> Option<Problem> {
         format!("{} with replication factor {copies}", nodes.join(" and "))
     };
     let described: Vec<String> = fork.sides.iter().map(describe).collect();
-    Some(code::FORK.report(
-        Subject::Cluster,
-        format!(
-            "`mews layout recover` has removed nodes that are running. The sides of this fork \
-             exchange no data: {}.",
-            described.join("; ")
-        ),
-    ))
+    let cause = if fork.list_undisputed_losses().is_empty() {
+        "`mews layout recover` has removed nodes that are running"
+    } else {
+        "Some nodes have yet to accept that others are gone for good"
+    };
+    let seen =
+        format!("{cause}. The sides of this fork exchange no data: {}.", described.join("; "));
+    Some(code::FORK.report(Subject::Cluster, seen))
 }
 
 fn find_duplicate(node: &NodeStatus) -> Option<Problem> {

@@ -206,6 +206,24 @@ impl Fork {
         }
     }
 
+    fn is_connected(&self, node: NodeId) -> bool {
+        self.sides.iter().any(|side| side.nodes.contains(&node))
+    }
+
+    /// The lost nodes, if the sides differ only in the recoveries of one side, and none of those nodes is connected. The
+    /// other sides then follow by themselves. Empty otherwise.
+    pub fn list_undisputed_losses(&self) -> Vec<NodeId> {
+        let is_ahead =
+            |side: &&Side| self.sides.iter().all(|it| !it.history.has_diverged_from(&side.history));
+        let Some(ahead) = self.sides.iter().find(is_ahead) else { return Vec::new() };
+        let mut lost = BTreeSet::new();
+        for side in &self.sides {
+            lost.extend(ahead.history.list_losses_unknown_to(&side.history).map(|(node, _)| node));
+        }
+        let lost: Vec<NodeId> = lost.into_iter().collect();
+        if lost.iter().any(|node| self.is_connected(*node)) { Vec::new() } else { lost }
+    }
+
     /// A node that is a side of its own, and has nothing that another side lacks.
     pub fn find_lone_return(&self) -> Option<NodeId> {
         let is_behind = |side: &Side| {
@@ -217,11 +235,10 @@ impl Fork {
 
     /// Computes the history with which the side of `node` continues. Takes seconds with many nodes and partitions.
     pub fn resolve(&self, node: NodeId) -> Result<Resolution, ForkError> {
-        let is_connected = |node: &NodeId| self.sides.iter().any(|side| side.nodes.contains(node));
         // If both sides have yielded at the same moment, each has the history in which the other one has roles.
         let with_role = self.sides.iter().filter(|side| side.history.role(node).is_some());
         let chosen = with_role.min_by_key(|side| !side.nodes.contains(&node));
-        let chosen = chosen.filter(|_| is_connected(&node)).ok_or(ForkError::NoSide(node))?;
+        let chosen = chosen.filter(|_| self.is_connected(node)).ok_or(ForkError::NoSide(node))?;
         let mut history = Lineage::clone(&chosen.history);
         let staying = history.members();
         let mut yielding = BTreeSet::new();
@@ -229,7 +246,7 @@ impl Fork {
             let members = side.history.members();
             let is_on_side = |node: &NodeId| {
                 let has_followed = side.history.has_followed(*node, &chosen.history);
-                side.nodes.contains(node) || (has_followed && !is_connected(node))
+                side.nodes.contains(node) || (has_followed && !self.is_connected(*node))
             };
             yielding.extend(members.union(&side.nodes).filter(|node| {
                 !staying.contains(node) || (members.contains(node) && is_on_side(node))
