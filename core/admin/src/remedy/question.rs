@@ -374,16 +374,18 @@ fn wait_for_rejoin(fork: &Fork) -> Option<Remedy> {
     ))
 }
 
-/// The largest side comes first.
+/// The largest side comes first. A side that would be left without a storage node cannot continue.
 fn offer_sides(status: &Status) -> Vec<Offer> {
-    let sides = status.fork.iter().flat_map(|fork| &fork.sides);
-    let offers = sides.filter_map(|side| {
+    let Some(fork) = &status.fork else { return Vec::new() };
+    let offers = fork.sides.iter().filter_map(|side| {
         let speaker = side.nodes.iter().find(|node| side.history.role(**node).is_some());
         // If both sides have yielded at once, each has the history in which the other one has roles.
-        let has_role = |node: &&NodeId| {
-            status.fork.iter().flat_map(|it| &it.sides).any(|it| it.history.role(**node).is_some())
-        };
+        let has_role =
+            |node: &&NodeId| fork.sides.iter().any(|it| it.history.role(**node).is_some());
         let speaker = *speaker.or_else(|| side.nodes.iter().find(has_role))?;
+        if !fork.keeps_storage(speaker) {
+            return None;
+        }
         Some(Offer {
             nodes: side.nodes.iter().copied().collect(),
             ..Offer::new(ChoiceKind::Continue, Some(Action::Continue(speaker)))

@@ -198,6 +198,29 @@ fn nodes_get_time_to_accept_the_loss_of_a_node_that_is_not_connected() {
 }
 
 #[test]
+fn a_side_that_would_have_no_storage_node_is_not_offered() {
+    let apply = |history: &mut Lineage, change: Change| {
+        let draft = history.draft_change(&change).unwrap();
+        history.apply(draft, ClusterId::default(), Timestamp(1)).unwrap();
+        finish_change(history);
+    };
+    let mut status = build_cluster(&[SHED]);
+    let roles = [(NEW[0], Some(Role { capacity: None, ..default_role(0) }))].into();
+    change_history(&mut status, |history| apply(history, Change { roles, ..Change::default() }));
+    let mut recovered = Lineage::clone(&status.history);
+    apply(&mut recovered, Change { lost: vec![SHED], ..Change::default() });
+    let own = Side { history: Arc::clone(&status.history), nodes: [ME, CELLAR].into() };
+    let gateway = Side { history: Arc::new(recovered), nodes: [NEW[0]].into() };
+    let fork = Fork { sides: vec![own, gateway] };
+    assert!(fork.resolve(ME).is_ok() && fork.resolve(NEW[0]).is_err());
+    status.fork = Some(fork);
+    make_fork_old(&mut status);
+    let remedy = find_remedy_of_fork(&status);
+    assert_eq!(remedy.choices.len(), 2, "{remedy:?}");
+    assert_eq!(remedy.choices[0].label, "The group of cellar, attic");
+}
+
+#[test]
 fn a_fork_comes_before_the_problems_of_its_other_side() {
     let mut status = build_cluster_without(&[SHED]);
     let own = Side { history: Arc::clone(&status.history), nodes: [ME, CELLAR].into() };

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use mews_base::id::NodeId;
 
-use super::{ApplyError, Lineage};
+use super::{ApplyError, Change, Lineage};
 use crate::placement::{layout::Layout, trackers::Step};
 
 /// How another history stands to this one, by their recoveries.
@@ -233,14 +233,19 @@ impl Fork {
         lone.nodes.first().copied()
     }
 
-    /// Computes the history with which the side of `node` continues. Takes seconds with many nodes and partitions.
-    pub fn resolve(&self, node: NodeId) -> Result<Resolution, ForkError> {
+    /// The side that continues if the operator names `node`.
+    fn find_chosen_side(&self, node: NodeId) -> Option<&Side> {
+        if !self.is_connected(node) {
+            return None;
+        }
         // If both sides have yielded at the same moment, each has the history in which the other one has roles.
         let with_role = self.sides.iter().filter(|side| side.history.role(node).is_some());
-        let chosen = with_role.min_by_key(|side| !side.nodes.contains(&node));
-        let chosen = chosen.filter(|_| self.is_connected(node)).ok_or(ForkError::NoSide(node))?;
-        let mut history = Lineage::clone(&chosen.history);
-        let staying = history.members();
+        with_role.min_by_key(|side| !side.nodes.contains(&node))
+    }
+
+    /// See [`Resolution::yielding`].
+    fn list_yielding(&self, chosen: &Side) -> BTreeSet<NodeId> {
+        let staying = chosen.history.members();
         let mut yielding = BTreeSet::new();
         for side in self.sides.iter().filter(|side| *side != chosen) {
             let members = side.history.members();
@@ -251,15 +256,32 @@ impl Fork {
             yielding.extend(members.union(&side.nodes).filter(|node| {
                 !staying.contains(node) || (members.contains(node) && is_on_side(node))
             }));
-            // The other side may have stored rows of a higher level.
-            history.raise_required_level(side.history.required_level);
-            history.raise_level(side.history.level);
         }
         // Gateways have no objects to hand over, so they keep their roles. But a recovery needs a lost node.
         let is_gateway =
-            |node: &NodeId| history.role(*node).is_some_and(|it| it.capacity.is_none());
+            |node: &NodeId| chosen.history.role(*node).is_some_and(|it| it.capacity.is_none());
         if !yielding.iter().all(is_gateway) {
             yielding.retain(|node| !is_gateway(node));
+        }
+        yielding
+    }
+
+    /// Whether a storage node is left if the side of `node` continues. Unlike [`Self::resolve`], it computes no layout.
+    pub fn keeps_storage(&self, node: NodeId) -> bool {
+        let Some(chosen) = self.find_chosen_side(node) else { return false };
+        let lost = self.list_yielding(chosen).into_iter().collect();
+        chosen.history.count_storage_after(&Change { lost, ..Change::default() }) > 0
+    }
+
+    /// Computes the history with which the side of `node` continues. Takes seconds with many nodes and partitions.
+    pub fn resolve(&self, node: NodeId) -> Result<Resolution, ForkError> {
+        let chosen = self.find_chosen_side(node).ok_or(ForkError::NoSide(node))?;
+        let yielding = self.list_yielding(chosen);
+        let mut history = Lineage::clone(&chosen.history);
+        for side in &self.sides {
+            // Another side may have stored rows of a higher level.
+            history.raise_required_level(side.history.required_level);
+            history.raise_level(side.history.level);
         }
         // No node may go back to a lower version: its database records what it has done for each.
         let newest = self.sides.iter().map(|side| side.history.version()).max().unwrap_or(0);
