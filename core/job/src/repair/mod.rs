@@ -110,6 +110,9 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 /// begun. The second day is for clocks that differ.
 const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 
+/// The name of the row with the time of the last loss for which references were restored.
+const HANDLED_LOSS: &str = "block-refs/loss";
+
 pub(super) const DAMAGED_ROWS: &str = "it drops no data while rows are damaged";
 
 /// Unrepaired items whose names are kept. The log has all.
@@ -371,7 +374,10 @@ impl RepairRun<'_> {
         let new_damage = meta::NEW_DAMAGE.read_encoded(cx).await?;
         let mut ops = unrepaired_ops(repair, row, new_damage.is_some());
         ops.push(repair.progress_row().remove_op());
-        ops.push(repair.ended_row().set_op(&cx.view().corrected_time(cx.now())));
+        let is_restoration = repair == Repair::BlockRefs && row.pass == refs::PASS_AFTER_LOSS;
+        if !is_restoration {
+            ops.push(repair.ended_row().set_op(&cx.view().corrected_time(cx.now())));
+        }
         let batch = Batch::new(cx.now().wall, ops);
         Ok(match new_damage {
             None => batch.with_guard(meta::NEW_DAMAGE.guard_encoded(None)),
@@ -396,7 +402,7 @@ async fn is_hand_over_pending(cx: &Cx) -> bool {
     })
 }
 
-/// Launches the periodic repairs that are due.
+/// Launches the periodic repairs that are due, and the restoration of references after a loss.
 async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     let mut keys = PERIODIC_REPAIRS
         .map(|(repair, _)| (Table::Meta, repair.ended_row().key().to_vec()))
@@ -404,10 +410,6 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     keys.push((Table::Meta, WITNESS_KEY.to_vec()));
     let mut ended = quorum::get_local(cx, keys).await?;
     let witness = Witness::decode(ended.pop().flatten().as_ref()).unwrap_or_default();
-    // A loss may have taken references, and their files are kept for only a week. The repair skips younger data.
-    // The losses of other nodes count too, because the block lists of their references may be here.
-    let lost_at = witness.since.max(witness.compared);
-    let restoration_due = lost_at.after(ORPHAN_AGE_MIN);
     let is_trusted = watch::assess_clock(cx).await? == watch::ClockState::Trusted;
     let now = cx.now().wall;
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
@@ -416,12 +418,6 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
             Some(Ok(ended)) if ended <= now && ended.is_set() == now.is_set() => {
                 if now >= ended.after(every) {
                     launch(cx, repair).await?;
-                } else if repair == Repair::BlockRefs
-                    && lost_at.is_set()
-                    && ended < restoration_due
-                    && restoration_due <= now
-                {
-                    launch_restoration(cx).await?;
                 }
             }
             // An earlier release may have stored the rows.
@@ -432,16 +428,27 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
             }
         }
     }
-    Ok(())
+    // The losses of other nodes count too, because the block lists of their references may be here.
+    launch_restoration(cx, witness.since.max(witness.compared)).await
 }
 
-/// Launches only the pass that restores references. The other pass drops data, which a snapshot may still bring back.
-async fn launch_restoration(cx: &Cx) -> Result<(), PeerError> {
-    if is_running(cx, Repair::BlockRefs).await? {
+/// Launches the pass that restores references, once for each loss: files without a reference are kept for only a week. The
+/// other pass drops data, which a snapshot may still bring back.
+async fn launch_restoration(cx: &Cx, lost_at: Timestamp) -> Result<(), PeerError> {
+    // The pass skips younger data.
+    if !lost_at.is_set() || !cx.view().has_reached(lost_at.after(ORPHAN_AGE_MIN), cx.now()) {
         return Ok(());
     }
-    let row = RepairRow { pass: refs::RESTORING_PASS, ..RepairRow::new(cx.now().wall) };
-    Repair::BlockRefs.progress_row().save(cx, &row).await
+    let handled_loss: MetaRow<Timestamp> = MetaRows::new(MetaPrefix::Repaired).named(HANDLED_LOSS);
+    // A running repair may have begun too early, so the restoration follows it.
+    if handled_loss.read(cx).await?.flatten() == Some(lost_at)
+        || is_running(cx, Repair::BlockRefs).await?
+    {
+        return Ok(());
+    }
+    let row = RepairRow { pass: refs::PASS_AFTER_LOSS, ..RepairRow::new(cx.now().wall) };
+    let ops = vec![Repair::BlockRefs.progress_row().set_op(&row), handled_loss.set_op(&lost_at)];
+    commit_local(cx, ops).await
 }
 
 /// Whether this node is responsible among the holders of a position. The others need not repeat its checks.

@@ -34,7 +34,10 @@ use crate::{
 
 const CONCURRENT_READS: usize = 16;
 
-pub(super) const RESTORING_PASS: u8 = 1;
+const RESTORING_PASS: u8 = 1;
+
+/// The same work as a run of its own, after a loss. That run does not count as the monthly one.
+pub(super) const PASS_AFTER_LOSS: u8 = 2;
 
 impl RepairRun<'_> {
     /// Checks the next page: references in the first pass, lists in the second.
