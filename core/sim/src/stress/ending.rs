@@ -1,0 +1,153 @@
+//! The end of a run: the faults are healed, the replicas converge, and all data is read.
+
+use std::time::Duration;
+
+use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, SYNC_TIME, Stress};
+use crate::{
+    client::{ClientRequest, xml_texts},
+    convergence,
+    host::Crash,
+};
+
+impl Stress {
+    pub(crate) fn heal_faults(&mut self) -> Result<(), String> {
+        self.faults_stopped = true;
+        self.cluster.net.heal(&mut self.cluster.world);
+        self.cluster.net.conditions.reset_every = 0;
+        self.upgrade_remaining_hosts();
+        for host in 0..self.cluster.hosts.len() {
+            self.cluster.hosts[host].set_slowdown(1);
+            self.cluster.hosts[host].set_skew(0);
+            self.cluster.hosts[host].disk().mem.kill();
+            if !self.cluster.hosts[host].is_up() {
+                self.boot(host)?;
+            }
+        }
+        if !self.plan.disk_faults.is_empty() {
+            self.wait_until_whole()?;
+        }
+        self.watch_health_until(self.cluster.world.now.after(RECOVERY_TIME))?;
+        self.reload_members()?;
+        self.wait_for_reshards()?;
+        // Earlier writes are over by now, except for remains on which the replicas disagree.
+        self.read_all()?;
+        self.abort_uploads()
+    }
+
+    /// Reads the members from the current layout: of two layouts applied during a partition, only one has won.
+    pub(crate) fn reload_members(&mut self) -> Result<(), String> {
+        let newest = self.cluster.change_layout(0, |history| {
+            history.current().cloned().ok_or_else(|| "there is no layout".to_owned())
+        })?;
+        let hosts = self.cluster.hosts.iter();
+        let hosts = hosts.filter(|host| newest.roles.contains_key(&host.node));
+        self.members = hosts.map(|host| host.number).collect();
+        Ok(())
+    }
+
+    /// Aborts uploads that clients have left open, as a lifecycle rule would, because replaced parts are only dropped
+    /// then. An upload that was never acknowledged may be on one replica only. Until it has spread, readers of the
+    /// others do not find it.
+    pub(crate) fn abort_uploads(&mut self) -> Result<(), String> {
+        let mut left = Vec::new();
+        for _ in 0..3 {
+            let listing = self.call(self.members[0], &ClientRequest::ListUploads)?;
+            let listing = String::from_utf8_lossy(&listing.body).into_owned();
+            let mut missed = Vec::new();
+            for (key, id) in
+                xml_texts(&listing, "Key").into_iter().zip(xml_texts(&listing, "UploadId"))
+            {
+                let host = self.rng.pick(&self.members);
+                let response =
+                    self.call(host, &ClientRequest::Abort(key.to_owned(), id.to_owned()))?;
+                if response.head.status != 204 {
+                    missed.push(format!("{id} of {key} ({})", response.head.status));
+                }
+            }
+            if missed.is_empty() {
+                self.clients.forget_uploads();
+                return Ok(());
+            }
+            left = missed;
+            let now = self.cluster.world.now;
+            self.run_until(now.after(SYNC_TIME))?;
+        }
+        Err(format!("uploads are listed and cannot be aborted: {}", left.join(", ")))
+    }
+
+    pub(crate) fn converge(&mut self) -> Result<(), String> {
+        let every = Duration::from_secs(10);
+        let converged = self.wait_until(
+            "a healed cluster did not converge",
+            CONVERGE_TIMEOUT,
+            every,
+            |stress| {
+                if convergence::has_queued_work(&stress.cluster) {
+                    return Err("there is work left".to_owned());
+                }
+                let differences = convergence::check_convergence(&stress.cluster);
+                if differences.is_empty() { Ok(()) } else { Err("replicas differ".to_owned()) }
+            },
+        );
+        if let Err(error) = converged {
+            return Err(format!(
+                "{error}: {}",
+                convergence::check_convergence(&self.cluster).join("; ")
+            ));
+        }
+        // All replicas are equal, so unanswered writes have either left nothing, or have permanently taken effect.
+        self.clients.history.mark_converged();
+        self.bucket_clients.mark_converged();
+        Ok(())
+    }
+
+    /// All hosts are off for a month. After that, everything on them must be consistent.
+    pub(crate) fn check_after_downtime(&mut self) -> Result<(), String> {
+        self.discard_held_rows();
+        self.wait_for_table_repairs()?;
+        let set_back = self.list_set_back_clocks();
+        for host in 0..self.cluster.hosts.len() {
+            let how = if self.rng.one_in(2) { Crash::Kill } else { Crash::Power };
+            self.cluster.crash(host, how);
+        }
+        self.cluster.stay_down(MONTH);
+        for host in 0..self.cluster.hosts.len() {
+            self.boot(host)?;
+        }
+        self.confirm_clock()?;
+        self.confirm_clocks_of(set_back)?;
+        // The search for orphaned files begins five minutes after a start, and that for references without data
+        // earlier.
+        let now = self.cluster.world.now;
+        self.run_until(now.after(Duration::from_secs(400)))?;
+        if self.plan.options.has_failing_disks && self.plan.options.data_dirs > Some(1) {
+            // A file that has just moved to another directory is too young for that search, but not for the next day's.
+            self.cluster.skip_time(Duration::from_secs(24 * 3600));
+            self.run_until(self.cluster.world.now.after(Duration::from_secs(400)))?;
+        }
+        self.wait_for_expiry()?;
+        self.converge()?;
+        self.clients.errors.extend(convergence::check_idle_cluster(&self.cluster));
+        self.read_listed_versions()?;
+        self.read_all()
+    }
+
+    /// Reads every key and a listing from every host with a role.
+    pub(crate) fn read_all(&mut self) -> Result<(), String> {
+        for s3_op in self.clients.list_final_reads() {
+            let host = self.rng.pick(&self.members);
+            let began = self.clients.history.tick();
+            let response = self.call(host, &s3_op)?;
+            self.clients.check_final_read(s3_op, began, &response);
+        }
+        for s3_op in self.bucket_clients.list_final_reads() {
+            let host = self.rng.pick(&self.members);
+            let request = self.send(host, &s3_op);
+            self.bucket_clients.record_request(request, 0, s3_op.clone(), false);
+            let response = self.wait_for_response(host, request, &s3_op)?;
+            let result = self.bucket_clients.handle_response(request, &Some(response));
+            self.clients.errors.extend(result.and_then(|(_, result)| result.err()));
+        }
+        Ok(())
+    }
+}
