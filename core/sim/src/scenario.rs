@@ -137,8 +137,10 @@ pub fn parse(text: &str) -> Result<ScenarioFile, String> {
     let cluster = lines.iter().any(|(_, name, value)| name == "cluster" && value == "yes");
     let setup = if cluster {
         let mut overrides = PlanOverrides::default();
+        // One plan for all lines, because a line may need an earlier one.
+        let mut trial = RunPlan::from_seed(1, DEFAULT_OPS);
         for (number, name, value) in lines.into_iter().filter(|(_, name, _)| name != "cluster") {
-            let tried = set_plan_value(&mut RunPlan::from_seed(1, DEFAULT_OPS), 1, &name, &value);
+            let tried = set_plan_value(&mut trial, 1, &name, &value);
             tried.map_err(|error| format!("line {number}: {error}"))?;
             overrides = overrides.with(&name, &value);
         }
@@ -358,5 +360,16 @@ mod tests {
             assert_eq!((plan.zones.len(), plan.faults.len()), (4, 2));
         }
         assert!(parse("cluster = yes\nfaults = rain\n").unwrap_err().contains("rain"));
+    }
+
+    #[test]
+    fn scenario_fixes_the_sites_and_mishaps_of_a_bad_day() {
+        let day = "sites = aabC\nmishaps = destroy, cut\n";
+        let file = parse(&format!("cluster = yes\nbad_day = yes\n{day}")).unwrap();
+        let RunSetup::Cluster(overrides) = file.setup else { panic!("it is about a cluster") };
+        let plan = overrides.build_plan(7).unwrap();
+        assert_eq!(plan.zones, [0, 0, 1, 2]);
+        assert_eq!(plan.bad_day.unwrap().mishaps, [Mishap::Destroy, Mishap::Cut]);
+        assert!(parse(&format!("cluster = yes\n{day}")).unwrap_err().contains("bad_day"));
     }
 }
