@@ -7,7 +7,7 @@ use std::time::Duration;
 use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
-    Batch, Outcome, Table,
+    Batch, Op, Outcome, Table,
     block::chore::{BlockChore, ChoreReport},
     snapshots::{DailyHold, HoldRow},
     table::block::BlockCountRow,
@@ -36,6 +36,8 @@ pub(crate) struct SnapshotHold {
     /// How long a firm hold lasts.
     duration: Duration,
     now: Timestamp,
+    /// The changes that let each firm hold begin again whose date is in the future.
+    corrections: Vec<Op>,
 }
 
 /// The holds on one block.
@@ -48,7 +50,7 @@ pub(super) struct Cover {
 }
 
 impl SnapshotHold {
-    /// Reads the holds. A firm hold that a wrong clock has dated in the future begins again.
+    /// Reads the holds, and stores nothing. A firm hold whose date is in the future counts as if it began now.
     pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
         let view = cx.view();
         let now = cx.now();
@@ -70,10 +72,9 @@ impl SnapshotHold {
                 firm_holds.push(row);
             }
         }
-        commit_local(cx, corrections).await?;
         let daily_holds = select_daily_holds(stored);
         let holds_all = read_salvage(cx).await?.is_some();
-        Ok(Self { firm_holds, daily_holds, holds_all, duration, now: now.wall })
+        Ok(Self { firm_holds, daily_holds, holds_all, duration, now: now.wall, corrections })
     }
 
     /// The due times of the blocks that wait for the end of a firm hold.
@@ -141,7 +142,10 @@ pub(crate) async fn postpone_held_blocks(
     if entries.is_empty() {
         return Ok(entries);
     }
-    let held = SnapshotHold::load(cx).await?;
+    let mut held = SnapshotHold::load(cx).await?;
+    // Dates are corrected only when a deletion is due. Under a clock that is behind, every hold seems to be from the future,
+    // and its new date would end it as soon as the clock is right. But no earlier deletion is due under such a clock.
+    commit_local(cx, std::mem::take(&mut held.corrections)).await?;
     if held.firm_holds.is_empty() && held.daily_holds.is_empty() && !held.holds_all {
         return Ok(entries);
     }

@@ -224,6 +224,23 @@ fn blocks_yield_while_the_clock_is_behind() {
 }
 
 #[test]
+fn look_at_parked_blocks_under_a_clock_that_is_behind_ends_no_explicit_hold() {
+    let mut host = host_with_deletions(1);
+    // Only the explicit snapshot has this object.
+    host.put_data(POSITION, data_id(1), &list_blocks(1));
+    host.run_flow(|cx| async move { crate::snapshot::take(&cx, false).await.unwrap() });
+    let right = host.now.wall;
+    host.set_date(right.before(YEAR));
+    // As after a start, until the job `watch` has reported the last known time.
+    host.view_mut().trusted_clock = None;
+    assert_eq!(host.run(Job::Queue), JobOutcome::Done);
+    host.set_date(right);
+    drop_data(&mut host, data_id(1));
+    pass_time(&mut host, HOUR);
+    assert_eq!(list_whole_objects(&host, 2), [0, 1]);
+}
+
+#[test]
 fn yield_pauses_during_an_undo_unless_writes_are_refused() {
     let mut host = host_with_deletions(1);
     host.faults.shortage.is_undo_running = true;
