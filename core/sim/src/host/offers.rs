@@ -10,7 +10,7 @@ use std::{cell::RefCell, collections::BTreeSet, ops::Range, time::Duration};
 use mews_core::{
     block::{
         chore::BlockChore,
-        disk::{Disk, is_nearly_full},
+        disk::{Disk, Space, is_nearly_full},
     },
     daemon::export::rows::Replica,
     effect::SnapshotId,
@@ -26,13 +26,14 @@ use crate::{database::DatabaseDisk, export, planted::EXPORTS_WHOLE, world::World
 const EXPORTED_TABLES: [Table; 5] =
     [Table::Bucket, Table::Object, Table::Inline, Table::Manifest, Table::BlockList];
 
-/// A disk excuses losses for this long after it was tight. A node remembers a refused block for 15 seconds.
+/// A disk excuses losses while its host runs for this long after the disk was tight. A node remembers a refused block for
+/// 15 ticks of its monitor, which stands still while the host is suspended.
 const EXCUSE_TIME: Duration = Duration::from_secs(60);
 
 /// A running host must admit a yield within this time. The job `watch` reports every five seconds.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A longer gap between two checks means that the host was suspended, and could not report.
+/// A longer gap between two checks means that the host was suspended.
 const CHECK_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// A daily snapshot on the disk. The status offers it a moment after it was made, and withdraws it before its removal.
@@ -44,26 +45,44 @@ pub(super) struct Offer {
     blocks: BTreeSet<Hash>,
     /// The first of them that the node has deleted.
     deleted: Option<Hash>,
-    /// When a data disk of the host was last seen tight.
-    tight_at: Option<Instant>,
-    unreported_yield: Option<UnreportedYield>,
+    /// The time since a data disk of the host was last seen tight.
+    since_tight: Option<RunningTime>,
+    /// How long the status has offered the snapshot since an excused loss, without admitting the yield.
+    unreported_yield: Option<RunningTime>,
 }
 
-/// An excused loss that the status has not admitted yet.
+/// Measures the time in which a host runs. Idle hosts are suspended for most of the simulated time.
 #[derive(Clone, Copy)]
-struct UnreportedYield {
+struct RunningTime {
     checked_at: Instant,
-    /// How long the status has offered the snapshot since the loss.
-    offered_for: Duration,
+    elapsed: Duration,
+}
+
+impl RunningTime {
+    fn begin(now: Instant) -> Self {
+        Self { checked_at: now, elapsed: Duration::ZERO }
+    }
+
+    /// Returns the whole time. Call at least once in each second that counts.
+    fn advance(&mut self, now: Instant) -> Duration {
+        self.elapsed += now.since(self.checked_at).min(CHECK_GAP_MAX);
+        self.checked_at = now;
+        self.elapsed
+    }
+}
+
+/// Whether a disk is over 85 % full. A disaster fills a disk by giving it the size 0, of which no share is in use.
+fn is_tight(Space { total, available }: Space) -> bool {
+    available == 0 || is_nearly_full(total.saturating_sub(available), available)
 }
 
 impl Offer {
     /// Whether a tight disk excuses a loss now. If so, the status must admit the yield from now on.
     fn excuse_loss(&mut self, now: Instant) -> bool {
-        let is_excused = self.tight_at.is_some_and(|at| now.since(at) <= EXCUSE_TIME);
+        let since_tight = self.since_tight.as_mut().map(|time| time.advance(now));
+        let is_excused = since_tight.is_some_and(|time| time <= EXCUSE_TIME);
         if is_excused && self.unreported_yield.is_none() {
-            self.unreported_yield =
-                Some(UnreportedYield { checked_at: now, offered_for: Duration::ZERO });
+            self.unreported_yield = Some(RunningTime::begin(now));
         }
         is_excused
     }
@@ -78,12 +97,14 @@ impl Host {
         match copy.read_copy(self.deletion_delays(), read_snapshot) {
             Ok((rows, mut blocks)) => {
                 blocks.retain(|block| self.has_sound_file(*block));
+                let times = self.offers.values().filter_map(|other| other.since_tight);
+                let since_tight = times.min_by_key(|time| time.elapsed);
                 let offer = Offer {
                     current_at: vec![world.now],
                     rows,
                     blocks,
                     deleted: None,
-                    tight_at: self.offers.values().filter_map(|other| other.tight_at).max(),
+                    since_tight,
                     unreported_yield: None,
                 };
                 self.offers.insert(id, offer);
@@ -121,18 +142,19 @@ impl Host {
         }
     }
 
-    /// Notes the time if a data disk is over 85 % full. A simulated disk that refuses a block is that full, too.
+    /// Measures the time since a data disk was tight. Call at least each second.
     pub(super) fn note_tight_disk(&mut self, world: &World) {
         if self.offers.is_empty() {
             return;
         }
-        let is_tight = self.list_data_dirs().iter().any(|dir| {
-            self.disk.space(&dir.path).is_ok_and(|space| {
-                is_nearly_full(space.total.saturating_sub(space.available), space.available)
-            })
-        });
-        if is_tight {
-            self.offers.values_mut().for_each(|offer| offer.tight_at = Some(world.now));
+        let dirs = self.list_data_dirs();
+        let has_tight_disk = dirs.iter().any(|dir| self.disk.space(&dir.path).is_ok_and(is_tight));
+        for offer in self.offers.values_mut() {
+            if has_tight_disk {
+                offer.since_tight = Some(RunningTime::begin(world.now));
+            } else if let Some(time) = &mut offer.since_tight {
+                time.advance(world.now);
+            }
         }
     }
 
@@ -210,9 +232,7 @@ impl Host {
         for id in self.list_offered(world) {
             let Some(offer) = self.offers.get_mut(&id) else { continue };
             let Some(unreported) = &mut offer.unreported_yield else { continue };
-            unreported.offered_for += world.now.since(unreported.checked_at).min(CHECK_GAP_MAX);
-            unreported.checked_at = world.now;
-            if unreported.offered_for > REPORT_TIME_MAX {
+            if unreported.advance(world.now) > REPORT_TIME_MAX {
                 world.errors.push(self.describe_breach(id, "it does not report its yield"));
                 self.offers.remove(&id);
             }
@@ -287,4 +307,33 @@ fn read_snapshot(snapshot: &dyn Snapshot) -> Result<(MapStore, BTreeSet<Hash>), 
         }
     }
     Ok((rows, blocks))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_is_tight_above_85_percent_and_without_a_size() {
+        let spaces = [(100, 15), (100, 14), (0, 0)];
+        let tight = spaces.map(|(total, available)| is_tight(Space { total, available }));
+        assert_eq!(tight, [false, true, true]);
+    }
+
+    #[test]
+    fn tight_disk_excuses_losses_for_a_minute_in_which_the_host_runs() {
+        let mut offer = Offer {
+            current_at: Vec::new(),
+            rows: MapStore::default(),
+            blocks: BTreeSet::new(),
+            deleted: None,
+            since_tight: Some(RunningTime::begin(Instant(0))),
+            unreported_yield: None,
+        };
+        let woken_at = Instant(0).after(Duration::from_secs(3600));
+        for second in 0..120 {
+            let now = woken_at.after(Duration::from_secs(second));
+            assert_eq!(offer.excuse_loss(now), second < 60, "after {second} s");
+        }
+    }
 }
