@@ -51,7 +51,7 @@ match sys.argv[1:]:
         stop_daemon()
     case ["compose", "exec", "mews", *words] if is_running():
         os.execvp("unshare", enter_container(words))
-    case ["compose", "run", "--rm", "--entrypoint", program, "mews", *words]:
+    case ["compose", "run", "--rm", "-T", "--entrypoint", program, "mews", *words]:
         os.execvp("unshare", enter_container([program, *words]))
     case ["compose", "cp", source, target]:
         copy = shutil.copy(source.replace("mews:/var/lib/mews", f"{VOLUMES}/mews"), target)
