@@ -19,7 +19,6 @@ def start_cluster(lan, programs):
     machines = [lan.add_machine(name) for name in ("home", "parents", "office", "app")]
     home, parents, office, app = machines
     for machine in machines:
-        machine.write(".bashrc", "")
         for program in programs:
             machine.write(f"/usr/local/bin/{program.name}", "")
             run_shell(f"mount --bind {program} {machine.locate('/usr/local/bin') / program.name}")

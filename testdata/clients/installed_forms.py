@@ -15,8 +15,12 @@ TEXT = Page("install.md").text
 
 def pack_programs(folder, mewsd, mews):
     """Makes the .deb and the image as a release does. Returns their folder."""
-    (folder / "programs").mkdir(parents=True)
-    (folder / "dist").mkdir()
+    for name in ("programs", "dist", "tools"):
+        (folder / name).mkdir(parents=True)
+    # The best compression of the debug programs would take a minute.
+    gzip = folder / "tools/gzip"
+    gzip.write_text(f'#!/bin/sh\nexec {shutil.which("gzip")} "$@" -1\n')
+    gzip.chmod(0o755)
     for name in ("shell-tokio", "core", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE"):
         (folder / name).symlink_to(PROJECT / name)
     version = re.search(r'^version = "(.*)"', (PROJECT / "Cargo.toml").read_text(), re.M)[1]
@@ -25,7 +29,7 @@ def pack_programs(folder, mewsd, mews):
         . shell-tokio/packaging/target.sh
         describe "$machine"
         export daemon=mewsd version={version} notices=LICENSE-MIT SOURCE_DATE_EPOCH=1 DPKG_DEB_COMPRESSOR_TYPE=none
-        shell-tokio/packaging/pack.sh programs
+        PATH=$PWD/tools:$PATH TMPDIR=$PWD shell-tokio/packaging/pack.sh programs
     """, folder)
     unpack_image(next(folder.glob("dist/*.image.tar")), folder / "image")
     return folder

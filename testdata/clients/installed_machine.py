@@ -80,6 +80,7 @@ class Machine:
             ip link set lo up; ip address add {self.ip}/24 dev eth0; ip link set eth0 up
             rm -rf /etc/mews; useradd --create-home --home-dir /home/me me; chmod 700 /home/me
         """)
+        self.write(".bashrc", "")
 
     def create_files(self):
         run_shell("""
@@ -101,7 +102,7 @@ class Machine:
             bind_read_only(prefix, self.locate(prefix))
         shutil.copytree(HERE / "installed", self.locate("/opt/tools"))
         as_root = "exec /run/setpriv --reuid 0 --regid 0 --clear-groups"
-        self.add_program("sudo", f'{as_root} env -i PATH="$PATH" NO_COLOR=1 MEWSD_NO_DISK_WARNING=1 "$@"')
+        self.add_program("sudo", f'{as_root} env -i PATH="$PATH" SUDO_UID="$(id -u)" NO_COLOR=1 MEWSD_NO_DISK_WARNING=1 "$@"')
         self.add_program("docker", f'{as_root} {sys.executable} /opt/tools/docker.py "$@"')
         self.add_program("systemctl", f'exec {sys.executable} /opt/tools/systemctl.py "$@"')
 

@@ -85,7 +85,10 @@ class Story:
         wait_until(f"{machine.name} serves {name}", lambda: machine.attempt(f". ./laptop.env; {AWS} cp s3://photos/{name} -") == (0, PHOTO))
 
     def wait_until_missed(self, count):
-        wait_until("home misses the nodes", lambda: sum(not node["isUp"] for node in self.home.read_status()["nodes"]) >= count)
+        def count_missed():
+            return sum(not node["isUp"] for node in self.home.read_status()["nodes"] if node["role"])
+
+        wait_until("home misses the nodes", lambda: count_missed() >= count)
 
     def wait_for_next_day(self, machine):
         """Returns the name of a new daily snapshot."""
@@ -138,9 +141,15 @@ class Story:
         page.assert_all_taken()
 
     def undelete_bucket(self):
-        self.wait_for_next_day(self.home)
-        self.home.run("mews bucket delete photos --force")
-        self.home.run(self.page.take("mewsd export").replace("2h", "0s"))
+        home = self.home
+        self.wait_for_next_day(home)
+        wait_until("the status tells about the snapshot", lambda: (undo := home.read_status()["undo"])["since"] or undo["nearlyFullNodes"])
+        home.run("mews bucket delete photos --force")
+        self.parents.run(self.page.take("mews undo"), expect="1 object is back.")
+        self.wait_for_photo(self.office)
+
+        home.run("mews bucket delete photos --force")
+        home.run(self.page.take("mewsd export").replace("2h", "0s"))
         self.wait_for_photo(self.office)
 
     def repair_database(self):
@@ -229,7 +238,7 @@ class Story:
         for printed in re.findall(r"^  (.*)", home.run(command), re.M):
             home.run(printed)
         self.wait_for_copies()
-        assert re.search(r"/mnt/disk2 +data +ok", home.run("mews disk list"))
+        wait_until("the node has the disk", lambda: re.search(r"/mnt/disk2 +data +ok", home.run("mews disk list")))
 
     def check_files(self):
         """No command has left a file of another user with the node or the backup, or a folder that hides the node."""

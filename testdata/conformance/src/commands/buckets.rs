@@ -249,6 +249,6 @@ fn website_names_its_url_or_the_missing_listener() {
     let publish = ["bucket", "website", "blog", "--allow"];
     let port = cli.daemon.web().expect("it serves websites").port();
     cli.expect(&publish, &format!("http://blog.web.localhost:{port}/"));
-    cli.daemon.restart_with("", "");
+    cli.daemon.restart_with("", "[admin]\napi_bind_addr = '127.0.0.1:0'");
     cli.expect(&publish, "No running node serves websites");
 }
