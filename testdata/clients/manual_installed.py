@@ -296,9 +296,25 @@ def check_package(form, lan):
         machine.run_as_root(daily)
     machine.run("mews backup /tmp/backup", expect="this backup belongs to root")
 
-    # A daemon that root has started last keeps running as root, with files that only root can read.
+    # On exFAT, the files of root's first export belong to the user of the mount.
+    export = "mewsd export /tmp/rescue --at 0s"
+    machine.run(f"mews meta snapshot; {export}; sudo chown -R me /tmp/rescue; {export}")
     form.stop(machine)
-    machine.run_as_root("chown root /var/lib/mews/meta/mews-starts /var/lib/mews/meta/db.redb")
+    check_starts_as_root(form, machine)
+
+
+def check_starts_as_root(form, machine):
+    """The service starts after a first start with sudo, and a daemon that needs root keeps it."""
+    serve = "mewsd serve --config /etc/mews/mews.toml"
+    machine.run_as_root("rm -r /var/lib/mews/meta /var/lib/mews/data")
+    machine.open_terminal(serve).wait_for_node().press_control_c()
+    form.start(machine)
+    form.stop(machine)
+
+    # A service has neither sudo nor a terminal. Its files still belong to the user of the package.
+    machine.run_as_root("chmod 600 /etc/mews/mews.toml")
+    machine.open_terminal(f"sudo env --unset=SUDO_UID {serve} < /dev/null").wait_for_node().press_control_c()
+    # Root has now started the node last.
     machine.open_terminal("mewsd").wait_for_node().press_control_c()
 
 

@@ -14,7 +14,7 @@ pub(super) fn assume_owner(client: &Client, dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let user = match Folder::locate_last_write(dir) {
-        Some(file) => User::find_owner(&file),
+        Some(file) => User::find_file_owner(&file),
         None => choose_first_user(client, dir),
     };
     if let Some(user) = user {

@@ -37,7 +37,7 @@ pub fn has_package_config() -> bool {
 ///
 /// Each start replaces [`plan::OWNER_FILE`]. The directories' own owners would not tell that root runs the daemon.
 pub fn find_node_user(dirs: impl IntoIterator<Item: AsRef<Path>>) -> Option<User> {
-    dirs.into_iter().find_map(|dir| User::find_owner(&dir.as_ref().join(plan::OWNER_FILE)))
+    dirs.into_iter().find_map(|dir| User::find_file_owner(&dir.as_ref().join(plan::OWNER_FILE)))
 }
 
 /// The same for the directory of `quickstart`, of `join` or of the system.

@@ -26,10 +26,18 @@ pub fn is_root() -> bool {
 }
 
 impl User {
-    /// `None` if the file does not exist, or is out of reach. A link counts by its target only if that is a directory.
+    /// The owner of a directory that the operator has named. `None` if it does not exist, or is out of reach.
     pub fn find_owner(path: &Path) -> Option<Self> {
-        let found = if path.is_dir() { fs::metadata(path) } else { fs::symlink_metadata(path) };
-        found.ok().map(|found| Self { uid: found.uid(), gid: found.gid() })
+        fs::metadata(path).ok().map(Self::from_metadata)
+    }
+
+    /// The same for a file of a node or a backup. It follows no link, with which the file's user could choose another one.
+    pub fn find_file_owner(path: &Path) -> Option<Self> {
+        fs::symlink_metadata(path).ok().map(Self::from_metadata)
+    }
+
+    fn from_metadata(found: fs::Metadata) -> Self {
+        Self { uid: found.uid(), gid: found.gid() }
     }
 
     /// The owner of a path, or else of its nearest existing parent.
@@ -67,9 +75,10 @@ impl User {
 
     /// From the files, because a static program cannot load the system's modules for accounts.
     fn read_account(self) -> Account {
-        // A container has neither file.
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        self.parse_account(&read("/etc/passwd"), &read("/etc/group"))
+        // A container has neither file. The full names of users may have any encoding.
+        let users = fs::read("/etc/passwd").unwrap_or_default();
+        let groups = fs::read("/etc/group").unwrap_or_default();
+        self.parse_account(&String::from_utf8_lossy(&users), &String::from_utf8_lossy(&groups))
     }
 
     fn parse_account(self, users: &str, groups: &str) -> Account {
@@ -113,5 +122,17 @@ mod tests {
         let parse = |uid| User { uid, gid: 5 }.parse_account(users, groups);
         assert_eq!(parse(998), Account { name: "mews".to_owned(), gid: 997, groups: vec![6] });
         assert_eq!(parse(65532), Account { name: "#65532".to_owned(), gid: 5, groups: Vec::new() });
+    }
+
+    #[test]
+    fn link_in_place_of_a_file_does_not_choose_the_user() {
+        let link = std::env::temp_dir().join(format!("mews-owner-{}", std::process::id()));
+        std::os::unix::fs::symlink("/", &link).unwrap();
+        if is_root() {
+            std::os::unix::fs::lchown(&link, Some(7), None).unwrap();
+        }
+        let owner = User::find_file_owner(&link);
+        fs::remove_file(&link).unwrap();
+        assert!(!owner.unwrap().is_root());
     }
 }

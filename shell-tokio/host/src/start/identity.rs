@@ -1,10 +1,15 @@
 //! Chooses the user as whom a command of the daemon runs, before it opens the node's files.
 
-use std::{fs, io::ErrorKind, path::Path};
+use std::{
+    env, fs,
+    io::{self, ErrorKind, IsTerminal},
+    path::Path,
+};
 
 use mews_core::daemon::{
     args::{Invocation, RestoreTarget},
     config::list_dirs,
+    export::args::ExportArgs,
     plan,
 };
 use mews_local::{User, find_folder_user, find_node_user};
@@ -13,7 +18,7 @@ use super::{config::read_text, folder};
 
 /// Under `sudo`, continues as the user of the node. A new node, and one that root has started last, stay with root.
 pub(super) fn assume_owner(invocation: &Invocation) -> Result<(), String> {
-    if !mews_local::is_root() {
+    if !mews_local::is_root() || is_start_of_service(invocation) {
         return Ok(());
     }
     if let Some(user) = find_user(invocation)
@@ -22,6 +27,25 @@ pub(super) fn assume_owner(invocation: &Invocation) -> Result<(), String> {
         log::info!("continuing as the user {}, who owns these files", user.name());
     }
     Ok(())
+}
+
+/// The manager of a service has chosen its user. Root may be needed for ports or secrets, although the files belong to
+/// another user, as all do on exFAT or NFS.
+fn is_start_of_service(invocation: &Invocation) -> bool {
+    let is_usual_start = match invocation {
+        Invocation::Start(args) => !args.adopt_data,
+        Invocation::Quickstart(args) | Invocation::Join(args, _) => !args.adopt_data,
+        Invocation::Serve { adopt_data, .. } => !*adopt_data,
+        Invocation::Restore { .. }
+        | Invocation::Salvage(_)
+        | Invocation::InitDisk { .. }
+        | Invocation::Export(_)
+        | Invocation::Check { .. }
+        | Invocation::Version
+        | Invocation::Print(_)
+        | Invocation::UsageError(_) => false,
+    };
+    is_usual_start && env::var_os("SUDO_UID").is_none() && !io::stdin().is_terminal()
 }
 
 /// Fails if the user may not enter the directory of the system's node.
@@ -38,8 +62,10 @@ pub(super) fn check_system_access() -> Result<(), String> {
 fn find_user(invocation: &Invocation) -> Option<User> {
     match invocation {
         Invocation::Start(args) => find_user_of_dir(&args.dir),
-        Invocation::Quickstart(args) | Invocation::Join(args, _) => find_folder_user(&args.dir),
-        Invocation::Serve { config, .. } => find_node_user(read_dirs(config)),
+        Invocation::Quickstart(args) | Invocation::Join(args, _) => {
+            find_folder_user(&args.dir).or_else(|| find_system_user(&args.dir))
+        }
+        Invocation::Serve { config, .. } => find_user_of_config(config),
         // A restore may fill directories in which no node has run.
         Invocation::Restore { store, .. } | Invocation::Salvage(store) => match store {
             RestoreTarget::Quickstart(args) => find_user_of_dir(&args.dir)
@@ -50,10 +76,7 @@ fn find_user(invocation: &Invocation) -> Option<User> {
             }
         },
         Invocation::InitDisk { dir, .. } => User::find_owner(Path::new(dir)),
-        // It writes only to its target.
-        Invocation::Export(args) => {
-            User::find_owner(&mews_backup::Folder::locate_last_write(Path::new(&args.target))?)
-        }
+        Invocation::Export(args) => find_user_of_export(args),
         Invocation::Check { .. }
         | Invocation::Version
         | Invocation::Print(_)
@@ -62,7 +85,31 @@ fn find_user(invocation: &Invocation) -> Option<User> {
 }
 
 fn find_user_of_dir(dir: &str) -> Option<User> {
-    find_folder_user(dir).or_else(|| find_node_user(read_dirs(&folder::find_config(dir)?)))
+    find_folder_user(dir).or_else(|| find_user_of_config(&folder::find_config(dir)?))
+}
+
+fn find_user_of_config(config: &str) -> Option<User> {
+    let dirs = read_dirs(config);
+    find_node_user(&dirs).or_else(|| find_system_user(dirs.first()?))
+}
+
+/// A new node in the system's directory is that of its service.
+fn find_system_user(dir: &str) -> Option<User> {
+    if !Path::new(dir).starts_with(plan::SYSTEM_DIR) {
+        return None;
+    }
+    User::find_owner(Path::new(plan::SYSTEM_DIR))
+}
+
+/// The user of the target's last run, if that is the node's user. No other one could read the node's files.
+fn find_user_of_export(args: &ExportArgs) -> Option<User> {
+    let last_write = mews_backup::Folder::locate_last_write(Path::new(&args.target))?;
+    let writer = User::find_file_owner(&last_write)?;
+    let reader = match args.config.first() {
+        Some(config) => find_user_of_config(config)?,
+        None => find_user_of_dir(args.dir.first()?)?,
+    };
+    if writer.id() == reader.id() { Some(writer) } else { None }
 }
 
 /// The command itself reports a file that it cannot read.
