@@ -300,6 +300,10 @@ def check_package(form, lan):
     export = "mewsd export /tmp/rescue --at 0s"
     machine.run(f"mews meta snapshot; {export}; sudo chown -R me /tmp/rescue; {export}")
     form.stop(machine)
+    machine.run_refused("mkdir linked; cd linked; ln -s /mnt/unmounted mews-data; mewsd salvage", "./mews-data")
+    machine.write("/etc/mews/mews.toml", f'rpc_secret_file = "/run/credentials/secret"\n{config}')
+    machine.run("mewsd salvage --dir /var/lib/mews", expect="Salvaged")
+    machine.write("/etc/mews/mews.toml", config)
     check_starts_as_root(form, machine)
 
 

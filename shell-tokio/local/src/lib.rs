@@ -14,7 +14,8 @@ pub use user::{User, is_root};
 
 /// The directory of a command without `--dir`.
 pub fn find_default_dir() -> &'static str {
-    if !Path::new(plan::DEFAULT_DIR).exists() && Path::new(plan::SYSTEM_DIR).exists() {
+    // A link to a disk that is not mounted still means the node of this folder.
+    if fs::symlink_metadata(plan::DEFAULT_DIR).is_err() && Path::new(plan::SYSTEM_DIR).exists() {
         plan::SYSTEM_DIR
     } else {
         plan::DEFAULT_DIR

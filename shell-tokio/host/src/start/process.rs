@@ -363,7 +363,14 @@ fn read_target(name: &str, store: RestoreTarget) -> Result<Setup, Exit> {
                 && mews_local::is_system_dir(&quickstart.dir)
                 && let Some(config) = folder::find_config(&quickstart.dir)
             {
-                return Ok(read_config(name, &config)?.setup);
+                let database = Path::new(&quickstart.dir).join(plan::META_DIR).join(plan::DATABASE);
+                match read_config(name, &config) {
+                    // The file may name secrets that only the running service has.
+                    Err(_) if database.exists() => {
+                        log::warn!("ignoring {config}; see `mewsd check` for its errors");
+                    }
+                    read => return Ok(read?.setup),
+                }
             }
             let base = Setup::from(*quickstart);
             let Some(path) = path else { return Ok(base) };
