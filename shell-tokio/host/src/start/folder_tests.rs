@@ -110,5 +110,6 @@ fn first_start_uses_an_empty_disk_that_is_mounted_in_its_folder() {
     let error = open_node(&home.setup()).map(drop).unwrap_err();
     assert!(error.contains("is not a Mews data directory"), "{error}");
     fs::remove_file(data.join("notes.txt")).unwrap();
+    super::data_dirs::init_disk(data.to_str().unwrap(), true).unwrap();
     store_a_block(&open_node(&home.setup()).unwrap().1);
 }

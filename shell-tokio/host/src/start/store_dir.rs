@@ -10,7 +10,7 @@ use std::{
 
 use mews_core::{
     admin::auth::Tokens,
-    block::files::BlockStore,
+    block::{dirs::MARKER_FILE, files::BlockStore},
     daemon::{
         bounds::ResourceLimits,
         identity::{self, KeyPair, NodeKey},
@@ -346,9 +346,10 @@ fn check_home_dir(home: &Path) -> Result<(), StartupError> {
         return Ok(());
     }
     let mut names = list_names(home)?;
-    // The mount point of a new disk.
+    // The mount point of a new disk, which `init-disk` may have marked.
     let data = home.join(plan::DATA_DIR);
-    if data.is_dir() && list_names(&data)?.iter().all(|name| plan::is_system_entry(name)) {
+    let is_blank = |name: &String| name == MARKER_FILE || plan::is_system_entry(name);
+    if data.is_dir() && list_names(&data)?.iter().all(is_blank) {
         names.retain(|name| name != plan::DATA_DIR);
     }
     plan::inspect_dir(&home.display().to_string(), &names).map(drop)
