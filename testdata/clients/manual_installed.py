@@ -234,6 +234,7 @@ class Story:
         home.mount_disk("/mnt/disk2", "root")
         self.form.show_disk(home, "/mnt/disk2")
         command = Page("cluster.md").take("disk add")
+        home.run_refused(command.replace("/mnt/disk2", "/run/media/unmounted"), "Mount the new disk")
         home.run(re.search(r"sudo install .*", home.run_refused(command, "may not write"))[0])
         for printed in re.findall(r"^  (.*)", home.run(command), re.M):
             home.run(printed)

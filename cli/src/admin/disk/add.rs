@@ -4,7 +4,7 @@ use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, ErrorKind, Write},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
 };
 
 use argh::{ArgsInfo, FromArgs};
@@ -54,14 +54,19 @@ pub(super) fn add_disk(client: &Client, args: &DiskAdd) -> Result<Output, Failur
     let node = node.ok_or_else(|| Failure::failed("the node does not report itself"))?;
     let local = find_local_node(client)?;
     let is_packaged = service::is_packaged(&local.config);
-    // Only the file of a package, or one outside the node's folder, may need root.
-    if local.dir.is_some_and(|dir| local.config.starts_with(dir)) {
+    // The node's user can write any path into its directory's record, so root opens only the file of a package.
+    if local.dir.is_some() && local.config != Path::new(plan::SYSTEM_CONFIG) {
         local.assume_user()?;
     }
     let old = read_config(&local.config)?;
     let path = to_absolute(&args.directory)?;
     let own_data = to_absolute(&Path::new(local.dir.unwrap_or(".")).join(plan::DATA_DIR))?;
-    let bytes = check_disk(&path, &own_data, &old, local.user, args.force)?;
+    let mut present = config::list_data_dirs(&old);
+    if present.is_empty() {
+        present.push(own_data.clone());
+    }
+    let bytes = check_disk(&path, &present, local.user, args.force)?;
+    check_dirs_in_use(node, &present, &local.config)?;
     let first = MeasuredDir { path: &own_data, bytes: measure_first_disk(node)? };
     let new = config::add_data_dir(&old, first, MeasuredDir { path: &path, bytes });
     let name = local.config.display();
@@ -72,16 +77,27 @@ pub(super) fn add_disk(client: &Client, args: &DiskAdd) -> Result<Output, Failur
         ))
     })?;
 
-    let cannot_write = |error| Failure::Failed(format!("cannot write {name}: {error}"));
+    let cannot_write = |error: io::Error| {
+        Failure::Failed(format!(
+            "cannot write {name}: {error}. If it belongs to root, use sudo, and name it with \
+             --config"
+        ))
+    };
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(plan::SECRET_MODE);
-    let file = options.open(&local.config).map_err(cannot_write)?;
+    let open = || options.open(&local.config).map_err(cannot_write);
+    // A new file follows the marker, so that an unwritable disk leaves none.
+    let opened = if local.config.exists() { Some(open()?) } else { None };
     if is_packaged {
         service::allow_writing(&path)?;
     }
     local.assume_user()?;
     write_marker(Path::new(&path))
         .map_err(|error| explain_disk_error(&path, local.user, &error))?;
+    let file = match opened {
+        Some(file) => file,
+        None => open()?,
+    };
     mews_local::write_in_place(&file, old.as_bytes(), new.as_bytes()).map_err(cannot_write)?;
 
     let page = Page::new().line(format!("Added {path} ({}) to {name}.", BinarySize(bytes)));
@@ -143,11 +159,42 @@ fn read_config(path: &Path) -> Result<String, Failure> {
 }
 
 fn to_absolute(path: &Path) -> Result<String, Failure> {
-    let absolute = std::path::absolute(path).map(|path| PathBuf::from_iter(path.components()));
+    let absolute = std::path::absolute(path).and_then(|path| resolve_parents(&path));
     match absolute.as_deref().map(Path::to_str) {
         Ok(Some(text)) if !text.contains(char::is_control) => Ok(text.to_owned()),
         Ok(_) | Err(_) => Err(Failure::Usage(format!("invalid directory {path:?}"))),
     }
+}
+
+/// With `..`, a path would depend on the working directory of this command, and systemd would ignore it.
+fn resolve_parents(path: &Path) -> io::Result<PathBuf> {
+    let mut resolved = PathBuf::new();
+    for part in path.components() {
+        resolved.push(part);
+        if part == Component::ParentDir {
+            resolved = fs::canonicalize(&resolved)?;
+        }
+    }
+    Ok(resolved)
+}
+
+/// Refuses a file that lacks a directory of the running node, because the restart would lose that disk. The file may have
+/// been edited or deleted, or the node may see other paths, as in a container.
+fn check_dirs_in_use(node: &NodeResp, listed: &[String], config: &Path) -> Result<(), Failure> {
+    let resolve = |dir: &str| fs::canonicalize(dir).unwrap_or_else(|_| PathBuf::from(dir));
+    for disk in node.disks.iter().filter(|disk| disk.kind == "data") {
+        let is_listed = listed.iter().any(|dir| resolve(dir) == resolve(&disk.path));
+        // A relative path begins at the daemon's working directory, which is unknown here.
+        if !is_listed && Path::new(&disk.path).is_absolute() {
+            return Err(Failure::Failed(format!(
+                "the node uses {}, but would not with {}. Correct that file, or restart the node \
+                 first. For a container, run this command in it",
+                disk.path,
+                config.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn measure_first_disk(node: &NodeResp) -> Result<u64, Failure> {
@@ -160,16 +207,11 @@ fn measure_first_disk(node: &NodeResp) -> Result<u64, Failure> {
 /// Refuses a directory with which the node would not start, or gain no space. Returns the size of its file system.
 fn check_disk(
     path: &str,
-    own_data: &str,
-    config: &str,
+    present: &[String],
     user: Option<User>,
     force: bool,
 ) -> Result<u64, Failure> {
     let failed = |error| explain_disk_error(path, user, &error);
-    let mut present = config::list_data_dirs(config);
-    if present.is_empty() {
-        present.push(own_data.to_owned());
-    }
     if present.iter().any(|dir| Path::new(path).starts_with(dir)) {
         return Err(Failure::Failed(format!(
             "the node has {path} already. If `mews disk list` lacks it, restart the node"
@@ -177,8 +219,15 @@ fn check_disk(
     }
     let existing = Path::new(path).ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("/"));
     let found = fs::metadata(existing).map_err(failed)?;
-    // In a container, `/etc/hosts` is on the system disk of the host.
-    let mut others = present.iter().map(String::as_str).chain(["/", "/etc/hosts"]);
+    let real = fs::canonicalize(existing).map_err(failed)?;
+    if let Some(used) = real.ancestors().find(|dir| dir.join(plan::OWNER_FILE).exists()) {
+        return Err(Failure::Failed(format!(
+            "{} has the files of a node. Name a directory outside it",
+            used.display()
+        )));
+    }
+    // Desktops mount disks below `/run`, which is in memory. In a container, `/etc/hosts` is on the system disk of the host.
+    let mut others = present.iter().map(String::as_str).chain(["/", "/run", "/etc/hosts"]);
     if !force && others.any(|other| fs::metadata(other).is_ok_and(|it| it.dev() == found.dev())) {
         return Err(Failure::Failed(format!(
             "{path} is on the system disk, or on one that the node has already. Mount the new \

@@ -33,13 +33,22 @@ pub fn add_data_dir(text: &str, first: MeasuredDir<'_>, new: MeasuredDir<'_>) ->
         only.capacity = round_capacity(first.bytes);
     }
     dirs.push(new.to_data_dir());
-    let lines: Option<String> = dirs.iter().map(format_line).collect();
-    let list = format!("[\n{}]", lines?);
-    let changed = match place {
+    let lines = dirs.iter().map(format_line).collect::<Option<Vec<String>>>()?;
+    let value = place.clone().map_or("", |place| &text[place]);
+    let mut lists = Vec::new();
+    // A list with comments is continued, so that they stay. Its last element may lack the comma.
+    if value.contains('#')
+        && let Some(open) = value.strip_suffix(']')
+    {
+        let line = lines.last()?;
+        lists.extend(["", "  ,\n"].map(|comma| format!("{open}{comma}{line}]")));
+    }
+    lists.push(format!("[\n{}]", lines.concat()));
+    let mut texts = lists.into_iter().map(|list| match &place {
         Some(place) => format!("{}{list}{}", &text[..place.start], &text[place.end..]),
         None => format!("data_dir = {list}\n{text}"),
-    };
-    if read_dirs(&changed)? == dirs { Some(changed) } else { None }
+    });
+    texts.find(|changed| read_dirs(changed).as_ref() == Some(&dirs))
 }
 
 fn read_dirs(text: &str) -> Option<Vec<DataDir>> {
@@ -105,6 +114,14 @@ mod tests {
             (
                 "data_dir = [{ path = '/a', capacity = '2TiB' }, { path = '/b', read_only = true }]",
                 "data_dir = [\n  { path = \"/a\", capacity = \"2TiB\" },\n  { path = \"/b\", read_only = true },\nNEW",
+            ),
+            (
+                "data_dir = [\n{ path = '/a', capacity = '2T' }, # old\n]",
+                "data_dir = [\n{ path = '/a', capacity = '2T' }, # old\nNEW",
+            ),
+            (
+                "data_dir = [\n{ path = '/a', capacity = '2T' } # old\n]",
+                "data_dir = [\n{ path = '/a', capacity = '2T' } # old\n  ,\nNEW",
             ),
         ] {
             assert_eq!(add(before), Some(after.replace("NEW", new)));

@@ -1,6 +1,6 @@
 //! `mews disk add`.
 
-use std::fs;
+use std::{fs, os::unix::fs::symlink};
 
 use mews_core::daemon::plan;
 
@@ -30,4 +30,25 @@ fn disk_is_added_by_one_command_which_names_the_further_ones() {
     cli.run_ok(&Vec::from_iter(capacity.split(' ').chain(["--yes"])));
     cli.expect(&Vec::from_iter(rebalance.split(' ')), "complete");
     assert!(signed::get(&cli.daemon, "kept").body == body);
+}
+
+#[test]
+fn disk_is_refused_within_a_node_and_if_the_restart_would_lose_another() {
+    let mut cli = CliRunner::start(&programs::mewsd());
+    wait_until("the node reports its disks", || cli.run_ok(&["disk", "list"]).contains("iB"));
+    let disks = tempfile::tempdir().expect("a temporary directory");
+    let root = disks.path().canonicalize().expect("it exists");
+    let locate = |name: &str| format!("{}/{name}", root.display());
+    symlink(cli.daemon.dir(), locate("node")).expect("a link");
+    for nested in ["node/data/more", "node/meta/more"] {
+        cli.expect_err(&["disk", "add", &locate(nested), "--force"], 1, "has the files of a node");
+    }
+
+    fs::create_dir(locate("here")).expect("created");
+    let added = cli.json(&["disk", "add", &locate("here/../second"), "--force"]);
+    assert_eq!(added["path"], locate("second"));
+    cli.daemon.restart();
+    wait_until("the node has the disk", || cli.run_ok(&["disk", "list"]).contains("/second"));
+    fs::remove_file(cli.daemon.dir().join(plan::CONFIG_FILE)).expect("removed");
+    cli.expect_err(&["disk", "add", &locate("third"), "--force"], 1, "/second, but would not");
 }
