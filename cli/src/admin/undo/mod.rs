@@ -202,7 +202,8 @@ fn find_failure(client: &Client, plan: &Sums, work: Option<&Sums>) -> Option<Str
         missing.any(|node| node.role.as_ref().is_some_and(|role| role.capacity.is_some()))
     });
     if lacks_data {
-        return Some("the undo may be incomplete; repeat it when all nodes are up".to_owned());
+        let reason = "the undo may be incomplete, because the snapshots of a node are missing";
+        return Some(format!("{reason}; if that node is down, repeat the undo when it is up"));
     }
     None
 }

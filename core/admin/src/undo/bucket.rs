@@ -3,11 +3,11 @@
 //! A deleted bucket comes back as a new one: private, and without permissions. The undo never changes the settings of any
 //! other bucket.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 
 use mews_admin_api::api::{self, BucketRecord, ErrorCode, Refusal, UndoRequest, UndoTargetState};
 use mews_base::{
-    id::BucketId,
+    id::{BucketId, Position},
     time::{Instant, Timestamp},
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
@@ -43,6 +43,20 @@ pub(super) struct UndoSource {
     pub id: BucketId,
     /// As a quorum has it, so no snapshot knows of further shards.
     pub row: BucketRow,
+}
+
+impl UndoSource {
+    /// The original shards, and those of a move. A key may have rows in both.
+    pub(super) fn list_shard_groups(&self) -> Vec<Range<u16>> {
+        let moved = self.row.reshard.as_ref().map(|reshard| reshard.new_shards());
+        std::iter::once(0..self.row.shards).chain(moved).collect()
+    }
+
+    /// The positions of all these shards.
+    pub(super) fn list_positions(&self) -> Vec<Position> {
+        let shards = self.list_shard_groups().into_iter().flatten();
+        shards.map(|shard| Position::of_shard(self.id, shard)).collect()
+    }
 }
 
 /// The bucket that gets the objects.

@@ -29,7 +29,7 @@ use mews_store::{
     table::{self, access::BucketRow, key},
 };
 
-use super::{bucket::UndoSource, snapshots::Offers};
+use super::{bucket::UndoSource, coverage::has_quorums, snapshots::Offers};
 use crate::error::AdminError;
 
 /// The rows of all lists of a page together: some megabytes.
@@ -61,7 +61,7 @@ struct ShardList {
 struct ListReader<'a> {
     cx: &'a Cx,
     bucket: BucketId,
-    /// The original shards, and those of a move. A key may have rows in both.
+    /// See [`UndoSource::list_shard_groups`].
     groups: Vec<Range<u16>>,
     query: ListQuery,
 }
@@ -73,14 +73,18 @@ pub(super) async fn read_keys(
     prefix: &[u8],
     after: Option<&[u8]>,
 ) -> Result<KeyPage, AdminError> {
-    let Offers { snapshots: offered, answered: mut complete_nodes, missing, .. } = offers;
+    let Offers { snapshots: offered, missing, .. } = offers;
     let reader = ListReader::new(cx, source, offered.len(), prefix, after);
-    let replicas = reader.list_replicas();
+    let positions = source.list_positions();
+    let replicas = list_replicas(cx.view(), &positions);
     let snapshot_reads = offered.iter().map(|snapshot| reader.read_snapshot(snapshot)).collect();
     let replica_reads = replicas.iter().map(|node| reader.read_replica(*node)).collect();
     let (of_snapshots, of_replicas) =
         flow::join(join_all(snapshot_reads), join_all(replica_reads)).await;
 
+    // The replicas whose snapshots have all answered, or can never answer.
+    let mut complete_nodes = replicas.clone();
+    complete_nodes.retain(|node| !missing.contains_key(&node.to_string()));
     let mut missing_nodes = missing;
     let mut snapshots = Vec::new();
     let mut lists = Vec::new();
@@ -93,7 +97,7 @@ pub(super) async fn read_keys(
             }
             Err(error) => {
                 if error.is_temporary() {
-                    complete_nodes.remove(&snapshot.node);
+                    complete_nodes.retain(|node| *node != snapshot.node);
                 }
                 missing_nodes
                     .insert(snapshot.node.to_string(), describe_failure(&snapshot, &error));
@@ -110,9 +114,22 @@ pub(super) async fn read_keys(
             Err(error) => log::debug!("an undo cannot list the objects of node {node}: {error}"),
         }
     }
-    reader.check_coverage(&present_nodes, &complete_nodes)?;
+    if !has_quorums(&cx.view().ring, &positions, &present_nodes) {
+        return Err(PeerError::Unreachable.into());
+    }
+    // Otherwise a timeout would choose an older version, which a repeated undo takes for a later write.
+    if !has_quorums(&cx.view().ring, &positions, &complete_nodes) {
+        let message = "the snapshots with a part of this bucket have not answered; see `mews \
+                       status`, then retry";
+        return Err(AdminError::unavailable(message));
+    }
     let (records, last_key) = merge_lists(lists)?;
     Ok(KeyPage { records, last_key, snapshots, missing_nodes })
+}
+
+fn list_replicas(view: &View, positions: &[Position]) -> Vec<NodeId> {
+    let nodes = positions.iter().flat_map(|position| view.ring.replicas(*position).nodes);
+    nodes.copied().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn describe_failure(snapshot: &SnapshotSource, error: &PeerError) -> String {
@@ -149,8 +166,7 @@ impl<'a> ListReader<'a> {
         prefix: &[u8],
         after: Option<&[u8]>,
     ) -> Self {
-        let moved = source.row.reshard.as_ref().map(|reshard| reshard.new_shards());
-        let groups: Vec<_> = std::iter::once(0..source.row.shards).chain(moved).collect();
+        let groups = source.list_shard_groups();
         let sources = snapshot_count + cx.view().ring.storage_nodes();
         let limit = choose_limit(cx.view(), sources * groups.len());
         let query = ListQuery {
@@ -160,16 +176,6 @@ impl<'a> ListReader<'a> {
             ..ListKind::Objects.first_page(source.id, limit)
         };
         Self { cx, bucket: source.id, groups, query }
-    }
-
-    fn list_positions(&self) -> impl Iterator<Item = Position> {
-        self.groups.iter().cloned().flatten().map(|shard| Position::of_shard(self.bucket, shard))
-    }
-
-    fn list_replicas(&self) -> Vec<NodeId> {
-        let ring = &self.cx.view().ring;
-        let nodes = self.list_positions().flat_map(|position| ring.replicas(position).nodes);
-        nodes.copied().collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     fn build_read(&self, shards: Vec<u16>) -> Read {
@@ -224,27 +230,6 @@ impl<'a> ListReader<'a> {
             lists.push(ShardList { shards: shards.clone(), listing });
         }
         Ok(lists)
-    }
-
-    /// Each shard needs a quorum of its present rows. It also needs all snapshots of one replica, or else a timeout would
-    /// silently choose an older version.
-    fn check_coverage(
-        &self,
-        present_nodes: &[NodeId],
-        complete_nodes: &BTreeSet<NodeId>,
-    ) -> Result<(), AdminError> {
-        for position in self.list_positions() {
-            let replicas = self.cx.view().ring.replicas(position);
-            if replicas.count_among(present_nodes) < replicas.sync_quorum().max(1) {
-                return Err(PeerError::Unreachable.into());
-            }
-            if !replicas.nodes.iter().any(|node| complete_nodes.contains(node)) {
-                let message = "the snapshots with a part of this bucket have not answered; see \
-                     `mews status`, then retry";
-                return Err(AdminError::unavailable(message));
-            }
-        }
-        Ok(())
     }
 }
 

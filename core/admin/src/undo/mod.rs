@@ -4,6 +4,7 @@
 //! an interrupted undo can simply be repeated.
 
 mod bucket;
+mod coverage;
 mod cursor;
 mod listing;
 mod object;
@@ -52,9 +53,12 @@ async fn undo_page(
     let buckets = Box::pin(bucket::find_source_and_target(cx, request, since));
     let (buckets, offers) = flow::join(buckets, Box::pin(snapshots::list_offers(cx))).await;
     let (source, mut target) = buckets?;
+    let mut offers = offers?;
+    let ring = &cx.view().ring;
+    coverage::drop_superseded(ring, since, &mut offers.snapshots);
     let prefix = request.prefix.as_deref().unwrap_or_default().as_bytes();
-    let listed = listing::read_keys(cx, &source, offers?, prefix, cursor.after.as_deref());
-    let KeyPage { records, last_key, snapshots, missing_nodes } = Box::pin(listed).await?;
+    let listed = listing::read_keys(cx, &source, offers, prefix, cursor.after.as_deref());
+    let KeyPage { records, last_key, snapshots, mut missing_nodes } = Box::pin(listed).await?;
     let now = cx.now().wall;
     let rule =
         Rule { since, now, node: cx.view().node, bucket: &source.row, snapshots: &snapshots };
@@ -62,6 +66,10 @@ async fn undo_page(
     let Some(former) = rule.choose_snapshot(with_bucket) else {
         return Err(describe_lack_of_snapshots(missing_nodes.len()));
     };
+    for node in coverage::list_uncovered_nodes(ring, &source.list_positions(), &snapshots) {
+        let reason = "none of them has this bucket";
+        missing_nodes.entry(node.to_string()).or_insert_with(|| reason.to_owned());
+    }
 
     let mut former_bucket = None;
     if target.is_new() {

@@ -13,17 +13,14 @@ use mews_admin_api::{
     node_names::NodeNames,
 };
 use mews_base::id::NodeId;
-use mews_cluster::{
-    task::{Cx, Reason},
-    view::View,
-};
+use mews_cluster::task::{Cx, Reason};
 use mews_domain::undo::{rule::KeyRecord, source::SnapshotSource};
 use mews_store::table::{
     access::BucketRow,
     object::{ObjectRow, VersionSlot},
 };
 
-use super::{cursor::Cursor, page::PAGE_TIME, snapshots};
+use super::{coverage::list_needed_nodes, cursor::Cursor, page::PAGE_TIME, snapshots};
 use crate::{cluster, error::AdminError};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +64,7 @@ async fn wait_for_snapshots(
         let requested =
             offers.snapshots.iter().filter(|snapshot| is_requested(snapshot, baselines));
         let done: Vec<NodeId> = requested.map(|snapshot| snapshot.node).collect();
-        let needed = list_needed_nodes(cx.view(), &done);
+        let needed = list_needed_nodes(&cx.view().ring, &done);
         if needed.is_empty() {
             return Ok(true);
         }
@@ -80,18 +77,6 @@ async fn wait_for_snapshots(
         }
         cx.sleep(POLL_INTERVAL, Reason("the snapshots before an overwrite")).await;
     }
-}
-
-/// The nodes without a new snapshot, in the partitions where too few have one. A quorum has each acknowledged row and block.
-fn list_needed_nodes(view: &View, done: &[NodeId]) -> BTreeSet<NodeId> {
-    let mut needed = BTreeSet::new();
-    for (position, _) in view.ring.partitions() {
-        let replicas = view.ring.replicas(position);
-        if replicas.count_among(done) < replicas.sync_quorum() {
-            needed.extend(replicas.nodes.iter().filter(|node| !done.contains(node)));
-        }
-    }
-    needed
 }
 
 async fn describe_failure(cx: &Cx, nodes: &BTreeSet<NodeId>) -> AdminError {

@@ -37,7 +37,6 @@ pub(crate) async fn request_own_snapshot(
 pub(super) struct Offers {
     /// Without their rows of the bucket.
     pub snapshots: Vec<SnapshotSource>,
-    pub answered: BTreeSet<NodeId>,
     /// The nodes that are still making a requested snapshot.
     pub busy: BTreeSet<NodeId>,
     /// The reason for each node that has not answered, by its ID.
@@ -48,8 +47,7 @@ pub(super) struct Offers {
 pub(super) async fn list_offers(cx: &Cx) -> Result<Offers, AdminError> {
     let call = NodeCall::ListSnapshots(call::ListSnapshots);
     let (answers, missing) = ask_all::<LocalListSnapshotsResponse>(cx, call).await?;
-    let mut offers =
-        Offers { snapshots: Vec::new(), answered: BTreeSet::new(), busy: BTreeSet::new(), missing };
+    let mut offers = Offers { snapshots: Vec::new(), busy: BTreeSet::new(), missing };
     for (node, answer) in answers {
         let parsed: Option<Vec<_>> =
             answer.snapshots.iter().map(|snapshot| parse_snapshot(node, snapshot)).collect();
@@ -58,7 +56,6 @@ pub(super) async fn list_offers(cx: &Cx) -> Result<Offers, AdminError> {
             continue;
         };
         offers.snapshots.extend(parsed);
-        offers.answered.insert(node);
         if answer.is_requested {
             offers.busy.insert(node);
         }
