@@ -14,7 +14,7 @@ use mews_cluster::{
     flow::{self, BoxFuture},
     quorum,
     task::Cx,
-    view::{SlowRates, View},
+    view::View,
 };
 use mews_daemon::snapshots::format_name;
 use mews_domain::{
@@ -38,8 +38,8 @@ const PAGE_ROWS: usize = 16_384;
 /// The rows of one list. The greatest is that of a listing of S3.
 const LIST_ROWS: (usize, usize) = (32, 1000);
 
-/// The most if a line is slow. At 1 Mbit/s, the lists of one node must arrive within the timeout of a call.
-const SLOW_LINE_LIST_ROWS: usize = 128;
+/// The bytes per second that a line needs for each row of a page. Rows of 300 bytes then arrive within three seconds.
+const RATE_PER_ROW: u64 = 100;
 
 pub(super) struct KeyPage {
     /// In the order of their keys.
@@ -151,11 +151,13 @@ async fn join_all<T>(futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
     outputs
 }
 
-fn choose_limit(view: &View, lists: usize) -> usize {
+/// The rows of each list. `slowest_rate` is that of the slowest incoming line, in bytes per second. Each page costs several
+/// round trips, so distance alone must not shorten it.
+fn choose_limit(slowest_rate: Option<u64>, lists: usize) -> usize {
     let (least, most) = LIST_ROWS;
-    let is_any_slow = view.peers.values().any(|peer| peer.slow_rates != SlowRates::default());
-    let most = if is_any_slow { SLOW_LINE_LIST_ROWS } else { most };
-    (PAGE_ROWS / lists.max(1)).clamp(least, most)
+    let carried = slowest_rate.and_then(|rate| usize::try_from(rate / RATE_PER_ROW).ok());
+    let page_rows = carried.map_or(PAGE_ROWS, |rows| rows.min(PAGE_ROWS));
+    (page_rows / lists.max(1)).clamp(least, most)
 }
 
 impl<'a> ListReader<'a> {
@@ -168,7 +170,8 @@ impl<'a> ListReader<'a> {
     ) -> Self {
         let groups = source.list_shard_groups();
         let sources = snapshot_count + cx.view().ring.storage_nodes();
-        let limit = choose_limit(cx.view(), sources * groups.len());
+        let rates = cx.view().peers.values().filter_map(|peer| peer.slow_rates.incoming);
+        let limit = choose_limit(rates.min(), sources * groups.len());
         let query = ListQuery {
             prefix: prefix.to_vec(),
             from: after.map_or(ListStart::Start, |key| ListStart::After(key.to_vec())),
@@ -254,4 +257,18 @@ fn merge_lists(
     }
     let to_record = |(key, sightings)| KeyRecord { key, sightings, purges: Vec::new() };
     Ok((sightings.into_iter().map(to_record).collect(), last_key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_lists_or_a_narrow_line_shorten_a_page() {
+        // The rate that is assumed for a distant node without a measurement.
+        assert_eq!(choose_limit(Some(2_500_000), 12), 1000);
+        assert_eq!(choose_limit(Some(125_000), 12), 104);
+        assert_eq!(choose_limit(None, 128), 128);
+        assert_eq!(choose_limit(Some(1), 12), 32);
+    }
 }
