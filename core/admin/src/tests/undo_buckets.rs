@@ -1,7 +1,9 @@
 //! The targets of an undo, and who can read what comes back.
 
+use std::{cell::Cell, rc::Rc};
+
 use mews_admin_api::api::{OmissionReason, UndoTargetState};
-use mews_core::testing::{KEY_ID, Req};
+use mews_core::testing::{KEY_ID, Req, cluster::Delivery};
 
 use super::{
     undo::{HOUR, Store, build_body, omit_one},
@@ -90,6 +92,26 @@ fn an_existing_target_needs_the_confirmation_of_access_and_loses_nothing() {
     let options = json!({ "to": "other", "allowAccess": true, "overwrite": true });
     assert_eq!(store.undo(options), (1, occupied));
     assert_eq!(store.get("/other/taken"), Some(b"present".to_vec()));
+}
+
+#[test]
+fn the_keys_that_another_target_lacks_need_no_read_each() {
+    let mut store = Store::new(3);
+    let keys: Vec<String> = (0..100).map(|number| format!("key-{number}")).collect();
+    keys.iter().for_each(|key| store.put(key, "deleted"));
+    store.prepare_accident();
+    keys.iter().for_each(|key| store.delete(key));
+    store.send_ok(Req::put("/other", ""));
+    store.send_ok(Req::put("/other/key-99", "present"));
+    let calls = Rc::new(Cell::new(0_usize));
+    let counter = Rc::clone(&calls);
+    store.cluster.set_network(move |_| {
+        counter.set(counter.get() + 1);
+        Delivery::Answered
+    });
+    let plan = store.run_page(json!({ "to": "other", "allowAccess": true, "dryRun": true }));
+    assert_eq!((plan.deleted.objects, plan.omitted.len()), (99, 1));
+    assert!(calls.get() < 50, "{} calls", calls.get());
 }
 
 #[test]

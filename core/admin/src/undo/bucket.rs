@@ -18,12 +18,13 @@ use mews_domain::{
         create::{CreateOutcome, NewBucket, NewSettings, create_bucket},
         name,
     },
+    index::{self, ListKind},
     pager::{PAGE_ROWS, RowPage},
     undo::source::SnapshotSource,
 };
 use mews_s3::undo::UndoWriter;
 use mews_store::{
-    Answer, Read, Rows,
+    Answer, ListQuery, ListStart, Read, Rows,
     table::{
         self,
         access::{AccessKeyRow, BucketRow, Lww, SettingRow, is_internal_alias},
@@ -226,6 +227,26 @@ impl UndoTarget {
     /// `None` in the dry run for a bucket that does not exist yet.
     pub(super) fn create_writer(&self, cx: &Cx) -> Option<UndoWriter> {
         Some(UndoWriter::new(cx, self.id?, &self.name, self.row.clone(), self.read_at))
+    }
+
+    /// The first key after `after` that another bucket than the source has. Earlier keys need no read of their own.
+    pub(super) async fn find_first_key(
+        &self,
+        cx: &Cx,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, PeerError> {
+        let Some(id) = self.id else { return Ok(None) };
+        if self.is_source() {
+            return Ok(None);
+        }
+        let query = ListQuery {
+            prefix: prefix.to_vec(),
+            from: after.map_or(ListStart::Start, |key| ListStart::After(key.to_vec())),
+            ..ListKind::Objects.first_page(id, 1)
+        };
+        let listing = index::list_page(cx, &self.row, ListKind::Objects, query).await?;
+        Ok(listing.entries.first().map(|entry| entry.key().to_vec()))
     }
 
     /// Lets a dry run judge by the settings that the new bucket will have.

@@ -57,8 +57,12 @@ async fn undo_page(
     let ring = &cx.view().ring;
     coverage::drop_superseded(ring, since, &mut offers.snapshots);
     let prefix = request.prefix.as_deref().unwrap_or_default().as_bytes();
-    let listed = listing::read_keys(cx, &source, offers, prefix, cursor.after.as_deref());
-    let KeyPage { records, last_key, snapshots, mut missing_nodes } = Box::pin(listed).await?;
+    let after = cursor.after.as_deref();
+    let listed = Box::pin(listing::read_keys(cx, &source, offers, prefix, after));
+    let first_target_key = Box::pin(target.find_first_key(cx, prefix, after));
+    let (listed, first_target_key) = flow::join(listed, first_target_key).await;
+    let first_target_key = first_target_key?;
+    let KeyPage { records, last_key, snapshots, mut missing_nodes } = listed?;
     let now = cx.now().wall;
     let rule =
         Rule { since, now, node: cx.view().node, bucket: &source.row, snapshots: &snapshots };
@@ -112,6 +116,7 @@ async fn undo_page(
         rule,
         source: source.id,
         target: &target,
+        first_target_key,
         writer,
     };
     let next = Box::pin(page::undo_keys(&undo, records, last_key, &mut page)).await?;

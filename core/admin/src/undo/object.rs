@@ -32,6 +32,8 @@ pub(super) struct ObjectUndo<'a> {
     pub rule: Rule<'a>,
     pub source: BucketId,
     pub target: &'a UndoTarget,
+    /// See [`UndoTarget::find_first_key`]. The condition of a write still finds a key that has arrived since.
+    pub first_target_key: Option<Vec<u8>>,
     /// `None` in the dry run for a bucket that does not exist yet.
     pub writer: Option<UndoWriter>,
 }
@@ -102,7 +104,7 @@ impl ObjectUndo<'_> {
                 writer.wait_for_key(cx, key).await?;
             }
             let target = writer.bucket().target(key);
-            if !self.target.is_source() {
+            if self.first_target_key.as_deref().is_some_and(|first| first <= key) {
                 current = read_live_row(cx, &target).await?;
             }
             hidden_null = find_hidden_null(cx, &target, current.as_ref()).await?;
