@@ -304,9 +304,28 @@ fn without_a_new_snapshot_nothing_is_overwritten() {
     store.cluster.hosts[0].view_mut().config.tuning.daily_snapshot = false;
     assert_eq!(store.call_undo(json!({ "overwrite": true })).error(), "409 InvalidBucketState");
 
-    let forged = hex::encode(json!({ "overwrites_before": u64::MAX / 2 }).to_string());
+    let forged = hex::encode(json!({ "overwrites_before": store.cluster.now.wall.0 }).to_string());
     let omitted = omit_one("key", OmissionReason::Changed);
     assert_eq!(store.undo(json!({ "overwrite": true, "cursor": forged })), (0, omitted));
+    assert!(store.get("/bucket/key") == Some(build_body(2, 3000)));
+}
+
+#[test]
+fn a_slower_clock_overwrites_nothing_that_the_reversal_would_miss() {
+    let mut store = overwrite_object();
+    store.cluster.skew[0] = 60_000;
+    let waiting = store.run_page(json!({ "overwrite": true }));
+    store.take_snapshots();
+    let prepared = store.run_page(json!({ "overwrite": true, "cursor": waiting.next }));
+    let options = json!({ "overwrite": true, "cursor": prepared.next });
+    store.cluster.skew[0] = 0;
+    store.cluster.elapse(Duration::from_secs(1));
+    assert_eq!(store.call_undo(options.clone()).status, 503);
+
+    store.cluster.elapse(HOUR);
+    assert_eq!(store.undo(options), (1, Vec::new()));
+    store.since = prepared.time;
+    assert_eq!(store.undo(json!({ "overwrite": true })), (1, Vec::new()));
     assert!(store.get("/bucket/key") == Some(build_body(2, 3000)));
 }
 

@@ -108,6 +108,7 @@ async fn undo_page(
         return Ok(page);
     }
 
+    overwrite::check_clock(&cursor, now)?;
     let writer = target.create_writer(cx);
     let undo = ObjectUndo {
         cx,

@@ -12,7 +12,7 @@ use mews_admin_api::{
     api::{ErrorCode, Refusal},
     node_names::NodeNames,
 };
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::task::{Cx, Reason};
 use mews_domain::undo::{rule::KeyRecord, source::SnapshotSource};
 use mews_store::table::{
@@ -43,6 +43,16 @@ pub(super) async fn prepare(
         }
     }
     Ok(Cursor { overwrites_before: Some(cx.now().wall), ..cursor })
+}
+
+/// Behind a load balancer, a page may reach a node with a slower clock. The reversal would take its writes for earlier ones.
+pub(super) fn check_clock(cursor: &Cursor, now: Timestamp) -> Result<(), AdminError> {
+    if cursor.overwrites_before.is_some_and(|time| now < time) {
+        let message = "this node's clock is behind the one that has begun the undo; retry, or \
+                       repeat the undo at one node";
+        return Err(AdminError::unavailable(message));
+    }
+    Ok(())
 }
 
 fn keeps_replaced_versions(bucket: &BucketRow) -> bool {
