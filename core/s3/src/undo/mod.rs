@@ -9,7 +9,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use mews_base::{
     id::{BucketId, VersionId},
-    time::Instant,
+    time::{Instant, Stamp},
 };
 use mews_cluster::{flow::BoxFuture, task::Cx};
 use mews_domain::{
@@ -119,11 +119,19 @@ impl UndoWriter {
         restoration: Restoration<'a>,
     ) -> BoxFuture<'a, RestoreOutcome> {
         Box::pin(async move {
-            let outcome = Box::pin(write_object(cx, &self.call, &restoration)).await;
+            let new_upload = cx.new_version_after(Stamp(0));
+            let shard = self.bucket().row.shard_of(restoration.key);
+            let outcome = Box::pin(write_object(cx, &self.call, &restoration, new_upload)).await;
             let has_failed = outcome.as_ref().is_err_and(|it| it.kind == OmissionKind::Unavailable);
             let refreshed = Box::pin(self.refresh_row(cx, restoration.key, has_failed)).await;
             match (refreshed, outcome) {
-                (Ok(true), _) => RestoreOutcome::BucketChanged,
+                (Ok(true), _) => {
+                    if matches!(restoration.candidate.sighting.row.content, Content::Parts(..)) {
+                        let key = restoration.key;
+                        Box::pin(self.abandon_moved_upload(cx, key, shard, new_upload)).await;
+                    }
+                    RestoreOutcome::BucketChanged
+                }
                 (Ok(false), Ok(outcome)) => outcome,
                 (_, Err(omission)) | (Err(omission), _) => RestoreOutcome::Omitted(omission),
             }
@@ -155,16 +163,27 @@ impl UndoWriter {
         Ok(false)
     }
 
+    /// Resharding copies an open upload. If the undo has ended it in `old_shard` only afterwards, the copy is still open.
+    async fn abandon_moved_upload(&mut self, cx: &Cx, key: &[u8], old_shard: u16, id: VersionId) {
+        if let Err(Omission { message, .. }) = self.wait_for_key(cx, key).await {
+            log::warn!("cannot abort upload {id} of an undo: {message}");
+        } else if self.bucket().row.shard_of(key) != old_shard {
+            self.abandon_upload(cx, key, id).await;
+        }
+    }
+
     /// Aborts an upload that an undo has left unfinished. Leaves any other one alone.
     pub async fn abandon_upload(&self, cx: &Cx, key: &[u8], id: VersionId) {
         Box::pin(parts::abandon_upload(cx, self.bucket().target(key), id)).await;
     }
 }
 
+/// An object with parts gets an upload with the ID `new_upload`, unless it continues an earlier one.
 async fn write_object(
     cx: &Cx,
     call: &S3Call,
     restoration: &Restoration<'_>,
+    new_upload: VersionId,
 ) -> Result<RestoreOutcome, Omission> {
     let Restoration { key, candidate, reader, .. } = restoration;
     let target = lock::target_with_lock(cx, call, call.bucket().target(key), None).await?;
@@ -193,7 +212,8 @@ async fn write_object(
             report.result
         }
         Content::Parts(meta, manifest) => {
-            let upload = parts::upload_again(cx, call, &target, restoration, (meta, manifest));
+            let upload =
+                parts::upload_again(cx, call, &target, restoration, (meta, manifest), new_upload);
             match Box::pin(upload).await? {
                 parts::UploadEnd::Unfinished(id) => return Ok(RestoreOutcome::Unfinished(id)),
                 parts::UploadEnd::Written(result) => result,

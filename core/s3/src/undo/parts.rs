@@ -52,9 +52,11 @@ pub(super) async fn upload_again(
     target: &Target,
     restoration: &Restoration<'_>,
     (meta, manifest): (&Meta, &ManifestRef),
+    new_id: VersionId,
 ) -> Result<UploadEnd, Omission> {
     let mut parts = restoration.reader.read_parts(meta, manifest).await?;
-    let (upload, mut stored) = open_upload(cx, call, target, meta, restoration.upload).await?;
+    let (upload, mut stored) =
+        open_upload(cx, call, target, meta, restoration.upload, new_id).await?;
     match copy_parts(&upload, restoration, &parts, &mut stored).await {
         Ok(true) => {}
         Ok(false) => return Ok(UploadEnd::Unfinished(upload.id)),
@@ -82,6 +84,7 @@ async fn open_upload(
     target: &Target,
     meta: &Meta,
     earlier: Option<VersionId>,
+    new_id: VersionId,
 ) -> Result<(Upload, StoredParts), S3Error> {
     // Without tags and ACL: a client that completes the upload must not publish the object.
     let row = UploadRow::Open(UploadOptions {
@@ -99,7 +102,7 @@ async fn open_upload(
         abandon_upload(cx, target.clone(), id).await;
     }
     admit_object(cx, call, target, meta.size, 0).await?;
-    let upload = Upload { target: target.clone(), id: cx.new_version_after(Stamp(0)) };
+    let upload = Upload { target: target.clone(), id: new_id };
     let guard = call.bucket().exists_guard(cx.view(), target.position);
     let batch = Batch::new(cx.now().wall, vec![upload.merge_op(&row)]).with_guard(guard);
     match quorum::write(cx, target.position, batch).await? {
