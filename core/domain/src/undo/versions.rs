@@ -41,8 +41,11 @@ pub async fn add_versions(
         let id = key::split_version(&row_key).and_then(|(_, id)| id);
         let is_earlier = rule.is_before(record, &row);
         if row.content == Content::Deleted {
-            if is_earlier {
-                record.purges.push((id.map_or(Version::Null, Version::Id), row));
+            let version = id.map_or(Version::Null, Version::Id);
+            // A key may have millions of these tombstones.
+            let is_sighted = record.sightings.iter().any(|it| Version::of(&it.row) == version);
+            if is_earlier && is_sighted {
+                record.purges.push((version, row));
             }
             continue;
         }
