@@ -15,7 +15,7 @@ const OMISSIONS_SHOWN = 100;
 /** How often a page is repeated after a 503, at intervals of a second. */
 const RETRIES_MAX = 30;
 
-const COUNTERS = ["publicAcls", "exposed", "expired", "outdated", "deletedEarlier"];
+const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "deletedEarlier"];
 
 /** Resolves with the time since which the console can undo deletions, or with null. A token may lack the status. */
 export async function loadReach(options) {
@@ -142,13 +142,15 @@ function describePlan(plan, { since, overwrite }) {
     overwritten.objects > 0 && `Overwritten since then: ${formatAmount(overwritten)}. ${fate}`,
     target.state === "new" && `The bucket ${target.name} is created for them: private, and without permissions.`,
     target.state === "other" && `They go into the bucket ${target.name}. Nothing is replaced there.`,
-    plan.tooNew > 0 && `In no snapshot: ${count(plan.tooNew, "deleted object")}. They cannot come back.`,
+    plan.tooNew > 0 && `In no snapshot: ${count(plan.tooNew, "object")}. They cannot come back.`,
+    plan.written > 0 && `Written since then, with no earlier contents in a snapshot: ${count(plan.written, "object")}. They stay. If one has replaced an object that was newer than a day, that is lost.`,
     plan.outdated > 0 && `Changed after that time, and then deleted: ${count(plan.outdated, "object")}. They come back as they were before. For their last contents, choose a later time.`,
     plan.deletedEarlier > 0 && `Deleted before that time: ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${time(plan.lastEarlierDeletion)}`}. For them, choose an earlier time.`,
     plan.expired > 0 && `Expired by a lifecycle rule: ${count(plan.expired, "object")}. They do not come back. If the rule is a mistake, remove it first.`,
     plan.publicAcls > 0 && `With a public ACL: ${count(plan.publicAcls, "object")}. They come back private, unless you allow the access below.`,
     plan.exposed > 0 && `Would get new readers: ${count(plan.exposed, "object")}. They do not come back, unless you allow the access below.`,
     ...Array.from(plan.publicSettings, (text) => `The reason: ${text}.`),
+    deleted.objects + (overwrite ? overwritten.objects : 0) > 0 && "An object that was changed after its last daily snapshot may come back with its earlier contents.",
     plan.isShortened && "A nearly full disk has shortened the undo, so some objects may have lost their data.",
     Date.parse(plan.oldestSnapshot) > Date.parse(since) && `The oldest snapshot is from ${time(plan.oldestSnapshot)}. Earlier deletions cannot be undone.`,
     plan.hasVersions && "Only the current version of each object comes back.",

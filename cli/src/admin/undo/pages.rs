@@ -41,6 +41,7 @@ pub(super) struct Sums {
     pub public_acls: u64,
     pub exposed: u64,
     pub expired: u64,
+    pub written: u64,
     pub outdated: u64,
     pub deleted_earlier: u64,
     pub last_earlier_deletion: Option<String>,
@@ -70,6 +71,7 @@ impl Sums {
         self.public_acls += page.public_acls;
         self.exposed += page.exposed;
         self.expired += page.expired;
+        self.written += page.written;
         self.outdated += page.outdated;
         self.deleted_earlier += page.deleted_earlier;
         // The times have one format, so their texts sort like them.

@@ -21,7 +21,11 @@ pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest) -> Page {
     Page::new()
         .lines(describe_changes(plan, request))
         .lines(describe_exceptions(plan))
-        .lines(describe_limits(plan, &request.since))
+        .lines(describe_limits(plan, request))
+}
+
+fn has_returning_objects(plan: &Sums, request: &UndoRequest) -> bool {
+    plan.deleted.objects > 0 || (request.overwrite && plan.overwritten.objects > 0)
 }
 
 /// The objects that come back, and their bucket.
@@ -43,8 +47,7 @@ fn describe_changes(plan: &Sums, request: &UndoRequest) -> Vec<String> {
         lines.push(format!("Overwritten since then: {}. {fate}", format_amount(plan.overwritten)));
     }
     let name = &plan.target.name;
-    let has_objects =
-        plan.deleted.objects > 0 || (request.overwrite && plan.overwritten.objects > 0);
+    let has_objects = has_returning_objects(plan, request);
     if has_objects && plan.target.state == UndoTargetState::Existing {
         lines.push(format!("They go into the bucket {name}. Nothing is replaced there."));
     }
@@ -62,10 +65,11 @@ fn describe_exceptions(plan: &Sums) -> Vec<String> {
     };
     let earlier = format!("{last_deletion}For them, use an earlier --since.");
     let exceptions = [
+        (plan.too_new, "In no snapshot", "They are listed above, and cannot come back."),
         (
-            plan.too_new,
-            "Deleted, but in no snapshot",
-            "They are listed above, and cannot come back.",
+            plan.written,
+            "Written since then, with no earlier contents in a snapshot",
+            "They stay. If one has replaced an object that was newer than a day, that is lost.",
         ),
         (
             plan.outdated,
@@ -95,8 +99,14 @@ fn describe_exceptions(plan: &Sums) -> Vec<String> {
     lines
 }
 
-fn describe_limits(plan: &Sums, since: &str) -> Vec<String> {
+fn describe_limits(plan: &Sums, request: &UndoRequest) -> Vec<String> {
+    let since = request.since.as_str();
     let mut lines = Vec::new();
+    if has_returning_objects(plan, request) {
+        let line = "An object that was changed after its last daily snapshot may come back with \
+                    its earlier contents.";
+        lines.push(line.to_owned());
+    }
     if plan.is_shortened {
         let line = "A nearly full disk has shortened the undo, so some objects may have lost their \
                     data.";
@@ -142,14 +152,16 @@ mod tests {
     }
 
     #[test]
-    fn plain_plan_is_one_line() {
+    fn plain_plan_has_the_objects_and_the_limit_of_snapshots() {
         let text = render_plan(&json!({
             "target": { "name": "photos", "id": "ab", "state": "same" },
             "deleted": { "objects": 2, "bytes": 2048 }, "oldestSnapshot": "2026-03-01T03:00:00.000Z",
         }));
         assert_eq!(
             text,
-            "Deleted since 2026-03-02T12:00:00Z: 2 objects, 2.0 KiB. They come back.\n"
+            "Deleted since 2026-03-02T12:00:00Z: 2 objects, 2.0 KiB. They come back.\n\
+             An object that was changed after its last daily snapshot may come back with its \
+             earlier contents.\n"
         );
     }
 
@@ -161,19 +173,21 @@ mod tests {
             "omitted": [{ "key": "k", "reason": "too-new" }], "outdated": 4, "deletedEarlier": 5,
             "lastEarlierDeletion": "2026-03-02T11:59:00.000Z", "expired": 6, "publicAcls": 7,
             "exposed": 8, "publicSettings": ["it is a website"], "isShortened": true,
-            "oldestSnapshot": "2026-03-03T03:00:00.000Z", "hasVersions": true,
+            "oldestSnapshot": "2026-03-03T03:00:00.000Z", "hasVersions": true, "written": 9,
         }));
         let parts = [
             "2 objects, 0 B. They come back.",
             "--overwrite brings back",
             "The bucket photos is created",
-            "in no snapshot: 1 object.",
+            "In no snapshot: 1 object.",
+            "in a snapshot: 9 objects. They stay. If one has replaced",
             "before their deletion: 4 objects",
             "5 objects. The last of these deletions was at 2026-03-02T11:59:00Z",
             "lifecycle rule: 6 objects",
             "public ACL: 7 objects",
             "new readers: 8 objects",
             "it is a website",
+            "its earlier contents",
             "nearly full disk",
             "oldest snapshot is from 2026-03-03T03:00:00Z",
             "current version",

@@ -59,6 +59,8 @@ pub struct UndoPage {
     pub exposed: u64,
     /// Objects that stay deleted, because a lifecycle rule is due for them.
     pub expired: u64,
+    /// Objects that were written since `since`, while no snapshot has an earlier object with their key. They stay. Each is new, or has replaced an object that cannot come back.
+    pub written: u64,
     /// Deleted objects that were also changed after `since`. They come back as they were before.
     pub outdated: u64,
     /// Objects that were deleted before `since`, and stay deleted.

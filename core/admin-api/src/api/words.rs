@@ -187,7 +187,7 @@ words! {
 
     /// Why an undo leaves an object out.
     OmissionReason {
-        /// No snapshot has the object.
+        /// No snapshot has the object that was deleted or replaced.
         TooNew = "too-new",
         /// The object would get new readers.
         Exposed = "exposed",

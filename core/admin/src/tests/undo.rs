@@ -268,6 +268,21 @@ fn an_overwritten_object_returns_only_on_request_and_a_second_undo_reverses_that
 }
 
 #[test]
+fn an_overwritten_object_in_no_snapshot_is_named_or_counted() {
+    let mut store = Store::new(1);
+    store.prepare_accident();
+    ["copied", "uploaded"].into_iter().for_each(|key| store.put(key, "young"));
+    store.mark_time();
+    store.put("uploaded", "junk");
+    let copy = Req::put("/bucket/copied", "").header("x-amz-copy-source", "/bucket/copied");
+    store.send_ok(copy.header("x-amz-metadata-directive", "REPLACE"));
+    assert_eq!(store.run_page(json!({ "dryRun": true })).written, 2);
+    let options = json!({ "dryRun": true, "overwrite": true });
+    assert_eq!(store.run_page(options.clone()).written, 1);
+    assert_eq!(store.undo(options), (0, omit_one("copied", OmissionReason::TooNew)));
+}
+
+#[test]
 fn only_a_write_that_the_new_snapshot_has_is_overwritten() {
     for is_in_snapshot in [true, false] {
         let mut store = overwrite_object();

@@ -149,6 +149,11 @@ impl Tally<'_> {
             Verdict::Overwritten { candidate, .. } => {
                 self.page.overwritten.add_object(candidate.meta().size);
             }
+            Verdict::Written { has_replaced: true } if undo.request.overwrite => {
+                let message = "it has replaced an object that is in no snapshot";
+                self.omit_key(&record.key, Omission::new(OmissionKind::TooNew, message));
+            }
+            Verdict::Written { .. } => self.page.written += 1,
             Verdict::DeletedEarlier(time) => {
                 self.page.deleted_earlier += 1;
                 self.last_earlier_deletion = self.last_earlier_deletion.max(time);

@@ -93,6 +93,11 @@ pub enum Verdict {
         candidate: Box<Candidate>,
         present: Box<ObjectRow>,
     },
+    /// It was written since the time, and no source has an earlier object. It is new, or has replaced one in no snapshot.
+    Written {
+        /// It is a copy of an earlier object onto itself. No other row tells that it has replaced an object.
+        has_replaced: bool,
+    },
     /// It was deleted before the time: then, if that is known.
     DeletedEarlier(Option<Timestamp>),
     Omitted(Omission),
@@ -132,7 +137,12 @@ impl Rule<'_> {
                 Some(then) => {
                     Verdict::Overwritten { candidate: choose(then), present: Box::new(present) }
                 }
-                None => Verdict::Unchanged,
+                None => {
+                    // A copy onto itself has the place of its source.
+                    let has_replaced = present.copy_source.is_some()
+                        && present.write_order().stamp().wall() < self.since;
+                    Verdict::Written { has_replaced }
+                }
             };
         }
 

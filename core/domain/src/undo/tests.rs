@@ -98,6 +98,8 @@ impl Case {
             Verdict::Overwritten { candidate, .. } => {
                 format!("overwritten {}", candidate.meta().etag)
             }
+            Verdict::Written { has_replaced: false } => "written".to_owned(),
+            Verdict::Written { has_replaced: true } => "replaced".to_owned(),
             Verdict::DeletedEarlier(time) => format!("earlier {:?}", time.map(|time| time.0)),
             Verdict::Omitted(omission) => format!("{:?}", omission.kind),
         }
@@ -121,12 +123,15 @@ fn each_key_gets_the_last_version_from_before_the_time() {
     let old = || (Snapshot(1), put_at(10));
     let undone = ObjectRow { version: to_version(70), ..put_at(10) };
     let damaged = ObjectRow::new(VersionId::default(), Content::Inline(Meta::default()));
+    let copy_of = |time| ObjectRow::self_copy(&put_at(time), to_version(70), put_at(70).content);
     let cases = [
         (vec![old(), (Replica, put_at(45))], "unchanged"),
         (vec![old(), (Replica, undone)], "unchanged"),
         (vec![old(), (Replica, put_at(60))], "overwritten 10"),
-        (vec![(Replica, put_at(60))], "unchanged"),
-        (vec![(Snapshot(1), delete_at(30)), (Replica, put_at(60))], "unchanged"),
+        (vec![(Replica, put_at(60))], "written"),
+        (vec![(Replica, copy_of(45))], "replaced"),
+        (vec![(Replica, copy_of(60))], "written"),
+        (vec![(Snapshot(1), delete_at(30)), (Replica, put_at(60))], "written"),
         (vec![old(), (Replica, delete_at(60))], "deleted 10"),
         (vec![old()], "deleted 10"),
         (vec![old(), (Snapshot(3), put_at(42))], "deleted 42"),
