@@ -177,15 +177,22 @@ function formatReversal(page, prefix) {
   return `mews undo ${quoteForShell(page.target.name)} --since ${page.time} --overwrite${prefix ? ` --prefix ${quoteForShell(prefix)}` : ""}`;
 }
 
-async function runWork(request, total, { signal, report }) {
+/** Adds its reversal to `reversals` before the first write. Each attempt has one, which covers only the objects that it replaces. */
+async function runWork(request, total, reversals, { signal, report }) {
   let reversal = null;
   const done = await sumPages(request, signal, ({ restored }, page) => {
     if (page.isWaiting) return report("Waiting for a snapshot, so that this undo can be reversed.");
-    if (request.overwrite && page.target.state === "same") reversal ??= formatReversal(page, request.prefix);
+    if (request.overwrite && page.target.state === "same" && !reversal) {
+      reversal = formatReversal(page, request.prefix);
+      reversals.push(reversal);
+    }
     report(`${number(restored.objects)} of ${count(total, "object")}.${reversal ? ` To reverse this: ${reversal}` : ""}`);
   });
-  return { ...done, reversal };
+  return { ...done, total };
 }
+
+/** The latest attempt is reversed first. */
+const describeReversals = (reversals) => reversals.map((command) => h("p", {}, "To reverse this: ", h("code", {}, command))).reverse();
 
 function describeFormerBucket({ target, formerBucket }) {
   if (target.state !== "new") return [];
@@ -196,12 +203,14 @@ function describeFormerBucket({ target, formerBucket }) {
   ].filter(Boolean);
 }
 
-async function showResult(plan, done) {
+async function showResult(plan, done, reversals) {
+  const isShort = done.omittedObjects === 0 && done.restored.objects < done.total;
   const title = `${count(done.restored.objects, "object is", "objects are")} back.`;
   const body = [
+    isShort && h("p", { class: "warning" }, `The plan had ${count(done.total, "object")}. An earlier attempt or a client has written the others, or their snapshot has expired.`),
     ...await describeGaps(done),
     ...describeFormerBucket(plan),
-    done.reversal && h("p", {}, "To reverse this: ", h("code", {}, done.reversal)),
+    ...describeReversals(reversals),
   ].filter(Boolean);
   if (body.length === 0) return toast(title);
   await dialog({ title, body, cancel: "Close", isWide: true });
@@ -223,6 +232,7 @@ export async function undoDeletions(bucketId, name, deletions) {
   const access = checkbox("Allow this access: keep public ACLs, and bring back the objects that get new readers", "allowAccess", false);
   if (plan.publicAcls + plan.exposed > 0) details.push(access);
   let hasBegun = false;
+  const reversals = [];
   const work = (progress) => {
     const allowAccess = access.querySelector("input").checked;
     const exposed = allowAccess ? plan.exposed : 0;
@@ -230,9 +240,10 @@ export async function undoDeletions(bucketId, name, deletions) {
     hasBegun = true;
     // Each request with `overwrite` costs a snapshot.
     const overwrite = request.overwrite && plan.overwritten.objects + exposed > 0;
-    return runWork({ ...request, overwrite, allowAccess }, planned + exposed, progress);
+    return runWork({ ...request, overwrite, allowAccess }, planned + exposed, reversals, progress);
   };
   const done = await confirmWork({ title, details, action: "Bring them back", work });
-  if (done) await showResult(plan, done);
+  if (done) await showResult(plan, done, reversals);
+  else if (reversals.length > 0) await dialog({ title: "The undo was interrupted", body: describeReversals(reversals), cancel: "Close", isWide: true });
   return hasBegun;
 }

@@ -53,8 +53,9 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
     printer.print(&warn_of_missing_nodes(client, &plan, &Sums::default()))?;
 
     let mut work = None;
+    let mut total = 0;
     if !args.dry_run {
-        let total = prepare_work(&mut request, &plan);
+        total = prepare_work(&mut request, &plan);
         if total == 0 {
             printer.print(&Page::new().line("There is nothing to bring back."))?;
         } else {
@@ -81,7 +82,9 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
             )?;
         }
     }
-    let failure = find_failure(client, &plan, work.as_ref());
+    let last = work.as_ref().unwrap_or(&plan);
+    let failure =
+        find_missing_objects(last, total).or_else(|| find_missing_nodes(client, &plan, last));
     let json = json!({ "since": request.since, "plan": plan, "work": work });
     Ok(Output::with_page(json, Page::new()).with_failure(failure))
 }
@@ -184,13 +187,25 @@ fn warn_of_missing_nodes(client: &Client, sums: &Sums, known: &Sums) -> Page {
     })
 }
 
-/// The reason for an exit code of 1.
-fn find_failure(client: &Client, plan: &Sums, work: Option<&Sums>) -> Option<String> {
-    let last = work.unwrap_or(plan);
+/// A reason for an exit code of 1. `last` has the sums of the work, or else of the plan. `total` objects should be back.
+fn find_missing_objects(last: &Sums, total: u64) -> Option<String> {
     if last.omitted_objects > 0 {
         let objects = format_count(last.omitted_objects, "object is", "objects are");
         return Some(format!("{objects} left out; the lines with `!` say why"));
     }
+    // A snapshot may have expired since the plan. After a day, no tombstone names its objects.
+    if last.restored.objects < total {
+        return Some(format!(
+            "only {} of the {total} objects of the plan are back. Clients have written the others \
+             since, or their snapshot has expired; --dry-run shows what is left to do",
+            last.restored.objects
+        ));
+    }
+    None
+}
+
+/// A reason for an exit code of 1, if a node with data is missing in the plan or in the work.
+fn find_missing_nodes(client: &Client, plan: &Sums, last: &Sums) -> Option<String> {
     let is_missing =
         |id: &str| plan.missing_nodes.contains_key(id) || last.missing_nodes.contains_key(id);
     if plan.missing_nodes.is_empty() && last.missing_nodes.is_empty() {
@@ -233,6 +248,15 @@ mod tests {
             assert_eq!((total, request.overwrite), expected);
             assert!(!request.dry_run && request.bucket_id.as_deref() == Some("ab"));
         }
+    }
+
+    #[test]
+    fn work_fails_if_it_brings_back_less_than_the_plan() {
+        let mut work = Sums::default();
+        work.restored.objects = 5;
+        assert_eq!([4, 5].map(|total| find_missing_objects(&work, total)), [None, None]);
+        let failure = find_missing_objects(&work, 6).unwrap_or_default();
+        assert!(failure.starts_with("only 5 of the 6 objects"), "{failure}");
     }
 
     #[test]
