@@ -51,7 +51,7 @@ pub(super) struct Object {
 /// The state of a key before the accident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Age {
-    /// Its object is older than a day.
+    /// Its object is older than a day, or versioning keeps it.
     Old,
     /// It was written an hour before.
     Young,

@@ -20,7 +20,7 @@ use super::{
     meanwhile::Meanwhile,
     requests::describe_response,
     story::{BucketState, Story},
-    verdict::{Circumstances, is_loss_excused, judge_key},
+    verdict::{Circumstances, is_loss_excused, judge_key, judge_unnamed_keys},
 };
 use crate::{
     client::BUCKET,
@@ -45,6 +45,8 @@ pub(super) struct Report {
     /// The objects that the plan has announced as deleted.
     pub planned: u64,
     pub restored: u64,
+    /// The objects that the work has counted as written, with no earlier contents in a snapshot.
+    pub written: u64,
 }
 
 impl Report {
@@ -160,7 +162,9 @@ impl Story<'_> {
             report.add_page(&page);
             if request.dry_run {
                 report.planned += page.deleted.objects;
-            } else if awaits_snapshots && !page.is_waiting {
+            } else if !awaits_snapshots {
+                report.written += page.written;
+            } else if !page.is_waiting {
                 awaits_snapshots = false;
                 self.reversal_times.push(page.time);
             }
@@ -234,6 +238,10 @@ impl Story<'_> {
         self.read_all_keys().map_err(|error| format!("{UNDO_RETURNS}: {error}"))?;
         for record in &self.ledger {
             judge_key(record, report.omitted.get(&record.name), circumstances)?;
+        }
+        if command.overwrite {
+            let unnamed = self.ledger.iter().filter(|it| !report.omitted.contains_key(&it.name));
+            judge_unnamed_keys(unnamed, report.written)?;
         }
         Ok(())
     }

@@ -331,7 +331,13 @@ impl<'a> Story<'a> {
             1 | 2 => BucketState::Public,
             _ => BucketState::Private,
         };
+        let keeps_versions =
+            self.stress.plan.workload.versions && self.bucket != BucketState::Deleted;
         for index in 0..self.ledger.len() {
+            if keeps_versions && self.ledger[index].age == Age::Young {
+                // Its version needs no snapshot, so its age excuses nothing.
+                self.ledger[index].age = Age::Old;
+            }
             let harm = self.harm_key(index)?;
             self.ledger[index].harm = harm;
         }

@@ -56,12 +56,25 @@ pub(super) fn judge_key(
             record.has_former_object() || (record.current.is_none() && omission.is_some())
         }
         Harm::Overwritten(_) => {
-            // Without a snapshot of the key, an overwrite looks like a first write, so nothing can name it.
+            // Without a snapshot of the key, an overwrite looks like a first write, so it is only counted.
             let may_stay = omission.is_some() || (record.age == Age::Young && is_new_key(record));
             record.has_former_object() || (record.has_last_write() && may_stay)
         }
     };
     if is_allowed { Ok(()) } else { breach(UNDO_RETURNS, "") }
+}
+
+/// After an undo with `overwrite`, each unnamed key that still has the bytes of the accident must be counted in `written`.
+pub(super) fn judge_unnamed_keys<'a>(
+    unnamed: impl Iterator<Item = &'a KeyRecord>,
+    written: u64,
+) -> Result<(), String> {
+    let spoiled = unnamed.filter(|it| it.concurrent_write.is_none() && it.has_last_write());
+    let spoiled: Vec<&str> = spoiled.map(|record| record.name.as_str()).collect();
+    if spoiled.len() as u64 <= written {
+        return Ok(());
+    }
+    Err(format!("{UNDO_RETURNS}: {spoiled:?} stay overwritten, but only {written} are counted"))
 }
 
 /// Whether the key had no object before its young one.
@@ -139,6 +152,15 @@ mod tests {
             assert_eq!(verdict.is_ok(), is_allowed, "{age:?}, {reason}");
             assert!(judge_key(&record, None, circumstances).is_err(), "{age:?} is not named");
         }
+    }
+
+    #[test]
+    fn overwritten_key_without_a_name_must_be_counted() {
+        let records = [JUNK, LAST].map(|current| {
+            build_record(Age::Young, Harm::Overwritten(vec![JUNK; 100]), Some(current))
+        });
+        assert!(judge_unnamed_keys(records.iter(), 0).is_err());
+        assert_eq!(judge_unnamed_keys(records.iter(), 1), Ok(()));
     }
 
     #[test]
