@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{HOUR, story::Story};
+use super::{HOUR, MINUTE, story::Story};
 use crate::{
     client::{ClientRequest, xml_texts},
     consistency, convergence,
@@ -18,6 +18,12 @@ const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
 
 /// The search for orphaned files begins five minutes after a start.
 const STARTUP_WORK_TIME: Duration = Duration::from_secs(400);
+
+/// Tombstones wait for a day. A wrong clock may have dated some a day later, and their collection may queue further ones.
+const QUEUE_DAYS: u32 = 3;
+
+/// After a suspension, the first attempt of due work may find no connection. The next ones follow each minute.
+const QUEUE_TIME: Duration = MINUTE.saturating_mul(3);
 
 impl Story<'_> {
     pub(super) fn check_leftovers(&mut self) -> Result<(), String> {
@@ -75,15 +81,19 @@ impl Story<'_> {
 
     /// Most runs need one day, for their tombstones.
     fn converge(&mut self) -> Result<(), String> {
-        if convergence::has_queued_work(&self.stress.cluster) {
-            self.stress.cluster.skip_time(DAY + HOUR);
-        }
-        let end = self.now().after(SYNC_TIME);
-        while convergence::has_queued_work(&self.stress.cluster) {
-            if self.now() >= end {
-                return self.stress.converge_within_days();
+        for _ in 0..QUEUE_DAYS {
+            if !convergence::has_queued_work(&self.stress.cluster) {
+                break;
             }
-            self.wait(20 * SECOND)?;
+            self.stress.cluster.skip_time(DAY + HOUR);
+            let end = self.now().after(QUEUE_TIME);
+            while convergence::has_queued_work(&self.stress.cluster) && self.now() < end {
+                // A longer suspension would time the connections out.
+                self.wait(10 * SECOND)?;
+            }
+        }
+        if convergence::has_queued_work(&self.stress.cluster) {
+            return self.stress.converge_within_days();
         }
         self.stress.converge()
     }
