@@ -69,7 +69,7 @@ fn describe_exceptions(plan: &Sums) -> Vec<String> {
         (
             plan.written,
             "Written since then, with no earlier contents in a snapshot",
-            "They stay. If one has replaced an object that was newer than a day, that is lost.",
+            "They stay. If one has replaced an object newer than a day, that cannot come back.",
         ),
         (
             plan.outdated,
