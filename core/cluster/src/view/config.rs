@@ -175,6 +175,8 @@ pub struct Config {
     pub tuning: Tuning,
     /// The interval between automatic snapshots that hold blocks; `None` disables them.
     pub snapshot_interval: Option<Duration>,
+    /// Whether daily snapshots have a directory of their own, instead of the data directories.
+    pub has_snapshots_dir: bool,
     /// The replication factor of a cluster's first layout. Later, each layout has its own.
     pub replication_factor: u16,
     /// Whether changes are synced to disk before they are acknowledged, instead of only handed to the operating system.
@@ -233,6 +235,7 @@ impl Default for Config {
             consistency: Consistency::Consistent,
             tuning: Tuning::default(),
             snapshot_interval: None,
+            has_snapshots_dir: false,
             replication_factor: 3,
             metadata_fsync: true,
             upload_idle_max: Some(Duration::from_secs(7 * 24 * 3600)),

@@ -232,6 +232,7 @@ fn read_setup(
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
     let snapshots_dir = read_path(reader, top, "metadata_snapshots_dir");
     let mut config = read_node_config(reader, top, s3_api, s3_web);
+    config.has_snapshots_dir = snapshots_dir.is_some();
     // With both options, the operator has chosen the time and the place of automatic snapshots.
     config.tuning.daily_snapshot = config.snapshot_interval.is_none() || snapshots_dir.is_none();
     let mut setup = Setup {

@@ -197,6 +197,7 @@ fn all_config_values_reach_the_setup() {
         consistency: Consistency::Degraded,
         replication_factor: 2,
         snapshot_interval: Some(Duration::from_secs(36 * 3600)),
+        has_snapshots_dir: true,
         tuning: mews_cluster::view::Tuning { daily_snapshot: false, ..Default::default() },
         upload_idle_max: None,
         ..Config::default()

@@ -230,8 +230,10 @@ async fn is_hold_missing(cx: &Cx, snapshot: Option<OwnSnapshot>) -> Result<bool,
 async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let Some(oldest) = rotation::find_oldest_removable(cx).await? else {
         // Each report deletes some held blocks. Otherwise they could keep the next snapshot out for ever, and only the
-        // next snapshot ends their hold.
-        cx.ask(control::ReportRefusedSnapshot).await;
+        // next snapshot ends their hold. On another disk than that of the snapshots, the deletion would free no room.
+        if !cx.view().config.has_snapshots_dir {
+            cx.ask(control::ReportRefusedSnapshot).await;
+        }
         return Err(PeerError::Full);
     };
     let shortage = cx.ask(control::MeasureShortage).await;

@@ -275,6 +275,20 @@ fn snapshot_without_room_takes_older_files_before_held_blocks() {
 }
 
 #[test]
+fn snapshot_without_room_in_its_own_directory_takes_no_held_blocks() {
+    let mut host = host_after_days(2);
+    host.view_mut().config.has_snapshots_dir = true;
+    host.faults.snapshot = Some(PeerError::Full);
+    change_a_row(&mut host);
+    host.elapse(DAY);
+    assert_eq!(host.run(Job::Snapshot), JobOutcome::Paused);
+    assert_eq!(host.run(Job::Snapshot), JobOutcome::Failed);
+    assert!(host.find_problem(code::SNAPSHOT_FAILING).is_some());
+    host.run(Job::Queue);
+    assert_eq!(host.blocks().len(), 2);
+}
+
+#[test]
 fn snapshot_without_room_removes_no_file_during_an_undo() {
     let mut host = host_after_days(2);
     host.faults.snapshot = Some(PeerError::Full);

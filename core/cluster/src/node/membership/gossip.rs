@@ -241,7 +241,7 @@ pub struct HoldSummary {
     /// An estimate of the bytes that become free when a disk needs them.
     #[serde(rename = "b", default, skip_serializing_if = "is_default")]
     pub bytes: u64,
-    /// The holds end early, because a disk lacks room.
+    /// A disk has lacked room, so some held blocks or snapshots are gone.
     #[serde(rename = "y", default, skip_serializing_if = "is_default")]
     pub is_yielding: bool,
 }
