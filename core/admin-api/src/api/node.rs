@@ -27,6 +27,7 @@ pub struct LocalGetNodeInfoResponse {
     pub s3_api: NodeEndpoint,
     pub s3_web: NodeEndpoint,
     /// By node ID: the `HOST:PORT` at which this node knows each other one, and its own in its local network. Absent before 0.6.0.
+    #[serde(default)]
     pub node_addresses: BTreeMap<String, Vec<String>>,
 }
 
