@@ -139,7 +139,8 @@ pub(super) fn connect_at(client: &Client, node: &str, text: &str) -> Result<Outp
     let port = old.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
     let address = parse_address(text, port.unwrap_or(RPC_PORT)).map_err(Failure::Usage)?;
     // With the ID, this attempt would wait for one that is under way at the old address.
-    let json = client.post(call::ConnectClusterNodes, &[address.clone()])?;
+    let addresses = [address.clone()];
+    let json = client.post(call::ConnectClusterNodes, &addresses)?;
     let answer = json.parse()?.into_iter().next();
     match answer.map(|it| (it.node, it.error)).unwrap_or_default() {
         (Some(found), _) if found == node => {

@@ -133,7 +133,7 @@ fn find_local_node(client: &Client) -> Result<LocalNode<'_>, Failure> {
     let dir = client.node_dir().and_then(Path::to_str).ok_or_else(|| {
         Failure::usage("run this command on the machine of the disk, without --admin and --token")
     })?;
-    let last = read_text(&Path::new(dir).join(plan::META_DIR).join(plan::LAST_START_FILE));
+    let last = read_text(Path::new(dir).join(plan::META_DIR).join(plan::LAST_START_FILE));
     let last = last.ok().and_then(|text| LastStart::parse(&text)).ok_or_else(|| {
         Failure::failed("the node has not recorded its configuration file; name it with --config")
     })?;

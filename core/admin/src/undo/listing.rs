@@ -57,6 +57,9 @@ struct ShardList {
     listing: Listing,
 }
 
+/// The lists of one snapshot, after its row of the bucket, unless that is missing or deleted.
+type SnapshotPage = (Option<BucketRow>, Vec<ShardList>);
+
 /// Builds the reads of one page.
 struct ListReader<'a> {
     cx: &'a Cx,
@@ -185,11 +188,10 @@ impl<'a> ListReader<'a> {
         Read::List(ListQuery { shards, ..self.query.clone() })
     }
 
-    /// Also returns the snapshot's row of the bucket, unless that is missing or deleted.
     fn read_snapshot<'s>(
         &'s self,
         snapshot: &'s SnapshotSource,
-    ) -> BoxFuture<'s, Result<(Option<BucketRow>, Vec<ShardList>), PeerError>> {
+    ) -> BoxFuture<'s, Result<SnapshotPage, PeerError>> {
         Box::pin(async move {
             let row =
                 snapshot.read(self.cx, Read::Get(vec![(Table::Bucket, self.bucket.0.to_vec())]));
