@@ -127,10 +127,10 @@ fn a_snapshot_restores_a_single_node_without_its_metadata_directory(binary: &Pat
 /// The arguments of the documented command that restores a snapshot.
 fn documented_restore_args(dir: &str, snapshot: &str) -> Vec<String> {
     let page = include_str!("../../../../core/docs/advanced.md");
-    let line = page.lines().find(|line| line.starts_with("mewsd restore --dir "));
+    let line = page.lines().find(|line| line.starts_with("mewsd restore --from "));
     let (command, _comment) = line.and_then(|line| line.split_once('#')).expect("the command");
-    let fill = |word: &str| word.replace("./mews-data", dir).replace("SNAPSHOT", snapshot);
-    command.split_whitespace().skip(1).map(fill).collect()
+    let words = command.split_whitespace().skip(1).map(|word| word.replace("SNAPSHOT", snapshot));
+    words.chain(["--dir".to_owned(), dir.to_owned()]).collect()
 }
 
 /// Automatic snapshots follow the configuration file. An earlier setting determines how many are kept.
