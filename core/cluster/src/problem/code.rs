@@ -43,7 +43,8 @@ pub fn find(name: &str) -> Option<&'static Code> {
 codes! {
     // Availability.
     NO_LAYOUT = "no-layout": Critical, Soon, Own, Sound,
-        meaning: "The cluster has no layout, so it stores nothing.",
+        meaning: "No node has been given a zone and a capacity yet, so the cluster stores \
+            nothing.",
         summary: "No node stores data yet.",
         way: Ask(Question::FirstNodes, "Run `mews fix`.");
     NO_QUORUM = "no-quorum": Critical, Soon, Absence, Sound,
@@ -51,7 +52,7 @@ codes! {
         summary: "Too few nodes are ready to serve all objects.",
         way: Ask(Question::MachineOrWait, "Keep all nodes running while they catch up.");
     UNREACHABLE_BLOCKS = "unreachable-blocks": Critical, Soon, Absence, Sound,
-        meaning: "No reachable node is known to have all blocks of some data.",
+        meaning: "Some objects may have no complete copy on the nodes that are reachable.",
         summary: "Some objects may have no copy on the running nodes.",
         way: Ask(Question::MachineOrWait, "Keep all nodes running.");
     NODE_DOWN = "node-down": Error, Soon, Own, Sound,
@@ -100,8 +101,8 @@ codes! {
             tables --node {node}`. If the problem stays, stop {node}, run `mewsd salvage` there, \
             and start it.");
     RECENT_WRITES_LOST = "recent-writes-lost": Warning, Soon, Own, InDoubt,
-        meaning: "`mews layout recover` has given up nodes that may have had the only copies of \
-            recent writes.",
+        meaning: "You have declared nodes destroyed that may have had the only copies of recent \
+            writes.",
         summary: "The nodes that are gone may have had the only copies of recent writes.",
         way: Ask(Question::Loss, "`mews lost` lists the objects that lack data; others may be \
             gone altogether. Upload them again or restore a backup, then run `mews fix`.");
@@ -144,22 +145,24 @@ codes! {
         meaning: "Recent writes exist in one zone only.",
         way: Wait("The other zones fetch them while they are connected.");
     HELD_ROWS = "held-rows": Error, Soon, Own, InDoubt,
-        meaning: "A node has records that no other node has. They may be lost writes, or deleted \
-            objects.",
+        meaning: "A node has objects that no other node has. Mews cannot tell whether the others \
+            have lost them or deleted them.",
         summary: "{node} has found objects that are no longer in the store.",
         way: Ask(Question::Held, "Run `mews fix`.");
     KEPT_DATA = "kept-data": Warning, Hours, Outage, Sound,
-        meaning: "A site is behind another zone, and keeps old data until it has caught up.",
+        meaning: "A site has not yet received the latest data of another zone, and keeps the old \
+            data until it has.",
         summary: "{node} is behind another zone, and keeps old data meanwhile.",
         way: Wait("Keep all nodes of its zone running. An object that `mews lost` lists delays \
             the end until you delete it.");
     RESTORABLE_OBJECTS = "restorable-objects": Warning, Soon, Absence, InDoubt,
-        meaning: "Objects that were deleted shortly before a loss of nodes are kept, until they \
-            are restored or discarded.",
+        meaning: "A site still has objects that were deleted shortly before nodes were lost. It \
+            keeps them until you restore or discard them.",
         summary: "{node} has found objects that were deleted shortly before nodes were lost.",
         way: Ask(Question::Kept, "`mews kept list` names them. Run `mews fix`.");
     UNRESTORABLE_OBJECTS = "unrestorable-objects": Warning, Soon, Own, Sound,
-        meaning: "Such objects could not be restored, because their data is incomplete.",
+        meaning: "Objects that were deleted shortly before nodes were lost could not be restored, \
+            because their data is incomplete.",
         summary: "{node} could not restore some of the deleted objects that it has found.",
         way: Ask(Question::Remains, "`mews kept list` names them. Run `mews fix`.");
 
@@ -206,12 +209,12 @@ codes! {
             `mews bucket set-quotas` or `mews key set-quotas`.");
     KEY_EXPIRY = "key-expiry": Warning, Soon, Own, Sound,
         meaning: "An access key that was issued for over 30 days expires within two weeks, or has \
-            expired in the last two.",
+            expired in the last two weeks.",
         way: Ask(Question::Weakness, "If it is still in use, extend it with `mews key set \
             {name} --expires-in 90d`.");
     TOKEN_EXPIRY = "token-expiry": Warning, Soon, Own, Sound,
-        meaning: "An admin token that was issued for over 30 days expires within two weeks, or \
-            has expired in the last two.",
+        meaning: "An admin token that was issued for over 30 days expires within two weeks, or has \
+            expired in the last two weeks.",
         way: Ask(Question::Weakness, "If it is still in use, extend it with `mews token set \
             {name} --expires-in 90d`.");
 
@@ -272,7 +275,8 @@ codes! {
         summary: "A change of the nodes waits for one that is down.",
         way: Ask(Question::MachineOrWait, "Keep all nodes running.");
     LAYOUT_CONFLICT = "layout-conflict": Warning, Soon, Absence, Sound,
-        meaning: "Two different layouts were applied as one version.",
+        meaning: "The layout was changed in two different ways at the same time, and one of the \
+            changes has won.",
         summary: "The nodes were changed in two ways at once, and one change has won.",
         way: Ask(Question::Conflict, "Run `mews fix`.");
     NODE_DRAINING = "node-draining": Warning, Hours, Absence, Sound,
@@ -287,28 +291,29 @@ codes! {
 
     // Forks.
     FORK = "fork": Critical, Soon, Separation, InDoubt,
-        meaning: "Nodes that `mews layout recover` has removed are running, and serve other \
-            data.",
+        meaning: "Nodes that you have declared destroyed are running as a second group, and serve \
+            different data.",
         summary: "Two groups of nodes have run separately, and exchange no data.",
         way: Ask(Question::Fork, "Start all machines that still exist, then run `mews fix`.");
     DUPLICATE_NODE = "duplicate-node": Error, Soon, Separation, Sound,
         meaning: "Two running machines have the same node ID.",
         way: Outside("Stop the clone or the restored backup. The original rejoins by itself.");
     SECOND_STORE = "second-store": Warning, Soon, Own, Sound,
-        meaning: "Other nodes look for another node at the address of a single one. It may have \
-            founded its store in the place of a cluster's node that had lost its disk.",
+        meaning: "This node is a store of its own, but other nodes expect a member of their \
+            cluster at its address. It may be such a member that has lost its disk, and has \
+            created a new store.",
         way: Ask(Question::Weakness, "If this machine belongs to a cluster, keep clients away \
             from it, and check its mounts. If its disk is lost, run `mews fix` at another node, \
             and join with an empty directory.");
     SPARE_COPIES = "spare-copies": Warning, Soon, Absence, Sound,
-        meaning: "A lost node is back without a role, and objects have fewer copies than \
-            before.",
+        meaning: "A node that you had declared destroyed is back, but gets no new data. Objects \
+            have fewer copies than before.",
         summary: "{node} is back, and gets no new data.",
         way: Ask(Question::Returned, "Run `mews fix`.");
 
     // Bans.
     NODE_BANNED = "node-banned": Error, Soon, Own, Sound,
-        meaning: "A node that a ban has locked out still has a role.",
+        meaning: "A ban has locked out a node that you have not yet replaced or removed.",
         way: Ask(Question::MachineOrWait, "Replace or remove {node} with `mews fix`.");
     BAN_PENDING = "ban-pending": Warning, Soon, Absence, Sound,
         meaning: "Some nodes have not stored the last ban, and still accept the banned node.",
@@ -316,7 +321,8 @@ codes! {
             the old rpc_secret, or else `mews node invite`. If no node has the ban any more, \
             repeat your `mews node ban`.");
     RIVAL_BAN = "rival-ban": Critical, Soon, Separation, Sound,
-        meaning: "Two bans keep different nodes, so the cluster has forked.",
+        meaning: "Two bans disagree about which nodes stay, so the cluster has split into two \
+            groups.",
         way: Ask(Question::RivalBan, "Run `mews fix`.");
 
     // Settings.
@@ -325,7 +331,7 @@ codes! {
         way: Restart("Add that key to encryption_key on {node}, and restart it. `mews encryption \
             status` shows which nodes have it.");
     DIFFERENT_KEYS = "different-keys": Warning, Soon, Own, Sound,
-        meaning: "A node lacks the key with which another one encrypts.",
+        meaning: "A node lacks the encryption key that another node uses for new objects.",
         way: Outside("Set the same encryption_key on all nodes. The first node may have it in \
             meta/encryption_key.");
     UNSHARED_KEY = "unshared-key": Warning, Soon, Own, Sound,
@@ -348,7 +354,7 @@ codes! {
         meaning: "A node could not deliver an alert or a heartbeat.",
         way: Outside("Check the target with `mews alert test --node '*'`.");
     BUCKET_POLICY = "bucket-policy": Warning, Soon, Own, Sound,
-        meaning: "A bucket policy cannot be read, or denies access to nobody.",
+        meaning: "A bucket policy cannot be read, or has a `Deny` that applies to no access key.",
         way: Outside("Replace the policy of the bucket, with PutBucketPolicy.");
     WEAK_CONSISTENCY = "weak-consistency": Warning, Never, Own, Sound,
         meaning: "`consistency_mode` allows stale reads or lost writes.",
