@@ -7,12 +7,21 @@ use std::{
 
 use crate::{list_sources, read_code};
 
-/// The pages and sections that messages and `mewsd config-reference` of 0.2.0 to 0.4.0 name.
-const LINKS_OF_EARLIER_RELEASES: [&str; 6] = [
+/// The pages and sections that messages and `mewsd config-reference` of 0.2.0 to 0.5.0 name, and the changelog of 0.5.0.
+const LINKS_OF_EARLIER_RELEASES: [&str; 15] = [
+    "architecture/backups.md#access",
     "docs/alerts.md#mail",
+    "docs/backup.md#when-nothing-expires",
     "docs/cluster.md#a-node-that-was-cut-off",
+    "docs/cluster.md#change-the-number-of-copies",
     "docs/cluster.md#distant-sites",
+    "docs/cluster.md#options-of-the-store",
+    "docs/cluster.md#remove-a-node",
+    "docs/cluster.md#replace-a-node",
+    "docs/disasters.md#a-bucket-was-deleted-by-mistake",
     "docs/disasters.md#a-damaged-database",
+    "docs/disasters.md#all-metadata-is-lost",
+    "docs/disasters.md#lost-objects",
     "docs/ports.md#one-public-port",
     "docs/upgrades.md",
 ];
