@@ -3,6 +3,8 @@
 //! They contain lines of `name = value`; `#` begins a comment. A file with the line `cluster = yes` describes a
 //! cluster, and the seed chooses all values that it does not set. Other files describe a single machine, with the
 //! defaults of [`SingleNodeScenario::default`].
+//!
+//! The line `any_seed = yes` changes no run. It says that each seed must pass, so `.ci/seeds` tries fresh ones.
 
 use std::time::Duration;
 
@@ -130,6 +132,10 @@ pub fn parse(text: &str) -> Result<ScenarioFile, String> {
             let numbers = value.split(',').map(|seed| seed.trim().parse::<u64>());
             let numbers: Result<Vec<u64>, _> = numbers.collect();
             seeds = numbers.map_err(|error| format!("line {number}: {error}"))?;
+        } else if name == "any_seed" {
+            if value != "yes" {
+                return Err(format!("line {number}: write `any_seed = yes`, or remove the line"));
+            }
         } else {
             lines.push((number, name, value));
         }
@@ -349,6 +355,13 @@ mod tests {
         assert_eq!((scenario.ops, scenario.options.config.block_size), (7, 512));
         let error = parse("ops = 7\nopps = 8\n").unwrap_err();
         assert!(error.contains("line 2") && error.contains("opps"), "{error}");
+    }
+
+    #[test]
+    fn any_seed_accepts_only_yes() {
+        assert!(parse("any_seed = yes\n").is_ok());
+        assert!(parse("cluster = yes\nany_seed = yes\n").is_ok());
+        assert!(parse("any_seed = no\n").unwrap_err().contains("line 1"));
     }
 
     #[test]

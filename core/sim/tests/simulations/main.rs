@@ -5,6 +5,7 @@
 mod crash_matrix;
 mod deterministic;
 mod first_start;
+mod fresh_seeds;
 mod journal;
 mod planted_faults;
 mod reaped_while_written;
