@@ -16,7 +16,7 @@ use super::{
     histogram::Histogram,
     workload::{
         LIST_PAGE_KEYS, Random, RandomPayload, SHARED_THREADS_MAX, Workload, WorkloadKind,
-        sign_head,
+        choose_page_start, sign_head,
     },
 };
 use crate::{
@@ -230,7 +230,11 @@ impl<'a> LoadConnection<'a> {
             WorkloadKind::Head => (S3Request::object("HEAD", &key), None),
             WorkloadKind::Delete => (S3Request::object("DELETE", &key), None),
             WorkloadKind::List => {
-                let query = format!("list-type=2&max-keys={LIST_PAGE_KEYS}&prefix={key}");
+                let mut query = format!("list-type=2&max-keys={LIST_PAGE_KEYS}&prefix={key}");
+                let start = choose_page_start(self.work.objects, &mut self.random);
+                if let Some(previous) = start.checked_sub(1) {
+                    query += &format!("&start-after={}", KeySeries::key(&key, previous));
+                }
                 (S3Request::bucket("GET").query(query), None)
             }
         };

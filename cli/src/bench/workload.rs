@@ -28,7 +28,7 @@ pub enum WorkloadKind {
     Get,
     /// Each requests the metadata of a random existing object.
     Head,
-    /// The first page of a listing.
+    /// Each lists a page that begins at a random object.
     List,
     /// Deletes each object once.
     Delete,
@@ -118,6 +118,11 @@ impl Workload {
             WorkloadKind::Mixed => format!("{} % PUT, GET {size}", self.put_percent),
         }
     }
+}
+
+/// The index of a page's first object, such that the page is full.
+pub fn choose_page_start(objects: u64, random: &mut Random) -> u64 {
+    random.next() % (objects.saturating_sub(LIST_PAGE_KEYS) + 1)
 }
 
 /// The signed head of a request. `signs_body` is `--signed`.

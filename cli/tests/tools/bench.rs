@@ -1,7 +1,7 @@
 //! Runs `mews bench` against a small S3 server that verifies every signature.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     process::{Command, Output},
     sync::{Arc, Mutex},
@@ -32,6 +32,8 @@ struct MockStore {
     operations: BTreeMap<&'static str, u64>,
     /// Refuses one GET in this many; never if zero.
     refuse_every: u64,
+    /// For each listing, the number of keys from its start to the end of its prefix.
+    listable_keys: Vec<usize>,
 }
 
 fn start_server(store: Arc<Mutex<MockStore>>) -> SocketAddr {
@@ -99,8 +101,11 @@ fn run_operation(request: &Request, body: &[u8], store: &mut MockStore) -> (u16,
         }
         "ListObjectsV2" => {
             let prefix = request.query.get("prefix").unwrap();
-            let found = store.objects.keys().filter(|key| key.starts_with(prefix)).count();
+            let after = request.query.get("start-after").unwrap_or_default();
+            let keys = store.objects.keys().filter(|key| key.starts_with(prefix));
+            let found = keys.filter(|key| key.as_str() > after).count();
             assert!(found > 0, "there is something to list");
+            store.listable_keys.push(found);
             (200, vec![b'x'; found * 100])
         }
         name => panic!("nobody asked for {name}, {:?}", Operation::ListBuckets),
@@ -175,6 +180,20 @@ fn every_workload_is_measured_and_cleaned_up() {
             "{kind}"
         );
     }
+}
+
+#[test]
+fn listings_read_full_pages_at_random_places() {
+    let objects = (0..1003).map(|index| (format!("a/{index:08}"), Vec::new())).collect();
+    let store = Arc::new(Mutex::new(MockStore { objects, has_bucket: true, ..Default::default() }));
+    store.lock().unwrap().operations.insert("GetObject", 0);
+    let addr = start_server(store.clone());
+    let args = ["bench", "list", "--prefix", "a/", "--objects", "1003", "--count", "100"];
+    let output = run_mews(&args, Some(addr));
+    assert!(output.status.success(), "{}", as_text(&output.stderr));
+    // A hundred listings miss one of the four full pages about once in 10^12 runs.
+    let counts: BTreeSet<usize> = store.lock().unwrap().listable_keys.iter().copied().collect();
+    assert_eq!(counts, BTreeSet::from([1000, 1001, 1002, 1003]));
 }
 
 #[test]
