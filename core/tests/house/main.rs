@@ -63,8 +63,8 @@ fn state_machine_modules_contain_no_async() {
     for module in ["wire/src", "store/src", "cluster/src/node", "cluster/src/placement"] {
         for file in list_sources(&core.join(module)) {
             let code = read_code(&file);
-            let waits =
-                code.contains("async fn") || code.contains("async move") || code.contains(".await");
+            let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+            let waits = words.any(|word| word == "async" || word == "await");
             assert!(!waits, "{}: no async in this room; write the state machine", file.display());
         }
     }

@@ -246,7 +246,7 @@ fn deleted_object_is_exported_from_the_daily_snapshot_of_a_running_node(binary: 
     assert_contains(&target.export(binary, 1, &source, &options), "choose a new folder");
     let absent = daemon.dir().join("absent");
     let text = target.export(binary, 2, &[("--dir", &absent)], &options);
-    assert_contains(&text, "--config /etc/mews/mews.toml");
+    assert_contains(&text, "--dir DIR or --config FILE");
 }
 
 fn missing_and_damaged_blocks_are_named(binary: &Path) {

@@ -49,7 +49,8 @@ pub(crate) async fn put_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
     let view = cx.view();
     let bucket = call.bucket();
     let etag = parse_restored_etag(call)?;
-    let condition = WriteCondition::from_headers(call);
+    // Few uploads have a condition, and its place would enlarge the future of each.
+    let condition = WriteCondition::from_headers(call).map(Box::new);
     let needs_consensus = match &condition {
         Some(condition) => condition.prepare_put(cx, &target, len).await?,
         None => false,
@@ -57,7 +58,7 @@ pub(crate) async fn put_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
     let quotas = &QuotaCheck::load(cx, call).await?;
     let room = quotas.admit(cx, &target, Addition::Object(len)).await?;
     let encryptor = sse::new_encryptor(cx, call)?;
-    let condition = condition.as_ref();
+    let condition = condition.as_deref();
     let encryptor = encryptor.as_ref();
     call.open_object_body(cx, encryptor, None, room)?;
     call.wait_for_uplink(cx, target.position).await;

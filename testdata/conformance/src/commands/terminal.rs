@@ -97,7 +97,8 @@ fn duration_needs_its_unit_at_a_terminal_and_gets_a_warning_in_a_script() {
         assert!(output.status.success() && warning.contains("counts as seconds"), "{output:?}");
     }
     cli.expect(&["worker", "get", "metadata-snapshot-hold"], "7s");
-    let (code, shown) = run_in_terminal(cli, &["key", "rotate", "app", "--overlap", "6m"], "");
+    cli.run_ok(&["key", "create", "other"]);
+    let (code, shown) = run_in_terminal(cli, &["key", "rotate", "other", "--overlap", "6m"], "");
     assert!(code == Some(0) && shown.contains("6m means 6 minutes"), "{shown}");
 }
 
