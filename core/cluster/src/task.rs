@@ -231,23 +231,41 @@ impl Task {
 
     /// Delivers the answer to an effect. Ignores answers to cancelled effects. Then drain [`Task::poll_effect`].
     pub fn handle_event(&mut self, now: Now, id: EffectId, completion: Completion) {
+        if self.store_completion(now, id, completion) {
+            self.step(now);
+        }
+    }
+
+    /// Delivers answers that have arrived together. Each step polls all open futures of the flow, so a flow with hundreds
+    /// of them needs far less time for one step than for a step after each answer.
+    pub fn handle_events(&mut self, now: Now, answers: Vec<(EffectId, Completion)>) {
+        let mut is_awaited = false;
+        for (id, completion) in answers {
+            is_awaited |= self.store_completion(now, id, completion);
+        }
+        if is_awaited {
+            self.step(now);
+        }
+    }
+
+    /// Returns whether the flow waits for this answer.
+    fn store_completion(&mut self, now: Now, id: EffectId, completion: Completion) -> bool {
         let context = self.context.as_deref_mut().expect("not inside a step");
         if let Some(meter) = &self.meter {
             context.count_wait(meter.me, now.mono, id, &completion);
         }
-        if let Some(slot) = context.pending.get_mut(&id) {
-            if let Some(meter) = &mut self.meter {
-                meter.record_completion(
-                    (slot.name, slot.operation),
-                    slot.at,
-                    (slot.since, now.mono),
-                    &completion,
-                );
-            }
-            context.transferred.received += count_received_bytes(&completion);
-            slot.completion = Some(Box::new(completion));
-            self.step(now);
+        let Some(slot) = context.pending.get_mut(&id) else { return false };
+        if let Some(meter) = &mut self.meter {
+            meter.record_completion(
+                (slot.name, slot.operation),
+                slot.at,
+                (slot.since, now.mono),
+                &completion,
+            );
         }
+        context.transferred.received += count_received_bytes(&completion);
+        slot.completion = Some(Box::new(completion));
+        true
     }
 
     /// Notifies the task that time has passed. Spurious calls are harmless. Then drain [`Task::poll_effect`].

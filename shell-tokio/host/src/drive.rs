@@ -8,7 +8,10 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::{
+    FutureExt,
+    stream::{FuturesUnordered, StreamExt},
+};
 use mews_core::{
     effect::{ClientEffect, Completion, Effect, EffectId, PeerEffect},
     http::decode::BodyError,
@@ -24,6 +27,9 @@ use crate::{
     http::{body_reader::BodyReader, request_client::RequestClient},
     runtime::{Runtime, race, sleep},
 };
+
+/// From this many effects under way, a task gets all answers that are ready at once. Below it, a step costs little.
+const BATCH_FROM: usize = 64;
 
 /// The result of an effect, and the body reader if the effect has borrowed it.
 type EffectResult<R> = (Completion, Option<Box<BodyReader<R>>>);
@@ -81,6 +87,13 @@ pub(crate) async fn drive_task<R: Runtime>(
         driver.abandon_unneeded(&task);
         if task.is_done() {
             break;
+        }
+        if driver.pending.len() >= BATCH_FROM {
+            driver.collect_completed();
+            if !driver.completed.is_empty() {
+                task.handle_events(host.clock.now(), std::mem::take(&mut driver.completed));
+                continue;
+            }
         }
         if let Some((id, completion)) = driver.completed.pop() {
             task.handle_event(host.clock.now(), id, completion);
@@ -266,12 +279,25 @@ impl<R: Runtime> Driver<'_, R> {
         match race(completed, race(gone, timeout)).await {
             Err(event) => event,
             Ok((_, None)) => DriverEvent::Cancelled,
-            Ok((id, Some((completion, body_reader)))) => {
-                if let (Some(client), Some(body_reader)) = (&mut self.client, body_reader) {
-                    client.body_reader = Some(body_reader);
-                }
-                DriverEvent::Completed(id, completion)
+            Ok((id, Some(result))) => DriverEvent::Completed(id, self.return_reader(result)),
+        }
+    }
+
+    /// Moves the effects that have ended to `completed`, without waiting for any.
+    fn collect_completed(&mut self) {
+        while let Some(Some((id, result))) = self.pending.next().now_or_never() {
+            if let Some(result) = result {
+                let completion = self.return_reader(result);
+                self.completed.push((id, completion));
             }
         }
+    }
+
+    /// Gives a borrowed body reader back to the client.
+    fn return_reader(&mut self, (completion, body_reader): EffectResult<R>) -> Completion {
+        if let (Some(client), Some(body_reader)) = (&mut self.client, body_reader) {
+            client.body_reader = Some(body_reader);
+        }
+        completion
     }
 }

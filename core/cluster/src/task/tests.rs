@@ -59,6 +59,25 @@ fn a_dropped_wait_cancels_its_effect_and_its_late_answer_is_ignored() {
 }
 
 #[test]
+fn answers_that_arrive_together_cost_one_step() {
+    let mut task = start_task(|cx| async move {
+        let mut both = std::pin::pin!(crate::flow::join(read_nothing(&cx), read_nothing(&cx)));
+        let mut polls = 0;
+        let (first, second) = std::future::poll_fn(|context| {
+            polls += 1;
+            both.as_mut().poll(context)
+        })
+        .await;
+        assert!(first.is_ok() && second.is_ok());
+        assert_eq!(polls, 2);
+    });
+    let answers = std::iter::from_fn(|| task.poll_effect()).map(|(id, _)| (id, empty_completion()));
+    let answers = answers.collect();
+    task.handle_events(at_nanos(1), answers);
+    assert!(task.is_done());
+}
+
+#[test]
 fn timeouts_that_come_too_early_do_nothing() {
     let mut task = start_task(|cx| async move {
         cx.sleep(Duration::from_nanos(5), Reason("five")).await;
