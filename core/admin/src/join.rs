@@ -35,9 +35,10 @@ pub(super) async fn assign_role(
     request: JoinedNodeRequest,
 ) -> Result<Vec<String>, AdminError> {
     let id = cluster::parse_node_id(&request.id)?;
-    // A node measures its disks and looks for the other nodes just after its start.
+    // A node measures its disks and looks for the other nodes just after its start. Those without a role count, too:
+    // the second node of a cluster gets its role with the third, and the plan would take the first for their relay.
     let is_ready = |status: &Status| {
-        status.find_node(id).is_none_or(|it| it.disk.is_some() && status.reaches_all_members(id))
+        status.find_node(id).is_none_or(|it| it.disk.is_some() && status.reaches_all_nodes(id))
     };
     wait_until(cx, |status, _| is_ready(status)).await?;
     let status = cluster::read_status(cx).await;

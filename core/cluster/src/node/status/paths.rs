@@ -90,12 +90,10 @@ impl Status {
         })
     }
 
-    /// Whether a node is known to be connected to all running members.
-    pub fn reaches_all_members(&self, id: NodeId) -> bool {
+    /// Whether a node is known to be connected to all running nodes.
+    pub fn reaches_all_nodes(&self, id: NodeId) -> bool {
         let Some(node) = self.find_node(id) else { return false };
-        let members = self.history.members();
-        let mut others =
-            self.nodes.iter().filter(|it| it.up && it.id != id && members.contains(&it.id));
+        let mut others = self.nodes.iter().filter(|it| it.up && it.id != id);
         others.all(|other| find_path(node, other) != Path::Cut)
     }
 
