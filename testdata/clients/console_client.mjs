@@ -350,7 +350,7 @@ await page.getByText("Restored.").waitFor();
 await listed();
 for (const each of ["trip/", "report"]) await page.getByLabel(`Select ${each}`).check();
 await selected("Restore");
-await page.getByText("9 objects restored").waitFor();
+await page.getByText("9 objects restored.").waitFor();
 await checkProperties("report");
 await page.getByLabel("Show deleted").uncheck();
 await button("drawing.svg").waitFor({ state: "detached" });

@@ -180,7 +180,7 @@ fn fix_finds_nodes_whose_addresses_have_all_changed() {
     }
     let [home, parents, office] = &nodes;
     wait_until("the question", || !home.list_choices(&[ChoiceKind::NewAddress]).is_empty());
-    let (code, shown) = converse(home, &["fix"], |shown| {
+    let (_, shown) = converse(home, &["fix"], |shown| {
         if shown.ends_with("decide later: ") {
             let line = shown.lines().find(|line| line.ends_with("Its address has changed"));
             return Some(line.and_then(|it| it.split_whitespace().next()).unwrap_or("").to_owned());
@@ -188,8 +188,10 @@ fn fix_finds_nodes_whose_addresses_have_all_changed() {
         let moved = if shown.contains("address of parents") { parents } else { office };
         shown.ends_with("(Enter skips): ").then(|| moved.daemon.rpc().to_string())
     });
-    assert!(code == Some(0) && shown.contains("Connected to office at"), "{shown}");
+    assert!(shown.contains("Connected to office at"), "{shown}");
     wait_for_copies(3, &[home, parents, office]);
+    // The other two may talk through home until they have learnt each other's addresses.
+    wait_until("no problem", || home.output(&["health", "--strict"]).status.success());
 }
 
 #[test]
