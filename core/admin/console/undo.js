@@ -138,12 +138,12 @@ function describePlan(plan, { since, overwrite }) {
   const formatAmount = (amount) => `${count(amount.objects, "object")}, ${bytes(amount.bytes)}`;
   const fate = overwrite ? "Their earlier contents come back." : "They stay as they are.";
   return [
-    deleted.objects > 0 ? `Deleted since ${time(since)}: ${formatAmount(deleted)}. They come back.` : `No object that was deleted since ${time(since)} comes back.`,
+    deleted.objects > 0 ? `Deleted since ${time(since)}: ${formatAmount(deleted)}. They come back.` : `Deleted since ${time(since)}: nothing to bring back.`,
     overwritten.objects > 0 && `Overwritten since then: ${formatAmount(overwritten)}. ${fate}`,
     target.state === "new" && `The bucket ${target.name} is created for them: private, and without permissions.`,
     target.state === "other" && `They go into the bucket ${target.name}. Nothing is replaced there.`,
     plan.tooNew > 0 && `In no snapshot: ${count(plan.tooNew, "object")}. They cannot come back.`,
-    plan.written > 0 && `Written since then, with no earlier contents in a snapshot: ${count(plan.written, "object")}. They stay. If one has replaced an object newer than a day, that cannot come back.`,
+    plan.written > 0 && `New since then: ${count(plan.written, "object")}. They stay. Any object under a day old that they have replaced cannot come back.`,
     plan.outdated > 0 && `Changed after that time, and then deleted: ${count(plan.outdated, "object")}. They come back as they were before. For their last contents, choose a later time.`,
     plan.deletedEarlier > 0 && `Deleted before that time: ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${time(plan.lastEarlierDeletion)}`}. For them, choose an earlier time.`,
     plan.expired > 0 && `Expired by a lifecycle rule: ${count(plan.expired, "object")}. They do not come back. If the rule is a mistake, remove it first.`,

@@ -36,7 +36,7 @@ fn describe_changes(plan: &Sums, request: &UndoRequest) -> Vec<String> {
         let amount = format_amount(plan.deleted);
         lines.push(format!("Deleted since {since}: {amount}. They come back."));
     } else {
-        lines.push(format!("No object that was deleted since {since} comes back."));
+        lines.push(format!("Deleted since {since}: nothing to bring back."));
     }
     if plan.overwritten.objects > 0 {
         let fate = if request.overwrite {
@@ -68,8 +68,8 @@ fn describe_exceptions(plan: &Sums) -> Vec<String> {
         (plan.too_new, "In no snapshot", "They are listed above, and cannot come back."),
         (
             plan.written,
-            "Written since then, with no earlier contents in a snapshot",
-            "They stay. If one has replaced an object newer than a day, that cannot come back.",
+            "New since then",
+            "They stay. Any object under a day old that they have replaced cannot come back.",
         ),
         (
             plan.outdated,
