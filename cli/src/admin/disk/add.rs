@@ -117,6 +117,7 @@ fn show_next_steps(node: &NodeResp, bytes: u64, restart: &str) -> Page {
         .line(format!("  mews node set {} --capacity {capacity}", shorten_id(&node.id)))
         .line("If the old disks are full, move a share of their data to the new one:")
         .line("  mews repair rebalance --wait")
+        .line("The other copies need room, too. `mews stats` shows which disk limits the store.")
 }
 
 impl LocalNode<'_> {
