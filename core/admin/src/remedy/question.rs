@@ -42,8 +42,9 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
                 (Kind::Remove, "It is destroyed: go on without it"),
                 (Kind::Ban, "It was stolen: lock it out, then replace it"),
                 (Kind::Invite, "It is destroyed: invite its successor, and wait for it"),
-                (Kind::Away, "It is off on purpose"),
                 (Kind::NewAddress, "Its address has changed"),
+                // Last, because it needs a quorum: its arrival must not change the number of another answer.
+                (Kind::Away, "It is off on purpose"),
             ],
         ),
         Question::Copies => (

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mews_admin_api::api::ChoiceKind;
 use mews_base::level::Level;
 use mews_cluster::problem::{Subject, code};
 use mews_core::testing::cluster::node_id;
@@ -78,15 +77,14 @@ fn an_absence_that_is_declared_after_its_alert_ends_only_with_the_return() {
 }
 
 #[test]
-fn off_on_purpose_follows_the_earlier_answers_and_proposes_enough_time() {
+fn off_on_purpose_is_the_last_answer_and_proposes_enough_time() {
     let mut status = three_nodes();
     change_history(&mut status, |history| history.raise_level(Level::CURRENT));
     switch_off(&mut status, 1);
     status.now.wall = status.now.wall.after(40 * HOUR);
     let remedy = &list_causes(&status)[0];
     assert!(list_choices(remedy).starts_with(&["leave", "replace", "remove", "ban"]));
-    let away = remedy.choices.iter().find(|choice| choice.kind == ChoiceKind::Away);
-    let command = away.and_then(|choice| choice.command.as_deref());
+    let command = remedy.choices.last().and_then(|choice| choice.command.as_deref());
     assert_eq!(command, Some("mews node set cellar --away 3d"));
     status.away_times.insert(status.nodes[1].id, 72 * HOUR);
     let step = &list_causes(&status)[0].step;
