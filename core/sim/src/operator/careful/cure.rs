@@ -10,6 +10,7 @@ use mews_core::{
     id::NodeId,
     placement::layout::Layout,
     problem::code,
+    store::Table,
     time::Instant,
 };
 
@@ -44,6 +45,8 @@ pub(super) struct Attempt {
     /// The nodes that the choice names. The same answer about other nodes is another step.
     nodes: Vec<String>,
     has_deleted_objects: bool,
+    /// See [`CarefulOperator::list_failed_blocks`], at the time of the plan.
+    failed_blocks: BTreeSet<Vec<u8>>,
     host: usize,
     at: Instant,
     /// `None` if it has reported success.
@@ -302,11 +305,28 @@ impl CarefulOperator<'_> {
         if attempts.clone().any(|attempt| now.since(attempt.at) < GRACE_TIME) {
             return Ok(true);
         }
-        let attempt = attempts.find(|it| it.choice == choice.id && it.nodes == choice.nodes);
+        // A node finds its missing blocks one by one, and a deletion covers only those that it has found.
+        let failed_blocks = self.list_failed_blocks(choice)?;
+        let attempt = attempts.find(|it| {
+            it.choice == choice.id
+                && it.nodes == choice.nodes
+                && failed_blocks.is_subset(&it.failed_blocks)
+        });
         let Some(attempt) = attempt else { return Ok(false) };
         let outcome = attempt.refusal.as_deref().unwrap_or("success");
         let problem = describe_problem(host, problem);
         Err(format!("{ADVISED_AGAIN}: `{}` has answered {outcome}, and {problem}", choice.id))
+    }
+
+    /// The blocks that a deletion of lost objects is about. Empty for any other choice.
+    fn list_failed_blocks(&self, choice: &ChoiceResp) -> Result<BTreeSet<Vec<u8>>, String> {
+        let host = choice.nodes.first().and_then(|node| self.find_machine(node));
+        let Some(host) = host else { return Ok(BTreeSet::new()) };
+        if choice.kind != ChoiceKind::DeleteObjects {
+            return Ok(BTreeSet::new());
+        }
+        let errors = self.operator.stress.cluster.hosts[host].read_rows(Table::BlockError)?;
+        Ok(errors.into_keys().collect())
     }
 
     /// A read that fails may find a further lost object, about which no earlier deletion has asked.
@@ -332,6 +352,7 @@ impl CarefulOperator<'_> {
         let before = self.read_situation(host);
         let node = self.node_of(host);
         let is_free = FREE_CHOICES.contains(&choice.kind);
+        let failed_blocks = self.list_failed_blocks(choice)?;
         let outcome = match self.operator.plan_choice(host, remedy, choice) {
             Ok(plan) => {
                 let planned = self.read_situation(host);
@@ -384,6 +405,7 @@ impl CarefulOperator<'_> {
             choice: choice.id.clone(),
             nodes: choice.nodes.clone(),
             has_deleted_objects,
+            failed_blocks,
             host,
             at,
             refusal,

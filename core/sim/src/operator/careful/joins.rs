@@ -1,5 +1,7 @@
 //! Invitations, and the machines that run their join lines.
 
+use std::collections::BTreeSet;
+
 use mews_core::{
     admin_api::{api::CreateInvitationResponse, call::Call},
     daemon::join::{self, JoinProgress, RETRY_DELAY, STEP_TIMEOUT},
@@ -26,6 +28,8 @@ pub(super) struct Invitation {
     predecessor: Option<NodeId>,
     /// A mishap or a ban has happened since it was shown, so the join may fail.
     pub is_doubtful: bool,
+    /// The bans that the inviting node knew. An earlier ban ends the invitation when it reaches that node.
+    banned: BTreeSet<NodeId>,
 }
 
 impl CarefulOperator<'_> {
@@ -38,8 +42,15 @@ impl CarefulOperator<'_> {
                 token: token.clone(),
                 predecessor,
                 is_doubtful: false,
+                banned: self.list_banned_at(token.node),
             });
         }
+    }
+
+    fn list_banned_at(&self, node: NodeId) -> BTreeSet<NodeId> {
+        let host = self.operator.stress.cluster.hosts.iter().find(|host| host.node == node);
+        let ban = host.and_then(|host| host.keyring()?.ban.as_ref());
+        ban.map(|ban| ban.banned.clone()).unwrap_or_default()
     }
 
     /// `mews node invite`.
@@ -58,8 +69,11 @@ impl CarefulOperator<'_> {
         for invitation in invitations {
             self.attempts.clear();
             let before = self.probe_before_step();
-            match self.join_machine(&invitation) {
-                Err(error) if invitation.is_doubtful || has_rivals => self.operator.record(&error),
+            let joined = self.join_machine(&invitation);
+            let has_new_ban = self.list_banned_at(invitation.token.node) != invitation.banned;
+            let may_fail = invitation.is_doubtful || has_rivals || has_new_ban;
+            match joined {
+                Err(error) if may_fail => self.operator.record(&error),
                 joined => joined?,
             }
             self.check_no_harm(before, "a join")?;
