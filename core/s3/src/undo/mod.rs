@@ -120,7 +120,6 @@ impl UndoWriter {
     ) -> BoxFuture<'a, RestoreOutcome> {
         Box::pin(async move {
             let new_upload = cx.new_version_after(Stamp(0));
-            let shard = self.bucket().row.shard_of(restoration.key);
             let outcome = Box::pin(write_object(cx, &self.call, &restoration, new_upload)).await;
             let has_failed = outcome.as_ref().is_err_and(|it| it.kind == OmissionKind::Unavailable);
             let refreshed = Box::pin(self.refresh_row(cx, restoration.key, has_failed)).await;
@@ -128,7 +127,7 @@ impl UndoWriter {
                 (Ok(true), _) => {
                     if matches!(restoration.candidate.sighting.row.content, Content::Parts(..)) {
                         let key = restoration.key;
-                        Box::pin(self.abandon_moved_upload(cx, key, shard, new_upload)).await;
+                        Box::pin(self.abandon_attempt(cx, key, new_upload)).await;
                     }
                     RestoreOutcome::BucketChanged
                 }
@@ -163,12 +162,14 @@ impl UndoWriter {
         Ok(false)
     }
 
-    /// Resharding copies an open upload. If the undo has ended it in `old_shard` only afterwards, the copy is still open.
-    async fn abandon_moved_upload(&mut self, cx: &Cx, key: &[u8], old_shard: u16, id: VersionId) {
-        if let Err(Omission { message, .. }) = self.wait_for_key(cx, key).await {
-            log::warn!("cannot abort upload {id} of an undo: {message}");
-        } else if self.bucket().row.shard_of(key) != old_shard {
-            self.abandon_upload(cx, key, id).await;
+    /// Aborts the upload of an attempt that does not count. It is still open if its completion was proposed and then
+    /// refused, or if resharding has copied it before its end.
+    async fn abandon_attempt(&mut self, cx: &Cx, key: &[u8], id: VersionId) {
+        match self.wait_for_key(cx, key).await {
+            Ok(()) => self.abandon_upload(cx, key, id).await,
+            Err(Omission { message, .. }) => {
+                log::warn!("cannot abort upload {id} of an undo: {message}");
+            }
         }
     }
 
