@@ -304,6 +304,20 @@ fn a_removed_node_is_not_given_away_while_it_is_the_only_relay() {
 }
 
 #[test]
+fn a_removed_node_is_not_given_away_while_it_is_the_relay_to_a_draining_one() {
+    let mut status = build_three_copies("aaabc");
+    open_ports(&mut status, &[3]);
+    complete_change(
+        &mut status,
+        &Change { roles: [(id(3), None), (id(4), None)].into(), ..Change::default() },
+    );
+    assert_eq!(cluster::get_status(&status).nodes[3].may_be_switched_off, Some(true));
+    status.nodes[4].handed_over = None;
+    let relay = cluster::get_status(&status).nodes.remove(3);
+    assert_eq!((relay.may_be_switched_off, relay.is_needed_as_relay), (Some(false), true));
+}
+
+#[test]
 fn a_dead_relay_is_the_cause_of_the_absences_behind_it() {
     for (zones, relay, has_restarted) in [("abcG", 3, false), ("abcG", 3, true), ("abc", 2, false)]
     {

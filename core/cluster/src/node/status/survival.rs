@@ -242,6 +242,23 @@ impl Status {
         self.assess_without(&[node]).find_decline(&self.assess_without(&[])).is_none()
     }
 
+    /// Whether a member reaches a node that is still leaving only through `relay`. That node is in no quorum, but may have
+    /// the only copy of a block.
+    pub(super) fn relays_for_leaving_node(&self, relay: NodeId) -> bool {
+        let running: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.up).collect();
+        let mut others = running.clone();
+        others.retain(|node| node.id != relay);
+        let members = self.history.members();
+        let is_cut_from_member = |leaving: &NodeStatus| {
+            others.iter().filter(|node| members.contains(&node.id)).any(|member| {
+                are_connected(leaving, member, &running) && !are_connected(leaving, member, &others)
+            })
+        };
+        others
+            .iter()
+            .any(|node| is_cut_from_member(node) && self.has_finished_leaving(node) == Some(false))
+    }
+
     /// A node that is down, and without which the data of the queried node would lack a read quorum while that recovers.
     pub fn find_node_awaited_by_recovery(&self) -> Option<NodeId> {
         let mut down = self.list_storage_nodes();
