@@ -113,12 +113,12 @@ impl CarefulOperator<'_> {
         }
     }
 
-    /// Looks again after a minute, until nothing has happened to the machines since. A node that has just started has yet to
-    /// look at its disks, and the nodes have yet to notice that a relay was switched off.
+    /// Looks again after two minutes, until nothing has happened to the machines since. A node that has just started has yet
+    /// to look at its disks and for rows that only it has, and the nodes have yet to notice that a relay was switched off.
     pub(super) fn cure_until_calm(&mut self) -> Result<(), String> {
         for _ in 0..LOOKS_MAX {
             let began = self.now();
-            self.operator.wait(MINUTE)?;
+            self.operator.wait(GRACE_TIME)?;
             self.cure()?;
             if self.disturbed_at <= began {
                 return Ok(());

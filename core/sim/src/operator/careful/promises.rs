@@ -203,7 +203,10 @@ impl CarefulOperator<'_> {
                 return Ok(list_weak_points(&new) == list_weak_points(old));
             }
         }
-        Err(format!("{IS_SILENT}: host {host} does not become healthy after a restart"))
+        let problems = self.read_problems(host)?.map(|status| status.problems).unwrap_or_default();
+        let problems = Vec::from_iter(problems.iter().map(|it| describe_problem(host, it)));
+        let problems = problems.join("; ");
+        Err(format!("{IS_SILENT}: host {host} does not become healthy after a restart: {problems}"))
     }
 
     /// Property B. A request that fails for a minute has a problem as its cause, whose remedy is not to wait in vain.
