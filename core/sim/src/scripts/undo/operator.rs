@@ -254,7 +254,12 @@ impl Story<'_> {
                 || record.harm != Harm::Spared
                 || record.concurrent_write.is_some();
             let has_returned = was_gone && record.has_former_object();
-            if !has_returned || record.is_public {
+            // Everybody could read this object from the accident until a client has replaced it.
+            let was_published = self.bucket == BucketState::Public
+                && record.age != Age::Purged
+                && record.harm == Harm::Spared
+                && record.current.as_ref() == record.objects.last();
+            if !has_returned || record.is_public || was_published {
                 continue;
             }
             let key = record.name.clone();
