@@ -217,7 +217,9 @@ pub(super) fn ask_about_staged(status: &Status, texts: Texts) -> Remedy {
     }
     let mut offers = offer_staged(status);
     if growth::spreads_only_copy(history) {
-        let wanted = count_present_nodes(status).min(growth::DEFAULT_COPIES);
+        // Only the answer "keep the copies" may lower the wish.
+        let possible = count_present_nodes(status).min(growth::DEFAULT_COPIES);
+        let wanted = possible.max(history.wanted_copies());
         let change = growth::choose_copies(status, wanted, spare::list_spare_nodes(status));
         if history.supports_gone_nodes() && growth::adds_copies(history, &change) {
             offers.push(Offer::set_copies(ChoiceKind::Grow, wanted, &change));

@@ -416,6 +416,20 @@ fn the_only_copy_is_spread_only_on_request() {
 }
 
 #[test]
+fn the_answer_to_a_staged_change_does_not_lower_the_wanted_copies() {
+    let mut status = build_three_copies("abc");
+    complete_change(&mut status, &Change { lost: vec![id(1), id(2)], ..Change::default() });
+    status.nodes.push(build_node(3));
+    for number in [0, 3] {
+        let role = Role { zone: number.to_string(), ..default_role(1 << 40) };
+        change_history(&mut status, |it| {
+            it.stage_role(id(number), Some(role), Timestamp(9)).unwrap()
+        });
+    }
+    assert_eq!(list_choices(&find_remedy_of(&status, "staged-layout")), ["revert", "leave"]);
+}
+
+#[test]
 fn a_voluntary_change_that_would_stop_writes_is_refused() {
     let two_copies = Change { copies: Some(2), wanted_copies: Some(2), ..Change::default() };
     let mut status = build_three_copies("abc");
