@@ -318,11 +318,11 @@ impl Jobs {
         if matches!(outcome, JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. }) {
             let reason = error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned());
             self.schedule.record_error(now.mono, job, reason);
-            log::warn!(
-                "{} failed; retrying in {}",
-                job.name(),
-                crate::problem::format_duration(wait.as_secs())
-            );
+            // A peer that has just connected is busy for a moment. The next run is then due at once, and shows whether the
+            // failure lasts.
+            let level = if wait.as_secs() == 0 { log::Level::Info } else { log::Level::Warn };
+            let wait = crate::problem::format_duration(wait.as_secs());
+            log::log!(level, "{} failed; retrying in {wait}", job.name());
         }
     }
 }
