@@ -81,6 +81,8 @@ struct CarefulOperator<'a> {
     may_have_forked: bool,
     /// Whether a problem or a plan has told of a loss.
     knows_of_loss: bool,
+    /// A node has reported held rows during the trial of a promise.
+    has_late_question: bool,
     /// The keys that a plan has called unreadable, and whose loss the operator has accepted.
     given_up: BTreeSet<String>,
     /// See [`BadDay::stays_at_one_node`].
@@ -105,6 +107,7 @@ pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
         wish: Wish::default(),
         may_have_forked: false,
         knows_of_loss: false,
+        has_late_question: false,
         given_up: BTreeSet::new(),
         desk: None,
         attempts: Vec::new(),
@@ -121,6 +124,9 @@ pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
         careful.cure_until_calm()?;
     }
     careful.try_promises()?;
+    if careful.has_late_question {
+        careful.cure()?;
+    }
     if careful.operator.rng.one_in(16) {
         careful.operator.wait(MONTH)?;
         careful.operator.check_objects().map_err(|error| format!("a month later, {error}"))?;

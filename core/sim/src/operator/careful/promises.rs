@@ -204,6 +204,11 @@ impl CarefulOperator<'_> {
             }
         }
         let problems = self.read_problems(host)?.map(|status| status.problems).unwrap_or_default();
+        // A node looks for such rows up to five minutes after a change. They are from the bad day, not from the trial.
+        if !problems.is_empty() && problems.iter().all(|it| it.code == code::HELD_ROWS.name) {
+            self.has_late_question = true;
+            return Ok(false);
+        }
         let problems = Vec::from_iter(problems.iter().map(|it| describe_problem(host, it)));
         let problems = problems.join("; ");
         Err(format!("{IS_SILENT}: host {host} does not become healthy after a restart: {problems}"))
