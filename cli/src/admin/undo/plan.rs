@@ -180,7 +180,7 @@ mod tests {
             "--overwrite brings back",
             "The bucket photos is created",
             "In no snapshot: 1 object.",
-            "in a snapshot: 9 objects. They stay. If one has replaced",
+            "New since then: 9 objects. They stay. Any object under a day old",
             "before their deletion: 4 objects",
             "5 objects. The last of these deletions was at 2026-03-02T11:59:00Z",
             "lifecycle rule: 6 objects",
