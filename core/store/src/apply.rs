@@ -322,8 +322,12 @@ impl<'a> BatchApplier<'a> {
             self.merge_row::<AccessKeyRow>(key, value)?;
         let count = row.buckets.len();
         // A lookup of all buckets for each new one would be quadratic. This way, a new one costs at most 16 on average.
-        if before.is_some_and(|before| before.buckets.len() + 1 == count)
+        // The new one is always looked up. Otherwise, an entry that one node has removed could come back to it for ever.
+        if let Some(before) = before
+            && before.buckets.len() + 1 == count
             && !count.is_multiple_of(count.div_ceil(16).next_power_of_two())
+            && let Some(new) = row.buckets.keys().find(|it| !before.buckets.contains_key(it))
+            && !self.is_bucket_deleted(&new.0)?
         {
             return Ok(());
         }

@@ -37,6 +37,22 @@ fn access_key_permanently_drops_permissions_of_deleted_buckets() {
     assert!(store.rows(Table::Fingerprint).eq(other.rows(Table::Fingerprint)));
 }
 
+/// Otherwise the replicas would pass the entry on to each other for ever.
+#[test]
+fn long_list_of_an_access_key_takes_no_entry_of_a_deleted_bucket() {
+    let mut store = MapStore::default();
+    let allow_up_to = |last: u8| {
+        let all = Lww { at: Stamp(1), value: Permissions::ALL };
+        let buckets = (1..=last).map(|number| (BucketId([number; 16]), all.clone())).collect();
+        merge_op(b"key".to_vec(), &AccessKeyRow { buckets, ..AccessKeyRow::default() })
+    };
+    let deleted = BucketRow { deleted: true, ..BucketRow::default() };
+    apply_ops(&mut store, vec![merge_op(vec![17; 16], &deleted), allow_up_to(16)]);
+    let before = store.get(Table::AccessKey, b"key").expect("it reads");
+    apply_ops(&mut store, vec![allow_up_to(17)]);
+    assert_eq!(store.get(Table::AccessKey, b"key").expect("it reads"), before);
+}
+
 /// Otherwise they would stay for ever, like the row of the bucket.
 #[test]
 fn deleting_a_bucket_permanently_removes_its_settings() {
