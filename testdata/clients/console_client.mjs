@@ -70,7 +70,10 @@ const problems = [];
 // The browser also reports each refused request. Part of the test are invalid input, an existing file, settings that are
 // not set, and the refusals that a step announces.
 let expectsRefusals = false;
+// Chromium marks an answer that is no valid XML with an element that has two styles.
+const PARSER_ERROR_STYLES = ["sha256-ICa0DhwZQJsOd", "sha256-ZD0chCyBaNHl"];
 const isExpected = (text, url) =>
+  PARSER_ERROR_STYLES.some((hash) => text.includes(hash)) ||
   /status of (400|412)/.test(text) || (/status of 404/.test(text) && /\?(encryption|object-lock)=/.test(url)) || (/status of 403/.test(text) && expectsRefusals);
 page.on("console", (message) => message.type() === "error" && !isExpected(message.text(), message.location().url) && problems.push(message.text()));
 page.on("pageerror", (error) => problems.push(String(error.stack)));

@@ -154,6 +154,8 @@ def follow_tutorial(folder, programs):
         home.run(page.take("bucket create photos"))
         join = page.take("mewsd join").replace("TOKEN", create_token(home, page.take("node invite")))
         for machine in (parents, office):
+            # On loopback, a connection does not come from the address of its machine.
+            machine.environment["MEWS_ADDRESS"] = machine.addresses["3901"]
             machine.start(f"{join} --name {machine.name}")
         assert page.take("With all copies", "text") in office.log.read_text()
         status = page.take("mews status")
