@@ -1,0 +1,325 @@
+//! Each planted fault, with the setting in which a checker must catch it.
+
+use super::{
+    ADVISED_AGAIN, BECOMES_WHOLE, COUNTS_ON_EVIDENCE, DOES_NO_HARM, FaultCase, FaultSetting,
+    KEEPS_PROMISES, KEEPS_READABLE, NAMES_FAILURES, NAMES_ITS_LOSSES, REACHES_THE_GOAL,
+    UNDO_GIVES_NO_ACCESS, UNDO_KEEPS_WRITES, UNDO_RETURNS,
+};
+use crate::{
+    disaster::Disaster,
+    disk_faults::DiskFault,
+    fault::PlantedFault,
+    scripts::{self, Script},
+};
+
+const fn on_single_node(fault: PlantedFault) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::SingleNode }
+}
+
+const fn in_cluster(
+    fault: PlantedFault,
+    lines: &'static [(&'static str, &'static str)],
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Cluster(lines) }
+}
+
+const fn in_disaster(
+    fault: PlantedFault,
+    by: Disaster,
+    lines: &'static [(&'static str, &'static str)],
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Disaster(by, lines) }
+}
+
+const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Scripted(script) }
+}
+
+const fn with_failing_disks(
+    fault: PlantedFault,
+    by: DiskFault,
+    property: &'static str,
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::FailingDisks { by, property, is_alone: false } }
+}
+
+const fn with_failing_disk_alone(
+    fault: PlantedFault,
+    by: DiskFault,
+    property: &'static str,
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::FailingDisks { by, property, is_alone: true } }
+}
+
+const fn on_bad_day(
+    fault: PlantedFault,
+    property: &'static str,
+    lines: &'static [(&'static str, &'static str)],
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::BadDay { property, lines } }
+}
+
+const fn in_undo(fault: PlantedFault, property: &'static str) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Undo { property } }
+}
+
+/// Every fault, in every setting in which it must be caught.
+pub const ALL: [FaultCase; 79] = [
+    on_single_node(PlantedFault::NoDatabaseSync),
+    on_single_node(PlantedFault::NoJournalSync),
+    on_single_node(PlantedFault::NoFileSync),
+    on_single_node(PlantedFault::NoDirectorySync),
+    on_single_node(PlantedFault::NoCheckpointSync),
+    on_single_node(PlantedFault::NoBlockReplay),
+    on_single_node(PlantedFault::EarlyCommitAck),
+    on_single_node(PlantedFault::EarlyBlockAck),
+    on_single_node(PlantedFault::RowsBeforeFile),
+    on_single_node(PlantedFault::NoBlockPin),
+    on_single_node(PlantedFault::NoBlockDelay),
+    on_single_node(PlantedFault::NoGuards),
+    on_single_node(PlantedFault::LostBlockRefs),
+    on_single_node(PlantedFault::LostTombstones),
+    on_single_node(PlantedFault::LostIntents),
+    on_single_node(PlantedFault::ShortPayloads),
+    on_single_node(PlantedFault::StaleReads),
+    on_single_node(PlantedFault::WrongCounters),
+    on_single_node(PlantedFault::LostQueueItems),
+    on_single_node(PlantedFault::SelfCopyWins),
+    with_failing_disk_alone(PlantedFault::EmptySalvage, DiskFault::ZeroedPage, KEEPS_READABLE),
+    with_failing_disk_alone(PlantedFault::UnverifiedSnapshot, DiskFault::RowRot, KEEPS_READABLE),
+    with_failing_disk_alone(
+        PlantedFault::UncheckedCopy,
+        DiskFault::PartialReturn,
+        COUNTS_ON_EVIDENCE,
+    ),
+    in_cluster(PlantedFault::QuorumOfOne, &[("faults", "cut, kill"), ("night", "no")]),
+    in_cluster(PlantedFault::EarlyCommitAck, &[("faults", "power"), ("night", "no")]),
+    in_cluster(PlantedFault::NoAntiEntropy, &[("faults", "kill"), ("night", "no")]),
+    in_cluster(
+        PlantedFault::EarlyTombstoneGc,
+        &[("faults", "kill"), ("keys", "3"), ("night", "no")],
+    ),
+    in_cluster(
+        PlantedFault::NoBlockFetch,
+        &[("faults", "kill"), ("small_only", "no"), ("night", "yes")],
+    ),
+    in_script(PlantedFault::NoFencing, scripts::proofs::LATE_COMMIT),
+    in_cluster(
+        PlantedFault::IgnoredSeal,
+        &[("faults", "kill"), ("founders", "6"), ("clients", "1"), ("night", "no")],
+    ),
+    // Two clients must create the same bucket at the same moment, and their messages must cross.
+    in_cluster(
+        PlantedFault::IgnoredPromises,
+        &[
+            ("faults", "kill"),
+            ("founders", "16"),
+            ("clients", "1"),
+            ("pause_ms", "5"),
+            ("late_every", "4"),
+            ("night", "no"),
+        ],
+    ),
+    in_cluster(PlantedFault::LostClaims, CONDITIONAL_RACE),
+    in_script(PlantedFault::NoReadRepair, scripts::reads::READS_OF_UNFINISHED_WRITE),
+    in_script(PlantedFault::ForgedLayout, scripts::MISSED_LAYOUT_CHANGE),
+    in_script(PlantedFault::BlindOffload, scripts::SLOW_BLOCK_FETCH),
+    // Recoveries are short, so this needs a slow network and many clients.
+    in_cluster(
+        PlantedFault::HiddenRecovery,
+        &[
+            ("faults", "wipe, kill, kill"),
+            ("fault_every_ms", "400"),
+            ("down_ms", "400"),
+            ("ops", "600"),
+            ("keys", "40"),
+            ("small_only", "yes"),
+            ("clients", "10"),
+            ("pause_ms", "20"),
+            ("all_operations", "no"),
+            ("far_us", "50000"),
+            ("zones", "3"),
+            ("night", "no"),
+        ],
+    ),
+    in_cluster(
+        PlantedFault::UnnoticedRestore,
+        &[
+            ("faults", "put-back, kill"),
+            ("fault_every_ms", "150"),
+            ("down_ms", "150"),
+            ("ops", "300"),
+            ("keys", "40"),
+            ("small_only", "yes"),
+            ("night", "no"),
+        ],
+    ),
+    in_cluster(
+        PlantedFault::UnnoticedRestore,
+        &[
+            ("disasters", "old-restore"),
+            ("faults", ""),
+            ("ops", "60"),
+            ("keys", "6"),
+            ("small_only", "yes"),
+            ("night", "no"),
+        ],
+    ),
+    in_cluster(
+        PlantedFault::SelfCopyWins,
+        &[("faults", "kill"), ("keys", "1"), ("all_operations", "yes"), ("night", "no")],
+    ),
+    in_cluster(PlantedFault::SelfCopyTagsWin, TAG_AND_COPY_RACE),
+    in_cluster(PlantedFault::LostVersions, VERSIONED_WRITES),
+    in_cluster(PlantedFault::LostVersionDeletes, VERSIONED_WRITES),
+    in_cluster(
+        PlantedFault::LostLocks,
+        &[("faults", ""), ("versions", "yes"), ("holds", "yes"), ("tags", "no"), ("keys", "3")],
+    ),
+    in_cluster(PlantedFault::RepeatedWrite, CONTENDED_KEY),
+    in_cluster(PlantedFault::ReplacedRowRead, CONTENDED_KEY),
+    in_script(PlantedFault::RevivedRows, scripts::LATE_READ_REPAIR),
+    in_disaster(
+        PlantedFault::BlindOrphanGc,
+        Disaster::WrongDatabase,
+        &[("replication", "1"), ("hosts", "1"), ("small_only", "no")],
+    ),
+    in_script(PlantedFault::BlindIntentDrop, scripts::proofs::RESTORED_INTENT),
+    in_script(PlantedFault::LocalProofsOnly, scripts::proofs::REPLACED_ON_ONE_REPLICA),
+    in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
+    in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
+    in_cluster(
+        PlantedFault::ForgedOrigin,
+        &[("operator", "yes"), ("moves", "back-up, wait, lose-all-metadata")],
+    ),
+    in_script(PlantedFault::BlindBlockCopy, scripts::COPY_WITH_ONE_REPLICA),
+    in_script(PlantedFault::NoKeptData, scripts::sites::LOST_PRIMARY_ZONE),
+    in_cluster(PlantedFault::EarlyRelease, DAILY_SNAPSHOTS),
+    in_cluster(PlantedFault::EndlessHold, DAILY_SNAPSHOTS),
+    in_script(PlantedFault::EndlessHold, scripts::holds::SMALL_DISK),
+    in_disaster(PlantedFault::IgnoredChecksums, Disaster::RowRot, &[("small_only", "yes")]),
+    in_cluster(PlantedFault::LostEvents, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
+    in_cluster(
+        PlantedFault::NoReshardFreeze,
+        &[
+            ("reshard", "yes"),
+            ("faults", ""),
+            ("pause_ms", "5"),
+            ("clients", "10"),
+            ("keys", "3"),
+            ("ops", "400"),
+            ("night", "no"),
+        ],
+    ),
+    in_cluster(PlantedFault::ForgedLevel, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
+    in_cluster(PlantedFault::ForgottenBan, &[("theft", "yes")]),
+    in_cluster(PlantedFault::NoHearing, &[("theft", "yes")]),
+    in_cluster(
+        PlantedFault::AlwaysHealthy,
+        &[
+            ("faults", "cut, disk, wipe"),
+            ("small_only", "no"),
+            ("down_ms", "30000"),
+            ("night", "no"),
+        ],
+    ),
+    in_script(PlantedFault::AssumedCopies, scripts::growth::EARLY_DEATH),
+    in_script(PlantedFault::RemovedRottenRow, scripts::rot::ROTTEN_REFERENCE),
+    with_failing_disks(PlantedFault::EmptySalvage, DiskFault::PageSector, KEEPS_READABLE),
+    with_failing_disks(PlantedFault::EndlessWait, DiskFault::ZeroedPage, BECOMES_WHOLE),
+    with_failing_disks(PlantedFault::UncheckedCopy, DiskFault::PartialReturn, COUNTS_ON_EVIDENCE),
+    on_bad_day(
+        PlantedFault::ForgottenCopies,
+        REACHES_THE_GOAL,
+        &[("sites", "abc"), ("mishaps", "destroy")],
+    ),
+    on_bad_day(
+        PlantedFault::IdleRemedy,
+        ADVISED_AGAIN,
+        &[("sites", "abc"), ("mishaps", "destroy")],
+    ),
+    on_bad_day(
+        PlantedFault::SilentLoss,
+        NAMES_ITS_LOSSES,
+        &[("sites", "abc"), ("replication", "1"), ("mishaps", "destroy-quorum")],
+    ),
+    on_bad_day(PlantedFault::AssumedSurvival, KEEPS_PROMISES, &[("sites", "ab"), ("mishaps", "")]),
+    on_bad_day(
+        PlantedFault::HiddenFullDisk,
+        NAMES_FAILURES,
+        &[("sites", "a"), ("mishaps", "fill-disks")],
+    ),
+    on_bad_day(
+        PlantedFault::UncheckedChange,
+        DOES_NO_HARM,
+        &[("sites", "abc"), ("mishaps", "destroy, set-copies")],
+    ),
+    on_bad_day(
+        PlantedFault::ForgottenRelay,
+        DOES_NO_HARM,
+        &[("sites", "abcd"), ("open_sites", "a"), ("mishaps", "retire-relay")],
+    ),
+    in_undo(PlantedFault::StaleSnapshot, UNDO_RETURNS),
+    in_undo(PlantedFault::LateUndo, UNDO_KEEPS_WRITES),
+    in_undo(PlantedFault::ForgedAudience, UNDO_GIVES_NO_ACCESS),
+];
+
+/// Clients overwrite objects while the hosts make daily snapshots.
+const DAILY_SNAPSHOTS: &[(&str, &str)] =
+    &[("daily_snapshots", "yes"), ("faults", ""), ("small_only", "no"), ("night", "no")];
+
+/// Many clients create and delete one object concurrently.
+const CONDITIONAL_RACE: &[(&str, &str)] = &[
+    ("faults", ""),
+    ("conditional", "yes"),
+    ("ops", "300"),
+    ("clients", "10"),
+    ("pause_ms", "5"),
+    ("keys", "1"),
+    ("all_operations", "no"),
+    ("leave_every", "0"),
+    ("far_us", "10000"),
+    ("zones", "3"),
+    ("night", "no"),
+];
+
+/// Clients overwrite a few objects and delete older versions.
+const VERSIONED_WRITES: &[(&str, &str)] =
+    &[("faults", ""), ("versions", "yes"), ("tags", "no"), ("keys", "3"), ("small_only", "yes")];
+
+/// A few clients tag one object and copy it onto itself concurrently.
+const TAG_AND_COPY_RACE: &[(&str, &str)] = &[
+    ("faults", ""),
+    ("tags", "yes"),
+    ("conditional", "no"),
+    ("ops", "500"),
+    ("clients", "3"),
+    ("pause_ms", "50"),
+    ("keys", "1"),
+    ("all_operations", "yes"),
+    ("small_only", "yes"),
+    ("leave_every", "0"),
+    ("far_us", "50000"),
+    ("zones", "3"),
+    ("reset_every", "0"),
+    ("night", "no"),
+];
+
+/// Many clients write and read one key concurrently. Clocks differ, and the network is slow and loses connections.
+const CONTENDED_KEY: &[(&str, &str)] = &[
+    ("faults", "skew, one-way"),
+    ("fault_every_ms", "100"),
+    ("skew_ms", "50"),
+    ("ops", "300"),
+    ("clients", "10"),
+    ("pause_ms", "5"),
+    ("keys", "1"),
+    ("all_operations", "no"),
+    ("small_only", "yes"),
+    ("leave_every", "0"),
+    ("late_every", "2"),
+    ("far_us", "10000"),
+    ("zones", "3"),
+    ("reset_every", "0"),
+    ("night", "no"),
+];
