@@ -52,7 +52,7 @@ pub(super) async fn undo_keys(
             done += 1;
             continue;
         };
-        let weight = weigh(&wanted.candidate);
+        let weight = compute_weight(&wanted.candidate);
         while window.is_full() || weight_in_flight + weight > WEIGHT_MAX {
             let Some((wanted, outcome)) = window.next_ready().await else { break };
             weight_in_flight -= tally.count_outcome(&wanted, outcome);
@@ -108,7 +108,7 @@ async fn abandon_earlier_upload(undo: &ObjectUndo<'_>, unfinished: Option<&Unfin
 }
 
 /// The bytes of a version that are in flight at once.
-fn weigh(candidate: &Candidate) -> u64 {
+fn compute_weight(candidate: &Candidate) -> u64 {
     let has_parts = matches!(candidate.sighting.row.content, Content::Parts(..));
     candidate.meta().size.min(if has_parts { WEIGHT_MAX } else { CHUNK_BYTES })
 }
@@ -193,7 +193,7 @@ impl Tally<'_> {
                 }
             }
         }
-        weigh(&wanted.candidate)
+        compute_weight(&wanted.candidate)
     }
 
     fn count_exposed(&mut self, key: &[u8], settings: Vec<String>) {

@@ -82,7 +82,7 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
             return Judgement::Exposed(openings);
         }
     }
-    // An ACL without an effect would surprise whoever enables ACLs later.
+    // A public ACL that the bucket ignores today is dropped. Otherwise, enabling ACLs later would make the object public.
     let mut acl = effective_acl(target, row.marks.acl.value);
     if target.public_access_block.value.is_some_and(|block| block.block_acls) {
         acl = Acl::Private;
