@@ -71,7 +71,7 @@ impl Keyring {
         self.ban.iter().flat_map(|ban| &ban.shares).map(|share| share.to_fingerprint()).collect()
     }
 
-    pub(crate) fn lacks_ban_of(&self, other: &Self) -> bool {
+    pub fn lacks_ban_of(&self, other: &Self) -> bool {
         !other.list_fingerprints().is_subset(&self.list_fingerprints())
     }
 

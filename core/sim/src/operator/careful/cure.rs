@@ -242,12 +242,8 @@ impl CarefulOperator<'_> {
 
     /// Erases a machine as soon as the status allows to switch it off, or a ban has locked it out. That excuses no loss.
     fn take_away_machine(&mut self, status: &GetClusterStatusResponse) -> Result<bool, String> {
-        let hosts = &self.operator.stress.cluster.hosts;
-        let is_locked_out = |host: &usize| {
-            let mut keyrings = hosts.iter().filter_map(|other| other.keyring());
-            keyrings.any(|keyring| keyring.locks_out(hosts[*host].node))
-        };
-        if let Some(host) = self.operator.list_running().into_iter().find(is_locked_out) {
+        let running = self.operator.list_running();
+        if let Some(host) = running.into_iter().find(|host| self.is_locked_out(*host)) {
             self.operator.record(&format!("takes the locked-out host {host} away"));
             self.erase(host);
             return Ok(true);
@@ -263,6 +259,15 @@ impl CarefulOperator<'_> {
         self.operator.record(&format!("takes host {host} away"));
         self.erase(host);
         self.check_no_harm(before, &format!("host {host} is switched off")).map(|()| true)
+    }
+
+    /// A node that has joined after a ban knows that ban. A host that is cut off does not list the node yet, which locks out nobody.
+    fn is_locked_out(&self, host: usize) -> bool {
+        let hosts = &self.operator.stress.cluster.hosts;
+        let node = hosts[host].node;
+        let own = hosts[host].keyring().filter(|own| !own.locks_out(node));
+        let mut keyrings = hosts.iter().filter_map(|other| other.keyring());
+        keyrings.any(|other| other.locks_out(node) && own.is_none_or(|own| own.lacks_ban_of(other)))
     }
 
     fn fix_first_problem(
