@@ -106,7 +106,7 @@ pub(super) async fn plan_removal(
         && !has_writes_to_hand_over(status, node)
         && !(is_destroyed && has_problem)
     {
-        if !status.can_spare(node) {
+        if !status.can_release(node) {
             let name = NodeNames::from_status(status).replace_ids(&name);
             return Err(AdminError::invalid(format!(
                 "other nodes reach each other only through {name}; `mews status` says how to end that"

@@ -318,6 +318,30 @@ fn a_removed_node_is_not_given_away_while_it_is_the_relay_to_a_draining_one() {
 }
 
 #[test]
+fn only_one_of_two_removed_relays_is_given_away() {
+    let mut status = build_three_copies("abcde");
+    open_ports(&mut status, &[3, 4]);
+    complete_change(
+        &mut status,
+        &Change { roles: [(id(3), None), (id(4), None)].into(), ..Change::default() },
+    );
+    let nodes = cluster::get_status(&status).nodes;
+    let verdicts = [3, 4].map(|at| (nodes[at].may_be_switched_off, nodes[at].is_needed_as_relay));
+    assert_eq!(verdicts, [(Some(true), false), (Some(false), true)]);
+}
+
+#[test]
+fn a_node_that_never_had_a_role_is_not_given_away_while_it_is_the_relay_to_a_draining_one() {
+    let mut status = build_three_copies("aaab");
+    status.nodes.push(build_node(4));
+    open_ports(&mut status, &[4]);
+    complete_change(&mut status, &remove_node(3));
+    assert!(status.can_release(id(4)));
+    status.nodes[3].handed_over = None;
+    assert!(!status.can_release(id(4)));
+}
+
+#[test]
 fn a_dead_relay_is_the_cause_of_the_absences_behind_it() {
     for (zones, relay, has_restarted) in [("abcG", 3, false), ("abcG", 3, true), ("abc", 2, false)]
     {

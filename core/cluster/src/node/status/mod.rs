@@ -199,8 +199,7 @@ impl Status {
     /// Whether the others can do without a former holder or a removed gateway, also as their relay. `None` for any other
     /// node.
     pub fn may_be_switched_off(&self, node: &NodeStatus) -> Option<bool> {
-        let has_finished = self.has_finished_leaving(node)?;
-        Some(has_finished && self.can_spare(node.id) && !self.relays_for_leaving_node(node.id))
+        Some(self.has_finished_leaving(node)? && self.can_release(node.id))
     }
 
     /// Whether a former holder or a removed gateway has nothing left to do in a layout. `None` for any other node.

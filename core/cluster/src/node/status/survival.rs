@@ -237,17 +237,48 @@ impl Status {
         })
     }
 
-    /// Whether all requests that work now would also work without a node.
-    pub fn can_spare(&self, node: NodeId) -> bool {
-        self.assess_without(&[node]).find_decline(&self.assess_without(&[])).is_none()
+    /// Whether all requests that work now would also work without these nodes.
+    fn can_spare(&self, off: &[NodeId]) -> bool {
+        self.assess_without(off).find_decline(&self.assess_without(&[])).is_none()
     }
 
-    /// Whether a member reaches a node that is still leaving only through `relay`. That node is in no quorum, but may have
-    /// the only copy of a block.
-    pub(super) fn relays_for_leaving_node(&self, relay: NodeId) -> bool {
+    /// Whether the operator may be told to switch off a node that stores nothing. The operator may also switch off all nodes
+    /// that the status releases, so none of those counts as a substitute relay.
+    pub fn can_release(&self, node: NodeId) -> bool {
+        let mut off = self.list_released_nodes();
+        if off.contains(&node) {
+            return true;
+        }
+        off.push(node);
+        self.can_do_without(&off)
+    }
+
+    /// The running nodes that have finished leaving, and that may all be switched off together.
+    fn list_released_nodes(&self) -> Vec<NodeId> {
+        let running = self.nodes.iter().filter(|node| node.up);
+        let finished = running.filter(|node| self.has_finished_leaving(node) == Some(true));
+        // In the order of the IDs, so that all nodes release the same ones.
+        let finished: BTreeSet<NodeId> = finished.map(|node| node.id).collect();
+        let mut released = Vec::new();
+        for node in finished {
+            released.push(node);
+            if !self.can_do_without(&released) {
+                released.pop();
+            }
+        }
+        released
+    }
+
+    fn can_do_without(&self, off: &[NodeId]) -> bool {
+        self.can_spare(off) && !self.cuts_off_leaving_node(off)
+    }
+
+    /// Whether a member reaches a node that is still leaving only through the nodes in `off`. The leaving node is in no
+    /// quorum, but may have the only copy of a block.
+    fn cuts_off_leaving_node(&self, off: &[NodeId]) -> bool {
         let running: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.up).collect();
         let mut others = running.clone();
-        others.retain(|node| node.id != relay);
+        others.retain(|node| !off.contains(&node.id));
         let members = self.history.members();
         let is_cut_from_member = |leaving: &NodeStatus| {
             others.iter().filter(|node| members.contains(&node.id)).any(|member| {
@@ -341,7 +372,7 @@ impl Status {
         }
         for index in 0..after.nodes.len() {
             let id = after.nodes[index].id;
-            if !layout.roles.contains_key(&id) && after.can_spare(id) {
+            if !layout.roles.contains_key(&id) && after.can_spare(&[id]) {
                 after.nodes[index].up = false;
             }
         }

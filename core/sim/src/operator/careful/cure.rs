@@ -240,7 +240,7 @@ impl CarefulOperator<'_> {
         Ok(self.check_wish().err().map(|lack| format!("no node has a problem, but {lack}")))
     }
 
-    /// Erases a machine as soon as the status allows to switch it off, or a ban has locked it out. That excuses no loss.
+    /// Erases all machines that the status allows to switch off, or one that a ban has locked out. That excuses no loss.
     fn take_away_machine(&mut self, status: &GetClusterStatusResponse) -> Result<bool, String> {
         let running = self.operator.list_running();
         if let Some(host) = running.into_iter().find(|host| self.is_locked_out(*host)) {
@@ -253,12 +253,18 @@ impl CarefulOperator<'_> {
         let may_go = |node: &&NodeResp| {
             node.may_be_switched_off == Some(true) || (ignores_relays && node.is_needed_as_relay)
         };
-        let drained = status.nodes.iter().filter(may_go).find_map(|it| self.find_machine(&it.id));
-        let Some(host) = drained else { return Ok(false) };
+        let drained = status.nodes.iter().filter(may_go).filter_map(|it| self.find_machine(&it.id));
+        let drained: Vec<usize> = drained.collect();
+        if drained.is_empty() {
+            return Ok(false);
+        }
         let before = self.probe_before_step();
-        self.operator.record(&format!("takes host {host} away"));
-        self.erase(host);
-        self.check_no_harm(before, &format!("host {host} is switched off")).map(|()| true)
+        for host in &drained {
+            self.operator.record(&format!("takes host {host} away"));
+            self.erase(*host);
+        }
+        self.check_no_harm(before, &format!("the hosts {drained:?} are switched off"))
+            .map(|()| true)
     }
 
     /// A node that has joined after a ban knows that ban. A host that is cut off does not list the node yet, which locks out nobody.
