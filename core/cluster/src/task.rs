@@ -231,6 +231,7 @@ impl Task {
 
     /// Delivers the answer to an effect. Ignores answers to cancelled effects. Then drain [`Task::poll_effect`].
     pub fn handle_event(&mut self, now: Now, id: EffectId, completion: Completion) {
+        self.count_wait(now, id, &completion);
         if self.store_completion(now, id, completion) {
             self.step(now);
         }
@@ -241,6 +242,10 @@ impl Task {
     pub fn handle_events(&mut self, now: Now, answers: Vec<(EffectId, Completion)>) {
         let mut is_awaited = false;
         for (id, completion) in answers {
+            // The task has waited only once for all answers.
+            if !is_awaited {
+                self.count_wait(now, id, &completion);
+            }
             is_awaited |= self.store_completion(now, id, completion);
         }
         if is_awaited {
@@ -248,12 +253,15 @@ impl Task {
         }
     }
 
+    fn count_wait(&mut self, now: Now, id: EffectId, completion: &Completion) {
+        if let Some(me) = self.meter.as_ref().map(|meter| meter.me) {
+            self.context_mut().count_wait(me, now.mono, id, completion);
+        }
+    }
+
     /// Returns whether the flow waits for this answer.
     fn store_completion(&mut self, now: Now, id: EffectId, completion: Completion) -> bool {
         let context = self.context.as_deref_mut().expect("not inside a step");
-        if let Some(meter) = &self.meter {
-            context.count_wait(meter.me, now.mono, id, &completion);
-        }
         let Some(slot) = context.pending.get_mut(&id) else { return false };
         if let Some(meter) = &mut self.meter {
             meter.record_completion(

@@ -221,3 +221,18 @@ fn a_slow_request_blames_only_the_waits_that_held_it_up() {
     };
     assert_eq!(waits.held_up_by, Some(WaitCause::Peer(needed)));
 }
+
+#[test]
+fn the_wait_for_answers_that_arrive_together_counts_once() {
+    let task = Task::new("test", Seed::new([0; 32]), single_view(), |cx| async move {
+        let (first, second) = crate::flow::join(read_nothing(&cx), read_nothing(&cx)).await;
+        assert!(first.is_ok() && second.is_ok());
+        let report = cx.report_slowness(Duration::from_secs(2));
+        assert_eq!(report, "2000 ms: metadata disk 2000 ms");
+    });
+    let mut task = task.with_request_id().with_metrics(NODE, Arc::default());
+    task.start(at_nanos(0));
+    let answers = [0, 1].map(|id| (EffectId(id), empty_completion()));
+    task.handle_events(at_nanos(2_000_000_000), answers.into());
+    assert!(task.is_done());
+}
