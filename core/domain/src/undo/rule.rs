@@ -17,6 +17,9 @@ use mews_store::table::{
 use super::{Omission, OmissionKind, source::SnapshotSource};
 use crate::data::Version;
 
+const HIDDEN_BY_DAMAGE: &str =
+    "its metadata in a snapshot is damaged; an undo since an earlier day may find an older version";
+
 /// Where a row was seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -126,6 +129,9 @@ impl Rule<'_> {
         let version_then =
             then.filter(|then| then.has_contents() && !self.has_vanished(record, &then.row));
         let choose = |sighting: &Sighting| self.choose_copy(record, &sightings, sighting);
+        let is_hidden = self.is_hidden_by_damage(record, &sightings);
+        let omit_hidden =
+            || Verdict::Omitted(Omission::new(OmissionKind::Damaged, HIDDEN_BY_DAMAGE));
 
         if let Some(present) = self.find_present(record)
             && let Some(meta) = present.content.meta()
@@ -134,6 +140,7 @@ impl Rule<'_> {
                 _ if self.is_before(record, &present) => Verdict::Unchanged,
                 // An earlier undo has brought it back.
                 Some(then) if then.row.content.meta() == Some(meta) => Verdict::Unchanged,
+                _ if is_hidden => omit_hidden(),
                 Some(then) => {
                     Verdict::Overwritten { candidate: choose(then), present: Box::new(present) }
                 }
@@ -146,6 +153,9 @@ impl Rule<'_> {
             };
         }
 
+        if is_hidden {
+            return omit_hidden();
+        }
         let later_versions = later.iter().filter(|sighting| sighting.has_contents());
         let newest = later_versions.max_by_key(|sighting| self.rank(&sighting.row));
         if let Some(then) = version_then {
@@ -167,6 +177,35 @@ impl Rule<'_> {
             Some(then) if then.has_contents() => Verdict::DeletedEarlier(None),
             Some(then) => Verdict::DeletedEarlier(Some(self.date_row(record, &then.row))),
             None => Verdict::Unchanged,
+        }
+    }
+
+    /// Whether a damaged row of a snapshot may be the state to bring back. An older version must not take its place unsaid.
+    fn is_hidden_by_damage(&self, record: &KeyRecord, intact: &[&Sighting]) -> bool {
+        let mut damaged = record.sightings.iter().filter(|sighting| sighting.is_damaged());
+        damaged.any(|sighting| match sighting.origin {
+            Origin::Snapshot(index) => {
+                let dated = self.snapshots[index].dated;
+                !intact.iter().any(|other| self.replaces_damaged_row(record, other, dated))
+            }
+            Origin::Replica | Origin::VersionRow => false,
+        })
+    }
+
+    /// Whether an intact sighting tells all that a row in a snapshot from `damaged_at` could tell.
+    fn replaces_damaged_row(
+        &self,
+        record: &KeyRecord,
+        intact: &Sighting,
+        damaged_at: Timestamp,
+    ) -> bool {
+        if !self.is_before(record, &intact.row) {
+            // The damaged row is then from after the time, too.
+            return self.date_row(record, &intact.row) <= damaged_at;
+        }
+        match intact.origin {
+            Origin::Snapshot(index) => self.snapshots[index].dated >= damaged_at.min(self.since),
+            Origin::Replica | Origin::VersionRow => true,
         }
     }
 

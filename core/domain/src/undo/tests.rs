@@ -140,7 +140,14 @@ fn each_key_gets_the_last_version_from_before_the_time() {
         (vec![(Snapshot(2), put_at(60)), (Replica, delete_at(90))], "deleted 60"),
         (vec![(Replica, delete_at(60))], "TooNew"),
         (vec![(Snapshot(1), damaged.clone())], "Damaged"),
-        (vec![(Snapshot(3), damaged), old()], "deleted 10"),
+        (vec![(Snapshot(0), damaged.clone()), old()], "deleted 10"),
+        // The damaged row may be a later version, or a tombstone.
+        (vec![(Snapshot(3), damaged.clone()), old()], "Damaged"),
+        (vec![(Snapshot(3), damaged.clone()), old(), (Replica, put_at(60))], "Damaged"),
+        (vec![(Snapshot(3), damaged.clone()), old(), (Replica, put_at(45))], "unchanged"),
+        (vec![(Snapshot(3), damaged.clone()), (Snapshot(2), put_at(10))], "deleted 10"),
+        (vec![(Snapshot(1), damaged.clone()), (Replica, put_at(60))], "Damaged"),
+        (vec![(Snapshot(2), damaged), old(), (Replica, put_at(60))], "overwritten 10"),
         (vec![old(), (Replica, delete_at(45))], "earlier Some(45)"),
         (vec![(Snapshot(0), put_at(10))], "earlier None"),
         // A clock that was far ahead has dated the object, but a snapshot from before the time has it.
