@@ -218,7 +218,9 @@ fn find_missing_nodes(client: &Client, plan: &Sums, last: &Sums) -> Option<Strin
     });
     if lacks_data {
         let reason = "the undo may be incomplete, because the snapshots of a node are missing";
-        return Some(format!("{reason}; if that node is down, repeat the undo when it is up"));
+        let advice = "if that node is down, repeat the undo when it is up. Objects that came back \
+                      in an older version then need --overwrite";
+        return Some(format!("{reason}; {advice}"));
     }
     None
 }

@@ -18,6 +18,7 @@ use mews_core::{
     },
     view::Config,
 };
+use rustix::io::Errno;
 
 use super::overlay::Overlay;
 use crate::mutex::Mutex;
@@ -105,8 +106,7 @@ impl SnapshotReader {
     }
 
     fn open_file(&self, id: SnapshotId, path: &Path) -> Result<Arc<SharedDb>, PeerError> {
-        let file = File::open(path)
-            .map_err(|error| PeerError::Disk(format!("{}: {error}", path.display())))?;
+        let file = File::open(path).map_err(|error| classify_open_error(path, &error))?;
         let db = open_unchanged(file, path, CACHE_BYTES).map_err(PeerError::Disk)?;
         let db = Arc::new(SharedDb(Some(db)));
         let mut open = self.open.lock();
@@ -132,6 +132,14 @@ impl SnapshotReader {
     fn close_where(&self, is_closed: impl Fn(&OpenSnapshot) -> bool) {
         let closed: Vec<_> = self.open.lock().extract_if(.., |it| is_closed(it)).collect();
         drop(closed);
+    }
+}
+
+/// A lack of files or memory passes. An undo then waits for the snapshot, instead of taking older versions from another one.
+fn classify_open_error(path: &Path, error: &io::Error) -> PeerError {
+    match Errno::from_io_error(error) {
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => PeerError::Busy,
+        _ => PeerError::Disk(format!("{}: {error}", path.display())),
     }
 }
 
@@ -176,6 +184,13 @@ mod tests {
         assert!(fs::read(&path).unwrap() == before);
         fs::remove_file(&path).unwrap();
         assert_eq!(read_row(&reader, 9, &path), Err(PeerError::Missing));
+    }
+
+    #[test]
+    fn a_lack_of_open_files_is_temporary_and_a_disk_error_is_not() {
+        let classify = |errno: Errno| classify_open_error(Path::new("db.redb"), &errno.into());
+        assert!(classify(Errno::MFILE).is_temporary());
+        assert!(!classify(Errno::IO).is_temporary());
     }
 
     #[test]
