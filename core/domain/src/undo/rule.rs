@@ -2,7 +2,7 @@
 //!
 //! Each row that any source has of the key is a *sighting*. The last sighting from before the time is the state to bring
 //! back. A missing row proves nothing, because the node may have lagged or held other partitions: see
-//! [`Rule::has_vanished`] for the exception.
+//! `Rule::has_vanished` for the exception.
 
 use mews_base::{
     id::{NodeId, VersionId},
