@@ -104,8 +104,9 @@ impl Ledger {
             let contents = owed.iter().filter_map(|write| write.content);
             let most = contents.filter_map(|content| remains.count_copies(key, content.len)).max();
             match most {
+                // This side may have the row, while only the other side has the data.
+                None | Some(0) => !self.may_differ_by_side(key),
                 Some(found) => found < copies,
-                None => !self.may_differ_by_side(key),
             }
         };
         let mut keys = self.writes.iter();
