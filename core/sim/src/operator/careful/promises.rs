@@ -269,7 +269,12 @@ impl CarefulOperator<'_> {
         let mut probes = self.choose_reads(SAMPLED_READS);
         // A nearly full disk refuses a later write, with or without the step.
         if self.small_disks.iter().all(|host| !self.has_room_for_block(*host)) {
-            probes.push(self.choose_write());
+            // The write after the step replaces a recent object, which needs more replicas during a layout change. So the
+            // write before the step must do the same.
+            let write = self.choose_write();
+            if self.send_probe(host, &write) == Outcome::Served {
+                probes.push(write);
+            }
         }
         probes.retain(|probe| self.send_probe(host, probe) == Outcome::Served);
         Baseline(probes.into_iter().map(|probe| (host, probe)).collect())
