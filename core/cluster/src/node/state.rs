@@ -254,7 +254,9 @@ impl ClusterState {
         }
         let missing: Vec<&NodeId> =
             others.iter().filter(|id| !self.membership.is_up(**id)).collect();
+        // Until the node's next step, requests would get a view that still distrusts the rows.
         !self.membership.is_peer_report_pending(now)
+            && !self.has_database_changed(now)
             && missing.iter().all(|id| self.membership.is_unreachable(**id))
             && (missing.is_empty() || self.has_quorums())
     }

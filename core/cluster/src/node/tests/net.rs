@@ -22,7 +22,7 @@ use crate::{
         Ticket,
     },
     task::Task,
-    view::Config,
+    view::{Config, Consistency},
 };
 
 /// How long a message takes.
@@ -67,6 +67,8 @@ pub(super) struct TestMachine {
     pub(super) hangs_up: bool,
     /// Attempts to connect to it get no answer, as behind NAT.
     pub(super) drops_dials: bool,
+    /// The mode at its next start.
+    pub(super) consistency: Consistency,
     /// Its data cannot be fetched.
     pub(super) sync_hangs: bool,
     /// Its jobs end only when they are cancelled.
@@ -130,6 +132,7 @@ impl Net {
                 disk_fails: false,
                 hangs_up: false,
                 drops_dials: false,
+                consistency: Consistency::default(),
                 sync_hangs: false,
                 jobs_hang: false,
                 access_job_fails: false,
@@ -180,7 +183,7 @@ impl Net {
             id: machine.id,
             boot: machine.boot,
             level: machine.level,
-            config: Config::default(),
+            config: Config { consistency: machine.consistency, ..Config::default() },
             rpc_secret: Default::default(),
             seed: Seed::new(key),
             hostname: format!("host-{host}"),

@@ -4,6 +4,7 @@ use super::{
     layouts::{apply_layout, start_quickstart_mesh, use_only_version},
     net::Net,
 };
+use crate::view::Consistency;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -50,6 +51,21 @@ fn isolated_node_is_ready_after_the_startup_timeout() {
     assert!(!is_ready(&mut net, 1), "the others may be starting, too");
     net.run_for(SECOND * 2);
     assert!(is_ready(&mut net, 1));
+}
+
+#[test]
+fn node_that_needs_no_peer_is_ready_only_once_requests_may_use_its_rows() {
+    let mut net = stop_two_of_three();
+    net.stop(0);
+    net.machines[1].consistency = Consistency::Dangerous;
+    net.start(1);
+    net.run_for(SECOND * 4);
+    // The wait for a peer's report has ended, but the node has not run since.
+    let mut later = net.clock(1);
+    later.mono = later.mono.after(SECOND * 2);
+    assert!(net.node(1).view().recovering && !net.node(1).is_ready(later));
+    net.run_for(SECOND * 2);
+    assert!(!net.node(1).view().recovering && is_ready(&mut net, 1));
 }
 
 #[test]
