@@ -29,8 +29,8 @@ use crate::{
 /// A client's key for its objects, of 32 bytes.
 const CUSTOMER_KEY: &str = "the key of one client, 32 bytes.";
 
-/// The timeout of a client. On an idle machine, the slowest takes half a minute.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout of a client. The slowest is the browser, which takes over five minutes on a busy machine.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The length of the file for multipart uploads.
 const BIG_FILE_SIZE: usize = 100 << 20;
