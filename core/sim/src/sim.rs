@@ -11,6 +11,7 @@ use mews_core::{
     seed::Seed,
     time::Instant,
 };
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::{
@@ -109,13 +110,19 @@ impl SingleNodeSim {
     }
 
     /// Makes a call of the Admin API. Fails with its refusal.
-    pub(crate) fn call_admin(&mut self, call: Call, body: &Value) -> Result<(), String> {
+    pub(crate) fn call_admin<T: DeserializeOwned>(
+        &mut self,
+        call: Call,
+        query: &str,
+        body: &Value,
+    ) -> Result<T, String> {
         let number = self.next_request;
         self.next_request += 1;
-        self.cluster.send(0, number, SentRequest::for_admin(call, "node=self", body));
+        self.cluster.send(0, number, SentRequest::for_admin(call, query, body));
         let response = self.wait_for_response(number).ok_or("the node does not answer")?;
         if response.head.status == 200 {
-            return Ok(());
+            return serde_json::from_slice(&response.body)
+                .map_err(|error| format!("{call:?}: {error}"));
         }
         Err(format!("{call:?} is refused: {}", String::from_utf8_lossy(&response.body)))
     }

@@ -9,10 +9,18 @@ use std::{
 };
 
 use mews_core::{
-    admin, admin_api::call::Call, id::Hash, problem::Problem, store::Table, time::Instant,
+    admin,
+    admin_api::{
+        api::{ChoiceKind, GetClusterStatusResponse, StepResp},
+        call::Call,
+    },
+    id::Hash,
+    problem::{Problem, code},
+    store::Table,
+    time::Instant,
     view::Consistency,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::SingleNodeRun;
 use crate::{
@@ -259,30 +267,40 @@ impl SingleNodeRun {
         }
     }
 
-    /// Runs the commands that the problems name, until the node is healthy.
+    /// Follows the remedies of the problems, until the node is healthy.
     fn confirm_losses(&mut self) -> Result<(), String> {
         let mut refusal = String::new();
         for _ in 0..ROUNDS_MAX {
             if self.is_healthy() {
                 return Ok(());
             }
-            let advice = self.read_advice();
-            for (command, call, body) in [
-                ("repair objects", Call::LaunchRepairOperation, json!({ "repairType": "objects" })),
-                ("repair tables", Call::LaunchRepairOperation, json!({ "repairType": "tables" })),
-                ("node confirm loss", Call::ConfirmNodeWarning, json!({ "warning": "loss" })),
-            ] {
-                if advice.contains(&format!("`mews {command}")) {
-                    // The operator tries again later, for example if that repair is still running.
-                    refusal = self.sim.call_admin(call, &body).err().unwrap_or_default();
-                }
-            }
+            // The operator tries again later, for example if a repair is still running.
+            refusal = self.follow_remedies().err().unwrap_or_default();
             self.sim.run_for(REPORT_TIME);
         }
         Err(format!(
             "{BECOMES_WHOLE}: an hour after the damage, it says: {} {refusal}",
             self.read_advice()
         ))
+    }
+
+    fn follow_remedies(&mut self) -> Result<(), String> {
+        let status: GetClusterStatusResponse =
+            self.sim.call_admin(Call::GetClusterStatus, "", &Value::Null)?;
+        for problem in status.problems {
+            if problem.code == code::DAMAGED_ROWS.name {
+                let repair = json!({ "repairType": "tables" });
+                self.sim.call_admin::<Value>(Call::LaunchRepairOperation, "node=self", &repair)?;
+            }
+            let Some(remedy) = problem.remedy else { continue };
+            let accept = remedy.choices.iter().find(|it| it.kind == ChoiceKind::AcceptLoss);
+            let Some(accept) = accept else { continue };
+            let mut request = json!({ "problem": remedy.problem, "choice": accept.id });
+            let plan: StepResp = self.sim.call_admin(Call::ApplyRemedy, "", &request)?;
+            request["state"] = plan.state.into();
+            self.sim.call_admin::<StepResp>(Call::ApplyRemedy, "", &request)?;
+        }
+        Ok(())
     }
 
     fn is_healthy(&self) -> bool {

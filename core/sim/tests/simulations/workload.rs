@@ -1,6 +1,9 @@
 //! Random work with crashes: all acknowledged writes last, and the data on the disks is consistent.
 
-use mews_sim::workload::{self, SingleNodeScenario};
+use mews_sim::{
+    disk_faults::{DiskFault, DiskFaultChoice},
+    workload::{self, SingleNodeScenario},
+};
 
 use crate::search;
 
@@ -19,4 +22,17 @@ fn random_single_node_workloads_survive_crashes() {
         search::is_quick() || (kills > 5 && power > 20),
         "{kills} kills, {power} power failures: too few to tell"
     );
+}
+
+#[test]
+fn single_node_becomes_healthy_by_its_remedies_after_a_salvage() {
+    let disk_faults = DiskFaultChoice::Listed(vec![DiskFault::ZeroedPage]);
+    let scenario = SingleNodeScenario { ops: 60, disk_faults, ..SingleNodeScenario::default() };
+    let mut salvages = 0;
+    for seed in 1..=search::size(3, 20) {
+        let report = workload::run(seed, &scenario);
+        assert!(report.errors.is_empty(), "seed {seed}: {}", report.errors.join("\n"));
+        salvages += report.stats.salvages;
+    }
+    assert!(salvages > 0, "no seed has damaged a page that the node reads");
 }
