@@ -14,6 +14,9 @@ use crate::{
     host::{ADMIN_TOKEN, ClientEvent, HttpResponse, OPERATOR, SentRequest},
 };
 
+/// As many as the AWS SDKs make by default.
+const RESHARD_RETRIES: usize = 2;
+
 /// A call of the Admin API that has failed, or has got no answer.
 pub(crate) struct Refused {
     pub refusal: Option<Refusal>,
@@ -110,7 +113,14 @@ impl Stress {
         s3_op: &ClientRequest,
         status: u16,
     ) -> Result<HttpResponse, String> {
-        let response = self.call(host, s3_op)?;
+        let mut response = self.call(host, s3_op)?;
+        // A write gets 503 while its object moves to a new shard, and clients repeat the write.
+        for _ in 0..RESHARD_RETRIES {
+            if status == 503 || response.head.status != 503 || !self.may_meet_reshard(false) {
+                break;
+            }
+            response = self.call(host, s3_op)?;
+        }
         if response.head.status == status && response.complete {
             return Ok(response);
         }
