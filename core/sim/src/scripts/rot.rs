@@ -34,6 +34,9 @@ const FIRST: usize = 0;
 /// The time that a host takes after its start to report its damage again, and to hear of the others'.
 const START_TIME: Duration = Duration::from_secs(10);
 
+/// The row of an empty object has no bit to flip, so another row is chosen.
+const DAMAGE_ATTEMPTS: usize = 20;
+
 const OTHER_TABLES: [Table; 4] = [Table::Object, Table::Inline, Table::BlockList, Table::Manifest];
 
 /// The contents of objects, by key.
@@ -95,7 +98,9 @@ fn damage_rows_and_grow(
 ) -> Result<(), String> {
     let written = fill_store(stress)?;
     let host = &mut stress.cluster.hosts[FIRST];
-    let planned = host.plan_damage(DiskFault::RowRot, tables, &mut stress.rng)?;
+    let mut attempts =
+        (0..DAMAGE_ATTEMPTS).map(|_| host.plan_damage(DiskFault::RowRot, tables, &mut stress.rng));
+    let planned = attempts.find_map(Result::transpose).transpose()?;
     host.damage_database(&mut stress.cluster.world, planned.ok_or("there is no row to damage")?);
     stress.restart_host(FIRST)?;
     run_for(stress, START_TIME)?;
