@@ -260,12 +260,14 @@ impl Host {
                     .db
                     .insert(self.database_disk.open_without_journal(self.deletion_delays())?);
                 let (journal, blocks) = self.database_disk.replay_journal(db)?;
+                let explain =
+                    |error| StartupError::from_store_error(error, StartupError::explained);
                 found.database = Some(DatabaseFacts {
                     boot: db.boot(),
                     format: db.format(),
                     journal,
                     has_journaled_blocks: !blocks.is_empty(),
-                    rows: db.read(RowFacts::read)?,
+                    rows: db.read(RowFacts::read).map_err(explain)?,
                 });
                 opened.journaled_blocks = blocks;
             }
