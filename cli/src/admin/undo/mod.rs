@@ -219,7 +219,8 @@ fn find_missing_nodes(client: &Client, plan: &Sums, last: &Sums) -> Option<Strin
     if lacks_data {
         let reason = "the undo may be incomplete, because the snapshots of a node are missing";
         let advice = "if that node is down, repeat the undo when it is up. Objects that came back \
-                      in an older version then need --overwrite";
+                      in an older version then need --overwrite. That flag also replaces later \
+                      uploads, so select only those objects with --prefix";
         return Some(format!("{reason}; {advice}"));
     }
     None
