@@ -11,7 +11,7 @@ use mews_base::{
 use mews_store::table::{
     access::BucketRow,
     merge::Row,
-    object::{Content, Meta, ObjectRow, WriteOrder},
+    object::{Content, Meta, ObjectRow, VersionSlot, WriteOrder},
 };
 
 use super::{Omission, OmissionKind, source::SnapshotSource};
@@ -205,7 +205,12 @@ impl Rule<'_> {
         }
         match intact.origin {
             Origin::Snapshot(index) => self.snapshots[index].dated >= damaged_at.min(self.since),
-            Origin::Replica | Origin::VersionRow => true,
+            // A replica that lags may also have missed the write in the damaged row.
+            Origin::Replica => {
+                self.find_present(record).is_some_and(|row| row.version == intact.row.version)
+            }
+            // A null version leaves no version row when it is replaced.
+            Origin::VersionRow => self.bucket.new_version_slot() == Some(VersionSlot::Id),
         }
     }
 

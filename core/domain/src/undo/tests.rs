@@ -160,6 +160,22 @@ fn each_key_gets_the_last_version_from_before_the_time() {
 }
 
 #[test]
+fn only_a_source_that_cannot_have_missed_a_write_stands_in_for_a_damaged_row() {
+    let damaged = ObjectRow::new(VersionId::default(), Content::Inline(Meta::default()));
+    let build_case =
+        |intact| Case::new(vec![(Snapshot(3), damaged.clone()), intact, (Replica, delete_at(60))]);
+    assert_eq!(build_case((Replica, put_at(10))).describe_verdict(), "Damaged");
+
+    for (versioning, expected) in
+        [(Versioning::Enabled, "deleted 10"), (Versioning::Suspended, "Damaged")]
+    {
+        let mut case = build_case((VersionRow, keep_version(put_at(10))));
+        case.bucket.versioning = set(versioning);
+        assert_eq!(case.describe_verdict(), expected, "{versioning:?}");
+    }
+}
+
+#[test]
 fn a_key_vanishes_only_between_comparable_snapshots() {
     let build_case = || Case::new(vec![(Snapshot(0), put_at(10))]);
     let mut other_layout = build_case();
