@@ -83,8 +83,11 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
         }
     }
     let last = work.as_ref().unwrap_or(&plan);
-    let failure =
-        find_missing_objects(last, total).or_else(|| find_missing_nodes(client, &plan, last));
+    let mut reasons = Vec::from_iter(find_missing_objects(last, total));
+    if lacks_node_with_data(client, &plan, last) {
+        reasons.push(describe_missing_snapshots(&plan, &request.since));
+    }
+    let failure = if reasons.is_empty() { None } else { Some(reasons.join("\n")) };
     let json = json!({ "since": request.since, "plan": plan, "work": work });
     Ok(Output::with_page(json, Page::new()).with_failure(failure))
 }
@@ -204,26 +207,38 @@ fn find_missing_objects(last: &Sums, total: u64) -> Option<String> {
     None
 }
 
-/// A reason for an exit code of 1, if a node with data is missing in the plan or in the work.
-fn find_missing_nodes(client: &Client, plan: &Sums, last: &Sums) -> Option<String> {
+/// Whether a node with data is missing in the plan or in the work.
+fn lacks_node_with_data(client: &Client, plan: &Sums, last: &Sums) -> bool {
     let is_missing =
         |id: &str| plan.missing_nodes.contains_key(id) || last.missing_nodes.contains_key(id);
     if plan.missing_nodes.is_empty() && last.missing_nodes.is_empty() {
-        return None;
+        return false;
     }
     // A token without the status cannot tell gateways from nodes with data.
-    let lacks_data = fetch_status(client).ok().is_none_or(|status| {
+    fetch_status(client).ok().is_none_or(|status| {
         let mut missing = status.nodes.iter().filter(|node| is_missing(&node.id));
         missing.any(|node| node.role.as_ref().is_some_and(|role| role.capacity.is_some()))
-    });
-    if lacks_data {
-        let reason = "the undo may be incomplete, because the snapshots of a node are missing";
-        let advice = "if that node is down, repeat the undo when it is up. Objects that came back \
-                      in an older version then need --overwrite. That flag also replaces later \
-                      uploads, so select only those objects with --prefix";
-        return Some(format!("{reason}; {advice}"));
-    }
-    None
+    })
+}
+
+/// A reason for an exit code of 1. It names the time, because an age such as `2h` will mean a later one.
+fn describe_missing_snapshots(plan: &Sums, since: &str) -> String {
+    let for_older_versions = if plan.target.state == UndoTargetState::Same {
+        "Objects that came back in an older version then need --overwrite. That flag also \
+         replaces later uploads, so select only those objects with --prefix"
+            .to_owned()
+    } else {
+        // An undo replaces no object in another bucket, or in one that it has created again.
+        format!(
+            "An object that came back in an older version then counts as occupied. To replace \
+             it, delete it in the bucket {}, and repeat the undo once more",
+            plan.target.name
+        )
+    };
+    format!(
+        "the undo may be incomplete, because the snapshots of a node are missing. If that node is \
+         down, repeat the undo with --since {since} when it is up. {for_older_versions}"
+    )
 }
 
 #[cfg(test)]
@@ -260,6 +275,21 @@ mod tests {
         assert_eq!([4, 5].map(|total| find_missing_objects(&work, total)), [None, None]);
         let failure = find_missing_objects(&work, 6).unwrap_or_default();
         assert!(failure.starts_with("only 5 of the 6 objects"), "{failure}");
+    }
+
+    #[test]
+    fn missing_snapshots_advise_overwrite_only_in_the_same_bucket() {
+        for (state, advice) in [
+            (UndoTargetState::Same, "need --overwrite"),
+            (UndoTargetState::New, "delete it in the bucket photos"),
+        ] {
+            let mut plan = Sums::default();
+            plan.target.name = "photos".to_owned();
+            plan.target.state = state;
+            let reason = describe_missing_snapshots(&plan, "2026-01-02T03:04:05Z");
+            assert!(reason.contains(advice), "{reason}");
+            assert!(reason.contains("--since 2026-01-02T03:04:05Z"), "{reason}");
+        }
     }
 
     #[test]
