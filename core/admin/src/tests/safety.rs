@@ -8,6 +8,7 @@ use mews_cluster::{
         layouts::growth::{Growth, Newcomer, plan_join},
     },
     placement::{layout::Redundancy, lineage::Change},
+    problem::format_id,
 };
 
 use super::{
@@ -328,6 +329,23 @@ fn only_one_of_two_removed_relays_is_given_away() {
     let nodes = cluster::get_status(&status).nodes;
     let verdicts = [3, 4].map(|at| (nodes[at].may_be_switched_off, nodes[at].is_needed_as_relay));
     assert_eq!(verdicts, [(Some(true), false), (Some(false), true)]);
+}
+
+#[test]
+fn the_removal_of_a_second_relay_takes_back_no_release() {
+    for (first, second) in [(3, 4), (4, 3)] {
+        let mut status = build_three_copies("abcde");
+        open_ports(&mut status, &[3, 4]);
+        complete_change(&mut status, &remove_node(first));
+        assert!(status.can_release(id(first)));
+
+        let mut draft = status.history.draft_change(&remove_node(second)).expect("a layout");
+        assert_eq!(status.review_draft(&mut draft), None);
+        let cautions = draft.plan.cautions.join(" ");
+        assert!(cautions.contains(&format_id(id(second))), "{cautions}");
+        complete_change(&mut status, &remove_node(second));
+        assert_eq!([first, second].map(|node| status.can_release(id(node))), [true, false]);
+    }
 }
 
 #[test]

@@ -258,16 +258,23 @@ impl Status {
     fn list_released_nodes(&self) -> Vec<NodeId> {
         let running = self.nodes.iter().filter(|node| node.up);
         let finished = running.filter(|node| self.has_finished_leaving(node) == Some(true));
-        // In the order of the IDs, so that all nodes release the same ones.
-        let finished: BTreeSet<NodeId> = finished.map(|node| node.id).collect();
         let mut released = Vec::new();
-        for node in finished {
+        for node in self.sort_by_departure(finished.map(|node| node.id)) {
             released.push(node);
             if !self.can_do_without(&released) {
                 released.pop();
             }
         }
         released
+    }
+
+    /// The order in which nodes are released. All nodes agree on it, and a later removal takes back no earlier release.
+    fn sort_by_departure(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+        let find_last_version =
+            |node| self.history.find_last_role(node).map(|(version, _)| version);
+        let mut nodes: Vec<NodeId> = nodes.collect();
+        nodes.sort_by_key(|node| (find_last_version(*node), *node));
+        nodes
     }
 
     fn can_do_without(&self, off: &[NodeId]) -> bool {
@@ -371,10 +378,13 @@ impl Status {
             let network = known.map(|node| node.network.clone()).unwrap_or_default();
             after.nodes.push(NodeStatus { id, up: true, network, ..NodeStatus::default() });
         }
-        for index in 0..after.nodes.len() {
-            let id = after.nodes[index].id;
+        for id in self.sort_by_departure(after.nodes.iter().map(|node| node.id)) {
             if !layout.roles.contains_key(&id) && after.can_spare(&[id]) {
-                after.nodes[index].up = false;
+                after
+                    .nodes
+                    .iter_mut()
+                    .filter(|node| node.id == id)
+                    .for_each(|node| node.up = false);
             }
         }
         after
