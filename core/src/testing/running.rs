@@ -260,6 +260,9 @@ impl RunningTask {
                     SnapshotCommand::Take { id, .. } => {
                         host.snapshots.push(id);
                         host.snapshot_rows.insert(id, host.store.clone());
+                        if host.faults.hides_snapshots_after_copy {
+                            return StepResult::Done(Completion::Snapshots(Ok(Vec::new())));
+                        }
                     }
                     SnapshotCommand::Remove { id } => {
                         host.snapshots.retain(|other| *other != id);

@@ -55,7 +55,7 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     let mut state = if is_daily { renewal::read_state(cx, id.at).await } else { None };
     hold::begin(cx, id).await?;
     let rest = renewal::choose_rest(cx);
-    let on_disk = match cx.snapshot(SnapshotCommand::Take { id, rest }).await {
+    let on_disk_after = match cx.snapshot(SnapshotCommand::Take { id, rest }).await {
         Ok(on_disk) => on_disk,
         Err(error) => {
             if is_daily {
@@ -77,8 +77,9 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     })
     .await?;
     for other in earlier {
-        // An operator has deleted the file, or a crash has interrupted the copy.
-        if !on_disk.contains(&other) {
+        // An operator has deleted the file, or a crash has interrupted the copy. One listing is no proof of that, because
+        // a listing leaves out a folder that the host cannot read at that moment.
+        if !on_disk.contains(&other) && !on_disk_after.contains(&other) {
             forget_snapshot(cx, other).await?;
         }
     }

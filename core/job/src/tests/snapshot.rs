@@ -236,6 +236,17 @@ fn snapshots_of_the_previous_release_hold_blocks_and_are_rotated() {
 }
 
 #[test]
+fn failed_listing_after_a_copy_forgets_no_earlier_snapshot() {
+    let mut host = host_without_holds(14);
+    take_explicit(&mut host);
+    host.faults.hides_snapshots_after_copy = true;
+    let second = take_explicit(&mut host);
+    host.faults.hides_snapshots_after_copy = false;
+    let third = take_explicit(&mut host);
+    assert_eq!(host.snapshots, [second, third], "only a known snapshot is rotated out");
+}
+
+#[test]
 fn last_snapshot_from_before_damaged_rows_is_kept() {
     let mut host = host_without_holds(11);
     let sound = run_job_after(&mut host, Duration::ZERO);
