@@ -230,8 +230,9 @@ fn describe_missing_snapshots(plan: &Sums, since: &str) -> String {
     } else {
         // An undo replaces no object in another bucket, or in one that it has created again.
         format!(
-            "An object that came back in an older version then counts as occupied. To replace \
-             it, delete it in the bucket {}, and repeat the undo once more",
+            "An object that came back in an older version then counts as occupied, and so does \
+             one that a client has uploaded since. If you are sure that an object is no such \
+             upload, delete it in the bucket {}, and repeat the undo once more",
             plan.target.name
         )
     };

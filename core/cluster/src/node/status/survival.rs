@@ -268,10 +268,11 @@ impl Status {
         released
     }
 
-    /// The order in which nodes are released. All nodes agree on it, and a later removal takes back no earlier release.
+    /// The order in which nodes are released. All nodes agree on it. A node that was removed earlier keeps its release,
+    /// and a node that never had a role comes last.
     fn sort_by_departure(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         let find_last_version =
-            |node| self.history.find_last_role(node).map(|(version, _)| version);
+            |node| self.history.find_last_role(node).map_or(u64::MAX, |(version, _)| version);
         let mut nodes: Vec<NodeId> = nodes.collect();
         nodes.sort_by_key(|node| (find_last_version(*node), *node));
         nodes
