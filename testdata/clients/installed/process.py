@@ -12,8 +12,10 @@ LOG = Path("/run/mewsd.log")
 
 
 def is_running():
+    """The main thread can be a zombie while other threads still hold the lock of the database."""
     try:
-        return ") Z " not in Path(f"/proc/{PID.read_text()}/stat").read_text()
+        process = Path("/proc", PID.read_text())
+        return ") Z " not in (process / "stat").read_text() or len(os.listdir(process / "task")) > 1
     except (FileNotFoundError, ProcessLookupError):
         return False
 
