@@ -231,8 +231,8 @@ fn describe_missing_snapshots(plan: &Sums, since: &str) -> String {
         // An undo replaces no object in another bucket, or in one that it has created again.
         format!(
             "An object that came back in an older version then counts as occupied, and so does \
-             one that a client has uploaded since. If you are sure that an object is no such \
-             upload, delete it in the bucket {}, and repeat the undo once more",
+             any object of a client with that name. Only if you are sure that this undo wrote an \
+             object, delete it in the bucket {}, and repeat the undo once more",
             plan.target.name
         )
     };
