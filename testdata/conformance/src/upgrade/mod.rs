@@ -37,13 +37,16 @@ pub const THIRD_RELEASE: Release =
 pub const FOURTH_RELEASE: Release =
     Release { level: Level(4), format: Format(4), commit: "2669bbd" };
 
+pub const FIFTH_RELEASE: Release =
+    Release { level: Level(5), format: Format(4), commit: "02bf9ef" };
+
 /// The release before this one.
 pub const PREVIOUS_RELEASE: Release =
-    Release { level: Level(5), format: Format(4), commit: "02bf9ef" };
+    Release { level: Level(6), format: Format(4), commit: "5a711f6" };
 
 /// All earlier releases, oldest first.
 pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] =
-    [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE];
+    [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, PREVIOUS_RELEASE];
 
 fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
