@@ -72,7 +72,7 @@ impl Host {
             },
             |ReportUndo| self.faults.shortage.is_undo_running = true,
             |ReportRefusedSnapshot| self.faults.shortage.bytes = self.faults.shortage.bytes.max(1),
-            |ReadStatus| self.create_node().status(self.now),
+            |ReadStatus| self.status.clone().unwrap_or_else(|| self.create_node().status(self.now)),
             |Tune(tuning)| self.view_mut().config.tuning = tuning,
             |Remember::<KeepMemory>(memory)| self.keep_memory = memory,
             |_: Recall<KeepMemory>| self.keep_memory,

@@ -91,6 +91,8 @@ pub struct Host {
     pub watch_report: Option<crate::node::WatchReport>,
     /// The problems that other jobs have reported.
     pub problems: Vec<crate::problem::Problem>,
+    /// The status that tasks read. Without one, they read that of a single node.
+    pub status: Option<crate::node::status::Status>,
     pub seed: Seed,
     lookups: LookupLimiter,
     turnover: TurnoverLimiter,
@@ -171,6 +173,7 @@ impl Host {
             turnover: TurnoverLimiter::default(),
             quotas: QuotaWatch::default(),
             load_scheduler: LoadScheduler::default(),
+            status: None,
             keep_memory: crate::job::keep::KeepMemory::default(),
             pacer: Pacer::new(Instant(0)),
         };

@@ -30,10 +30,8 @@ use mews_store::{
     },
 };
 
-use crate::{
-    commit_local, commit_quorum, get_row, malformed_key, remove_op, rest_after_page,
-    sync::doubtful_rows,
-};
+use super::veto::{self, CleanupError, Deletion, Doubt, Permit, Scope};
+use crate::{commit_local, commit_quorum, get_row, malformed_key, remove_op, rest_after_page};
 
 /// Data or an upload: both have rows under an id at a position, and an intent there.
 #[derive(Clone, Copy)]
@@ -44,10 +42,18 @@ pub(crate) struct DataRef<'a> {
 }
 
 impl DataRef<'_> {
+    pub(crate) async fn request_permit(self, deletion: Deletion) -> Result<Permit, CleanupError> {
+        veto::request_permit(self.cx, deletion, Scope::Position(self.position)).await
+    }
+
     /// Drops the data or upload, unless the object row at the key `unless` refers to it.
-    pub(crate) async fn drop_replicated(self, unless: Option<&[u8]>) -> Result<(), PeerError> {
-        if self.needs_drop(unless).await? {
-            self.mark_dropped().await?;
+    pub(crate) async fn drop_replicated(
+        self,
+        permit: Permit,
+        unless: Option<&[u8]>,
+    ) -> Result<(), PeerError> {
+        if self.needs_drop(permit, unless).await? {
+            self.mark_dropped(permit).await?;
         }
         Ok(())
     }
@@ -57,8 +63,12 @@ impl DataRef<'_> {
     /// An upload can be completed twice, and the second row may have reached too few replicas for a quorum to see it.
     /// That row can still spread and become the current version. So the drop waits until no holder that answers has a
     /// row that names the upload. A holder that is down is left out, so that deletions free space without it.
-    pub(crate) async fn drop_replaced_upload(self, row_key: &[u8]) -> Result<bool, PeerError> {
-        if !self.needs_drop(Some(row_key)).await? {
+    pub(crate) async fn drop_replaced_upload(
+        self,
+        permit: Permit,
+        row_key: &[u8],
+    ) -> Result<bool, PeerError> {
+        if !self.needs_drop(permit, Some(row_key)).await? {
             return Ok(true);
         }
         let current = find_current_key(row_key)?;
@@ -69,23 +79,27 @@ impl DataRef<'_> {
                 Err(error) => return Err(error),
             }
         }
-        self.mark_dropped().await?;
+        self.mark_dropped(permit).await?;
         Ok(true)
     }
 
     /// Drops data with a single holder. An intent that is already *dropped* can be collected only after everything
     /// under it, parts and manifests included.
-    pub(crate) async fn drop_sole(self, unless: Option<&[u8]>) -> Result<(), PeerError> {
-        if self.needs_drop(unless).await? {
-            self.drop_data().await?;
+    pub(crate) async fn drop_sole(
+        self,
+        permit: Permit,
+        unless: Option<&[u8]>,
+    ) -> Result<(), PeerError> {
+        if self.needs_drop(permit, unless).await? {
+            self.drop_data(permit).await?;
         }
         Ok(())
     }
 
     /// Whether the data or upload is still to be dropped. If it has been, clears what is left under its id.
-    async fn needs_drop(self, unless: Option<&[u8]>) -> Result<bool, PeerError> {
+    async fn needs_drop(self, permit: Permit, unless: Option<&[u8]>) -> Result<bool, PeerError> {
         if self.read_local_intent().await? == Some(IntentRow::Dropped) {
-            self.remove_local_rows().await?;
+            self.remove_local_rows(permit).await?;
             return Ok(false);
         }
         match unless {
@@ -97,8 +111,9 @@ impl DataRef<'_> {
     /// Marks an id as *dropped* on a write quorum. Each replica that merges this, including this node, queues its cleanup.
     /// If nothing is left under the id, it was dropped and collected long ago, and another mark would only have to be
     /// collected again.
-    pub(crate) async fn mark_dropped(self) -> Result<(), PeerError> {
+    pub(crate) async fn mark_dropped(self, permit: Permit) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
+        debug_assert!(permit.covers(position));
         if !self.has_rows().await? {
             return Ok(());
         }
@@ -121,13 +136,17 @@ impl DataRef<'_> {
 
     /// Drops an upload that was aborted here, unless it was completed elsewhere. If both happen concurrently on different
     /// replicas, completion wins, as it does in the upload's row.
-    pub(crate) async fn drop_aborted(self, object: Option<&[u8]>) -> Result<(), PeerError> {
+    pub(crate) async fn drop_aborted(
+        self,
+        permit: Permit,
+        object: Option<&[u8]>,
+    ) -> Result<(), PeerError> {
         match self.read_local_intent().await? {
-            Some(IntentRow::Dropped) => self.remove_local_rows().await,
+            Some(IntentRow::Dropped) => self.remove_local_rows(permit).await,
             // The hook of that row queues the remaining cleanup.
             Some(IntentRow::Done) => Ok(()),
             None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
-                if !self.drop_if_unused(DataKind::Upload(object)).await? {
+                if !self.drop_if_unused(permit, DataKind::Upload(object)).await? {
                     log::info!(
                         "upload {:?} was aborted and completed concurrently; keeping it as \
                          complete",
@@ -194,9 +213,9 @@ impl DataRef<'_> {
     }
 
     /// Removes this node's rows under an id that is dropped.
-    async fn remove_local_rows(self) -> Result<(), PeerError> {
+    async fn remove_local_rows(self, permit: Permit) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
-        self.drop_all_rows(true).await?;
+        self.drop_all_rows(permit, true).await?;
         let list = key::data_range(position, id);
         let mut pager = Pager::local(cx, Table::BlockList, list).paging(Paging::Draining);
         while let Some(rows) = pager.next_page().await? {
@@ -243,6 +262,30 @@ impl DataRef<'_> {
         Ok(())
     }
 
+    /// [`Self::drop_if_unused`] for data that nobody has given up. During a doubt, the data is not marked as abandoned, so
+    /// that the holders accept the rows that may still come.
+    pub(crate) async fn drop_unless_in_doubt(
+        self,
+        deletion: Deletion,
+        kind: DataKind<'_>,
+    ) -> Result<bool, CleanupError> {
+        let Self { cx, position, id } = self;
+        let doubt = match self.request_permit(deletion).await {
+            Ok(permit) => return Ok(self.drop_if_unused(permit, kind).await?),
+            Err(CleanupError::Vetoed(doubt)) => doubt,
+            Err(failed @ CleanupError::Failed(_)) => return Err(failed),
+        };
+        // An earlier attempt may have left the data abandoned. The holders then refuse a held or handed-over row that names
+        // the data, and the doubt would never end. A done intent lifts that refusal, and leaves the data to the repairs.
+        let mut nodes = cx.view().ring.possible_holders(position);
+        nodes.extend(veto::list_leaving_nodes(cx).await);
+        if doubt != Doubt::HeldRows && !self.is_used_by_any(&nodes, kind).await? {
+            return Err(CleanupError::Vetoed(doubt));
+        }
+        commit_quorum(cx, position, vec![intent_op(position, id, IntentRow::Done)]).await?;
+        Ok(false)
+    }
+
     /// Drops the data of an intent whose writer is gone, or an aborted upload, unless it is in use. Returns false if it is.
     ///
     /// First, every holder marks the id as abandoned. From then on, it refuses batches that refer to the id and are still
@@ -255,8 +298,9 @@ impl DataRef<'_> {
     /// Both signs of use are needed. A done intent shows a batch that was applied a moment ago. It does so even if its row
     /// has been replaced since, and the replacement has not reached all holders. The intent is collected after a day. From
     /// then on, the row itself is the sign, and every replica that holds the current version has it.
-    pub(crate) async fn drop_if_unused(self, kind: DataKind<'_>) -> Result<bool, PeerError> {
+    async fn drop_if_unused(self, permit: Permit, kind: DataKind<'_>) -> Result<bool, PeerError> {
         let Self { cx, position, id } = self;
+        debug_assert!(permit.covers(position));
         let holders = cx.view().ring.holders(position);
         // If an old intent has come back, the first holder usually shows that its data is in use. Then no holder has to
         // refuse batches.
@@ -267,17 +311,7 @@ impl DataRef<'_> {
                 cx.commit(*node, Batch::new(cx.now().wall, ops)).await?;
             }
             self.complete_proposals(&holders, kind).await?;
-            // An old snapshot may have the open intent of data whose object is held back.
-            let hidden = match kind {
-                DataKind::Data(_) => doubtful_rows::find_hidden_rows(cx, position).await?,
-                DataKind::Upload(_) => None,
-            };
-            in_use = hidden == Some(doubtful_rows::HiddenRows::Held)
-                || self.is_used_by_any(&cx.view().ring.possible_holders(position), kind).await?;
-            if !in_use && hidden.is_some() {
-                // The doubt ends with the salvage, but either verdict is final.
-                return Err(PeerError::Syncing);
-            }
+            in_use = self.is_used_by_any(&cx.view().ring.possible_holders(position), kind).await?;
         }
         let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
         commit_quorum(cx, position, vec![intent_op(position, id, verdict)]).await?;

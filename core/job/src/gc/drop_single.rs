@@ -12,7 +12,7 @@ use mews_store::{
     table::{self, block::BlockListRow, key},
 };
 
-use super::drop_replicated::DataRef;
+use super::{drop_replicated::DataRef, veto::Permit};
 use crate::{commit_quorum, remove_op, rest_after_page, run_concurrently};
 
 /// References that are dropped concurrently, if their replicas are not those of the list.
@@ -21,8 +21,13 @@ const CONCURRENT_DROPS: usize = 16;
 impl DataRef<'_> {
     /// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is dropped in the same
     /// transaction as its line in the list, or before it.
-    pub(crate) async fn drop_data(self) -> Result<(), PeerError> {
+    pub(crate) async fn drop_data(self, permit: Permit) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
+        debug_assert!(permit.covers(position));
+        debug_assert!(
+            quorum::has_single_source(cx.view(), position),
+            "another replica would revive the rows"
+        );
         let list = key::data_range(position, id);
         let mut pager =
             Pager::quorum(cx, position, Table::BlockList, list).paging(Paging::Draining);

@@ -14,7 +14,10 @@ use mews_store::{
     },
 };
 
-use super::drop_replicated::{self, DataKind, DataRef};
+use super::{
+    drop_replicated::{self, DataKind, DataRef},
+    veto::{CleanupError, Deletion},
+};
 use crate::{
     JobOutcome, choose_level, is_database_failure, judge_error, malformed_key, rest_after_page,
 };
@@ -42,10 +45,16 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                 }
             };
             let data = DataRef { cx, position: stale.position, id: stale.id };
-            match data.drop_if_unused(DataKind::Data(stale.referrer.as_ref())).await {
+            let kind = DataKind::Data(stale.referrer.as_ref());
+            match data.drop_unless_in_doubt(Deletion::InterruptedWrite, kind).await {
                 Ok(gone) => dropped += u64::from(gone),
-                Err(error) if is_database_failure(&error) => return Err(error),
-                Err(error) => {
+                Err(CleanupError::Vetoed(doubt)) => {
+                    verdict = verdict.and(JobOutcome::Stalled(doubt.describe_wait()));
+                }
+                Err(CleanupError::Failed(error)) if is_database_failure(&error) => {
+                    return Err(error);
+                }
+                Err(CleanupError::Failed(error)) => {
                     let outcome = judge_error(cx, &error).await;
                     let level = choose_level(outcome, &error);
                     log::log!(level, "cannot drop data {:?}, retrying later: {error}", data.id);

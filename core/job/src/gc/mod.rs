@@ -9,3 +9,4 @@ pub(super) mod reference_check;
 pub(super) mod tombstones;
 pub(super) mod unlink;
 pub(super) mod upload_cleanup;
+pub(super) mod veto;

@@ -2,7 +2,7 @@
 //! So do writes that are refused at the last moment.
 //!
 //! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
-//! complete, and deletes nothing if most blocks are orphans or a loss is not confirmed. Files that are set aside come back when their block is
+//! complete, and deletes nothing if most blocks are orphans or a [doubt](veto) forbids it. Files that are set aside come back when their block is
 //! needed (`block::orphans`).
 
 use std::time::Duration;
@@ -15,15 +15,17 @@ use mews_cluster::{
     task::Cx,
     view::{CLOCK_JUMP_MAX, View},
 };
-use mews_domain::meta;
 use mews_store::{
     Table,
     block::chore::{BlockChore, ChoreReport, OrphanState},
     table::key,
 };
 
-use super::unlink;
-use crate::{JobOutcome, PAGE_ROWS, repair, yield_to_requests};
+use super::{
+    unlink,
+    veto::{self, CleanupError, Deletion, Permit, Scope},
+};
+use crate::{JobOutcome, PAGE_ROWS, yield_to_requests};
 
 /// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
 const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -53,10 +55,14 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         log::info!("orphans: skipped, because this node may still lack rows");
         return Ok(JobOutcome::Done);
     }
-    if repair::read_damage_count(cx).await?.is_some() {
-        log::warn!("orphans: skipped, because damaged rows may refer to them");
-        return Ok(JobOutcome::Done);
-    }
+    let quarantine = match veto::request_permit(cx, Deletion::Quarantine, Scope::Node).await {
+        Ok(permit) => permit,
+        Err(CleanupError::Vetoed(doubt)) => {
+            log::warn!("orphans: skipped, because {}", doubt.describe_wait());
+            return Ok(JobOutcome::Done);
+        }
+        Err(CleanupError::Failed(error)) => return Err(error),
+    };
     if view.corrected_time(cx.now()) > cx.now().wall.after(CLOCK_JUMP_MAX) {
         // The date of a file begins its quarantine, which would end with the correction of the clock.
         log::warn!("orphans: skipped, because the clock of this node is behind");
@@ -69,13 +75,18 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if too_many && orphans > SUSPECT_ORPHANS_MAX {
         return Err(PeerError::Disk(describe_too_many(view, blocks, orphans)));
     }
-    // The operator may still restore a database that refers to them.
-    let has_loss = meta::LOSS.exists(cx).await?;
-    let keeps_all = too_many || has_loss || view.agreed_time(cx.now()).is_none();
-    let to_unlink = if keeps_all { 0 } else { expired.len() };
-    let has_more = found.len() == ORPHANS_PER_RUN || to_unlink == ORPHANS_PER_RUN;
-    let failed = quarantine_or_unlink(cx, found).await
-        + quarantine_or_unlink(cx, expired.into_iter().take(to_unlink).collect()).await;
+    let mut has_more = found.len() == ORPHANS_PER_RUN;
+    let mut failed = quarantine_or_unlink(cx, quarantine, found).await;
+    let mut to_unlink = 0;
+    // The scan may have met damage, so this permit follows it. Each unlink looks for the block's count again.
+    if !too_many
+        && view.agreed_time(cx.now()).is_some()
+        && let Some(permit) = veto::find_permit(cx, Deletion::OrphanedFile, Scope::Node).await?
+    {
+        to_unlink = expired.len();
+        has_more |= to_unlink == ORPHANS_PER_RUN;
+        failed += quarantine_or_unlink(cx, permit, expired).await;
+    }
     if orphans > 0 {
         log::info!("orphans: found {orphans} among {blocks} blocks; deleted {to_unlink}");
     }
@@ -106,7 +117,7 @@ async fn scan_files(cx: &Cx) -> Result<OrphanScan, PeerError> {
         after = Some(*last);
         scan.blocks += page.len() as u64;
         for block in find_unreferenced(cx, &page).await? {
-            let orphan = run_orphan_chore(cx, block, false).await?;
+            let orphan = run_orphan_chore(cx, block, None).await?;
             scan.orphans += u64::from(orphan != OrphanState::No);
             let due = match orphan {
                 OrphanState::No | OrphanState::Kept => continue,
@@ -122,12 +133,13 @@ async fn scan_files(cx: &Cx) -> Result<OrphanScan, PeerError> {
 }
 
 /// Sets orphans aside, or unlinks them. Returns the number of failures.
-async fn quarantine_or_unlink(cx: &Cx, orphans: Vec<Hash>) -> usize {
+async fn quarantine_or_unlink(cx: &Cx, permit: Permit, orphans: Vec<Hash>) -> usize {
+    debug_assert!(permit.is_for(Deletion::Quarantine) || permit.is_for(Deletion::OrphanedFile));
     let mut failed = 0;
     for chunk in orphans.chunks(PAGE_ROWS) {
         let began = cx.now().mono;
         for block in chunk {
-            if let Err(error) = run_orphan_chore(cx, *block, true).await {
+            if let Err(error) = run_orphan_chore(cx, *block, Some(permit)).await {
                 failed += 1;
                 log::warn!("cannot set aside orphaned block {block}: {error}");
             }
@@ -151,7 +163,13 @@ async fn find_unreferenced(cx: &Cx, page: &[Hash]) -> Result<Vec<Hash>, PeerErro
         .collect())
 }
 
-async fn run_orphan_chore(cx: &Cx, block: Hash, act: bool) -> Result<OrphanState, PeerError> {
+/// Without a permit, the chore only looks at the file.
+async fn run_orphan_chore(
+    cx: &Cx,
+    block: Hash,
+    permit: Option<Permit>,
+) -> Result<OrphanState, PeerError> {
+    let act = permit.is_some();
     // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold
     // ends.
     let keep = QUARANTINE_MIN.max(cx.view().config.tuning.snapshot_hold);

@@ -31,11 +31,12 @@ use mews_store::{
 use super::{
     drop_replicated::DataRef,
     tombstones::{self, Tombstone},
-    unlink::{ReapEntry, reap_entries},
+    unlink::ReapEntry,
+    veto::{CleanupError, Deletion},
 };
 use crate::{
     JobOutcome, commit_local, get_value, parse_position, remove_op, rest_after_page, scan_meta,
-    snapshot::{blocks::postpone_held_blocks, earlier::adopt_earlier_holds, parked},
+    snapshot::{blocks::reap_unheld_blocks, earlier::adopt_earlier_holds, parked},
     watch,
 };
 
@@ -258,8 +259,7 @@ async fn remove_repeated_promotions(
 
 /// Deletes the blocks that no snapshot holds, and postpones the others.
 async fn reap_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<(), PeerError> {
-    let free = postpone_held_blocks(cx, entries).await?;
-    let reaped = reap_entries(cx, free).await?;
+    let reaped = reap_unheld_blocks(cx, entries).await?;
     for ((row_key, block), error) in reaped.failed {
         postpone_entry(cx, row_key, QueueItem::Reap { block }, error).await?;
     }
@@ -307,68 +307,79 @@ pub(crate) fn is_sole_holder(view: &View, position: Position) -> bool {
 
 /// Runs a job and removes it from the queue, or postpones it. Fails only if the database does.
 async fn process_entry(cx: &Cx, row_key: Vec<u8>, mut job: QueueItem) -> Result<(), PeerError> {
-    let view = cx.view();
-    let mut retry_delay = None;
+    let retry_delay = match run_entry(cx, &mut job).await {
+        Ok(delay) => delay,
+        Err(CleanupError::Vetoed(doubt)) => {
+            log::debug!("{job:?} postponed: {}", doubt.describe_wait());
+            Some(choose_retry_delay(cx.now().wall, &job))
+        }
+        Err(CleanupError::Failed(error)) => return postpone_entry(cx, row_key, job, error).await,
+    };
+    let mut ops = vec![remove_op(Table::Queue, row_key)];
+    ops.extend(retry_delay.map(|wait| Op::Enqueue { due: cx.now().wall.after(wait), job }));
+    commit_local(cx, ops).await
+}
+
+/// Returns the delay after which the job has to run again, unless it is done.
+async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, CleanupError> {
     let at = |position: &Position, id: &VersionId| DataRef { cx, position: *position, id: *id };
-    let done = match &mut job {
-        QueueItem::DropData { position, data: id, unless } if is_sole_holder(view, *position) => {
-            at(position, id).drop_sole(unless.as_deref()).await
+    match job {
+        QueueItem::DropData { position, data, unless } => {
+            let data = at(position, data);
+            let permit = data.request_permit(Deletion::GivenUpData).await?;
+            if is_sole_holder(cx.view(), *position) {
+                data.drop_sole(permit, unless.as_deref()).await?;
+            } else {
+                data.drop_replicated(permit, unless.as_deref()).await?;
+            }
         }
-        QueueItem::DropUpload { position, upload, .. } if is_sole_holder(view, *position) => {
-            at(position, upload).drop_sole_upload().await
-        }
-        QueueItem::DropPart { position, upload, data, .. } if is_sole_holder(view, *position) => {
-            at(position, upload).drop_sole_part(*data).await
+        QueueItem::DropUpload { position, upload, unless, aborted } => {
+            let upload = at(position, upload);
+            let permit = upload.request_permit(Deletion::GivenUpData).await?;
+            if is_sole_holder(cx.view(), *position) {
+                upload.drop_sole_upload(permit).await?;
+            } else if let Some(row_key) = unless {
+                if !upload.drop_replaced_upload(permit, row_key).await? {
+                    return Ok(Some(RETRY_DELAY));
+                }
+            } else {
+                upload.drop_aborted(permit, aborted.as_deref()).await?;
+            }
         }
         QueueItem::DropPart { position, upload, data, since } => {
-            let done = at(position, upload).drop_part(*data).await;
-            done.map(|done| {
-                if !done {
-                    let now = cx.now().wall;
-                    let since = *since.get_or_insert(now);
-                    retry_delay = Some(backoff_since(now, since, UPLOAD_BACKOFF));
-                }
-            })
-        }
-        QueueItem::DropUpload { position, upload, unless: None, aborted } => {
-            at(position, upload).drop_aborted(aborted.as_deref()).await
-        }
-        QueueItem::DropUpload { position, upload, unless: Some(row_key), .. } => {
-            let done = at(position, upload).drop_replaced_upload(row_key).await;
-            done.map(|done| {
-                if !done {
-                    retry_delay = Some(RETRY_DELAY);
-                }
-            })
-        }
-        QueueItem::DropData { position, data: id, unless } => {
-            at(position, id).drop_replicated(unless.as_deref()).await
+            let upload = at(position, upload);
+            let permit = upload.request_permit(Deletion::GivenUpData).await?;
+            if is_sole_holder(cx.view(), *position) {
+                upload.drop_sole_part(permit, *data).await?;
+            } else if !upload.drop_part(permit, *data).await? {
+                let now = cx.now().wall;
+                let since = *since.get_or_insert(now);
+                return Ok(Some(backoff_since(now, since, UPLOAD_BACKOFF)));
+            }
         }
         QueueItem::TidyUpload { position, upload } => {
-            let done = at(position, upload).drop_unused_parts().await;
-            done.map(|done| {
-                if !done {
-                    let since = upload.stamp().wall();
-                    retry_delay = Some(backoff_since(cx.now().wall, since, UPLOAD_BACKOFF));
-                }
-            })
+            if !at(position, upload).drop_unused_parts().await? {
+                return Ok(Some(choose_retry_delay(cx.now().wall, job)));
+            }
         }
         QueueItem::Promote { key } => {
-            version::promote_with_full_scan(cx, parse_position(Table::Object, key)?, key).await
+            version::promote_with_full_scan(cx, parse_position(Table::Object, key)?, key).await?;
         }
         QueueItem::Collect { .. } => panic!("tombstones are collected by the page"),
         QueueItem::Reap { .. } => panic!("blocks are reaped by the page"),
         QueueItem::Fetch { .. } | QueueItem::Follow { .. } => {
             panic!("blocks to be fetched are in a table of their own")
         }
-    };
-    match done {
-        Ok(()) => {
-            let mut ops = vec![remove_op(Table::Queue, row_key)];
-            ops.extend(retry_delay.map(|wait| Op::Enqueue { due: cx.now().wall.after(wait), job }));
-            commit_local(cx, ops).await
-        }
-        Err(error) => postpone_entry(cx, row_key, job, error).await,
+    }
+    Ok(None)
+}
+
+/// The delay of a job that waits for a node or for the end of a doubt.
+fn choose_retry_delay(now: Timestamp, job: &QueueItem) -> Duration {
+    match upload_of(job) {
+        // Such a job needs every holder. It is unknown since when it has waited, but that was after the start of the upload.
+        Some(upload) => backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF),
+        None => RETRY_DELAY,
     }
 }
 
@@ -395,11 +406,7 @@ async fn postpone_entry(
         | PeerError::Busy
         | PeerError::Outdated
         | PeerError::Syncing => {
-            let wait = upload_of(&job).map_or(RETRY_DELAY, |upload| {
-                // Such a job needs every holder. It is unknown since when it has waited, but that was after the start
-                // of the upload.
-                backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF)
-            });
+            let wait = choose_retry_delay(now, &job);
             log::debug!("{job:?} postponed by {}: {error}", format_duration(wait.as_secs()));
             wait
         }

@@ -119,6 +119,7 @@ async fn collect_group(
         })
     };
 
+    let current = tombstones.len();
     // Holders keep what is recent by their own clocks.
     let (mut waiting, mut collectable): (Vec<_>, Vec<_>) =
         tombstones.into_iter().partition(is_recent);
@@ -148,6 +149,8 @@ async fn collect_group(
             waiting.append(&mut collectable);
         }
     }
+    debug_assert!(!collectable.iter().any(is_recent), "a tombstone lives for its whole delay");
+    debug_assert_eq!(collectable.len() + waiting.len(), current, "no tombstone loses its job");
     for tombstone in collectable {
         ops.extend([tombstone.collect_op()?, remove_op(Table::Queue, tombstone.queue_key)]);
     }

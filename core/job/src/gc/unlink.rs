@@ -10,6 +10,7 @@ use mews_store::{
     table::key::{self, UNLINK_PREFIX},
 };
 
+use super::veto::{Deletion, Permit};
 use crate::{commit_local, is_database_failure, remove_op, rest_after_page};
 
 /// The entry of a block in the queue: the key of its row, and the block.
@@ -24,7 +25,12 @@ pub(crate) struct Reaped {
 }
 
 /// Deletes unreferenced blocks and their entries in one transaction. If a row is damaged, tries each block alone to find it.
-pub(crate) async fn reap_entries(cx: &Cx, entries: Vec<ReapEntry>) -> Result<Reaped, PeerError> {
+pub(crate) async fn reap_entries(
+    cx: &Cx,
+    permit: Permit,
+    entries: Vec<ReapEntry>,
+) -> Result<Reaped, PeerError> {
+    debug_assert!(permit.is_for(Deletion::UnreferencedBlock));
     match commit_reaps(cx, &entries).await {
         Ok(deleted) => return Ok(Reaped { deleted, failed: Vec::new() }),
         Err(PeerError::Store(StoreError::Damaged { .. })) => {}
@@ -56,6 +62,10 @@ async fn commit_reaps(cx: &Cx, entries: &[ReapEntry]) -> Result<Vec<Hash>, PeerE
         Outcome::Applied(applied) => applied.reaped,
         Outcome::Refused { .. } => unreachable!("the batch has no guard"),
     };
+    debug_assert!(
+        reaped.iter().all(|block| entries.iter().any(|(_, queued)| queued == block)),
+        "only queued blocks are reaped"
+    );
     unlink_files(cx, reaped.clone()).await?;
     Ok(reaped)
 }

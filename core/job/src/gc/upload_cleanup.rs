@@ -21,6 +21,7 @@ use mews_store::{
 use super::{
     drop_replicated::{DataKind, DataRef},
     reference_check::{IdKind, list_referenced_ids, remove_referenced},
+    veto::{CleanupError, Deletion, Permit},
 };
 use crate::{commit_local, commit_quorum, page_limit, remove_op, rest_after_page};
 
@@ -30,7 +31,7 @@ impl DataRef<'_> {
     ///
     /// The job may date from a time when several nodes held the upload, and this one knew of an abort and another of a
     /// completion.
-    pub(crate) async fn drop_sole_upload(self) -> Result<(), PeerError> {
+    pub(crate) async fn drop_sole_upload(self, permit: Permit) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
         let manifest = key::data_range(position, id);
         let completed = Pager::quorum(cx, position, Table::Manifest, manifest).has_rows().await?;
@@ -42,19 +43,23 @@ impl DataRef<'_> {
         if left.is_empty() {
             return Ok(());
         }
-        self.drop_all_rows(false).await
+        self.drop_all_rows(permit, false).await
     }
 
     /// Removes the parts and the manifest of an upload, and queues all their data to be dropped.
-    pub(crate) async fn drop_all_rows(self, is_local: bool) -> Result<(), PeerError> {
-        self.drop_rows(Table::Part, is_local, &BTreeSet::new()).await?;
-        self.drop_rows(Table::Manifest, is_local, &BTreeSet::new()).await
+    pub(crate) async fn drop_all_rows(
+        self,
+        permit: Permit,
+        is_local: bool,
+    ) -> Result<(), PeerError> {
+        self.drop_rows(permit, Table::Part, is_local, &BTreeSet::new()).await?;
+        self.drop_rows(permit, Table::Manifest, is_local, &BTreeSet::new()).await
     }
 
     /// Queues the data of parts that the completed object does not contain to be dropped, and removes all part rows. If the
     /// object has been deleted since, its manifest is removed too, now or soon, and all remaining parts are dropped.
     /// Returns false if this has to be retried later.
-    pub(crate) async fn drop_unused_parts(self) -> Result<bool, PeerError> {
+    pub(crate) async fn drop_unused_parts(self) -> Result<bool, CleanupError> {
         let Self { cx, position, id } = self;
         if !cx.view().ring.holds(cx.view().node, position) {
             // Other nodes hold the position now. They know of the completion themselves, and rows that are left here are
@@ -94,18 +99,27 @@ impl DataRef<'_> {
                 commit_quorum(cx, position, vec![done, tidy]).await?;
             }
         }
-        self.drop_rows(Table::Part, is_local, &used).await.map(|()| true)
+        // Only a manifest shows that the client has left parts out.
+        let deletion = if used.is_empty() { Deletion::OrphanedData } else { Deletion::GivenUpData };
+        let permit = self.request_permit(deletion).await?;
+        self.drop_rows(permit, Table::Part, is_local, &used).await?;
+        Ok(true)
     }
 
     /// Cleans up an upload that is complete according to this node, but whose object no node knows. Either the object was
     /// deleted and its tombstone collected, or its only copy is lost. The upload is treated like an aborted one: if an
     /// object exists after all, it is kept.
-    async fn drop_orphaned_upload(self) -> Result<(), PeerError> {
-        if self.drop_if_unused(DataKind::Upload(None)).await? {
-            log::debug!("upload {:?}: its object was deleted", self.id);
-            Ok(())
-        } else {
-            Err(PeerError::Syncing)
+    async fn drop_orphaned_upload(self) -> Result<(), CleanupError> {
+        let has_parts = self.has_unused_part(&BTreeSet::new()).await?;
+        match self.drop_unless_in_doubt(Deletion::OrphanedData, DataKind::Upload(None)).await {
+            Ok(true) => {
+                log::debug!("upload {:?}: its object was deleted", self.id);
+                Ok(())
+            }
+            // Nothing is left to wait for. Each holder that has parts has this job, too.
+            Ok(false) | Err(CleanupError::Vetoed(_)) if !has_parts => Ok(()),
+            Ok(false) => Err(PeerError::Syncing.into()),
+            Err(error) => Err(error),
         }
     }
 
@@ -147,7 +161,11 @@ impl DataRef<'_> {
 
     /// Drops the data of a part that was uploaded again, where several nodes hold it. Returns false while the upload is
     /// open: until it is closed, a completion that has read the earlier part may still use it.
-    pub(crate) async fn drop_part(self, data: VersionId) -> Result<bool, PeerError> {
+    pub(crate) async fn drop_part(
+        self,
+        permit: Permit,
+        data: VersionId,
+    ) -> Result<bool, PeerError> {
         let Self { cx, position, id } = self;
         let intent = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
         let value = quorum::read(cx, position, intent).await?.into_values().pop().flatten();
@@ -173,17 +191,21 @@ impl DataRef<'_> {
                 }
             }
         }
-        Self { id: data, ..self }.mark_dropped().await?;
+        Self { id: data, ..self }.mark_dropped(permit).await?;
         Ok(true)
     }
 
     /// Drops the data of a part that was uploaded again, where one node holds it. The upload may have been completed with
     /// that part while several nodes held it.
-    pub(crate) async fn drop_sole_part(self, data: VersionId) -> Result<(), PeerError> {
+    pub(crate) async fn drop_sole_part(
+        self,
+        permit: Permit,
+        data: VersionId,
+    ) -> Result<(), PeerError> {
         if self.read_used_parts(ScanSource::Quorum(self.position)).await?.contains(&data) {
             return Ok(());
         }
-        Self { id: data, ..self }.drop_data().await
+        Self { id: data, ..self }.drop_data(permit).await
     }
 
     /// Whether the completed object contains this data, according to any holder.
@@ -196,11 +218,13 @@ impl DataRef<'_> {
     /// unless it is in `spared`.
     async fn drop_rows(
         self,
+        permit: Permit,
         table: Table,
         is_local: bool,
         spared: &BTreeSet<VersionId>,
     ) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
+        debug_assert!(permit.covers(position));
         let source =
             if is_local { ScanSource::Node(cx.view().node) } else { ScanSource::Quorum(position) };
         let pager = Pager::new(cx, source, table, key::data_range(position, id));

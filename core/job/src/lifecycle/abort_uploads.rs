@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::id::BucketId;
+use mews_base::id::{BucketId, Position};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx};
 use mews_domain::{
     data::Target,
@@ -19,7 +19,13 @@ use mews_store::{
     table::{self, access::BucketRow, key, lifecycle::LifecycleRule, upload::UploadRow},
 };
 
-use crate::{JobOutcome, lifecycle::confirm_rules, rest_after_page};
+use crate::{
+    JobOutcome,
+    gc::veto::{self, CleanupError, Deletion, Scope},
+    judge_error,
+    lifecycle::confirm_rules,
+    rest_after_page,
+};
 
 /// Upload rows contain their object's headers: up to a few KiB each.
 const UPLOADS_PER_PAGE: usize = 64;
@@ -56,17 +62,36 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                 let Some(reason) = find_abort_reason(cx, &row, &upload).await? else {
                     continue;
                 };
-                // In a deleted bucket, the first holder is enough, and need not ask the others first.
-                let aborted =
-                    if row.deleted { upload.close(cx).await? } else { upload.abort(cx).await? };
-                if aborted {
-                    log::info!("aborted a multipart upload in bucket {bucket}: {reason}");
+                match abort_upload(cx, &row, &upload).await {
+                    Ok(true) => {
+                        log::info!("aborted a multipart upload in bucket {bucket}: {reason}")
+                    }
+                    Ok(false) => {}
+                    Err(CleanupError::Vetoed(doubt)) => {
+                        verdict = verdict.and(JobOutcome::Stalled(doubt.describe_wait()));
+                    }
+                    // The other uploads may not need that node.
+                    Err(CleanupError::Failed(error @ PeerError::Unreachable)) => {
+                        verdict = verdict.and(judge_error(cx, &error).await);
+                    }
+                    Err(CleanupError::Failed(error)) => return Err(error),
                 }
             }
         }
         rest_after_page(&pager, WorkKind::Maintenance).await;
     }
     Ok(verdict)
+}
+
+/// Returns false if the upload is closed already.
+async fn abort_upload(cx: &Cx, bucket: &BucketRow, upload: &Upload) -> Result<bool, CleanupError> {
+    if bucket.deleted {
+        // The first holder is enough, and need not ask the others first.
+        return Ok(upload.close(cx).await?);
+    }
+    let position = Position::of_shard(upload.target.bucket, upload.target.shard);
+    veto::request_permit(cx, Deletion::StaleUpload, Scope::Position(position)).await?;
+    Ok(upload.abort(cx).await?)
 }
 
 /// Why to abort an upload, if there is a reason.

@@ -15,18 +15,8 @@ pub mod withheld;
 
 use std::time::Duration;
 
-use mews_base::{
-    id::{NodeId, Position},
-    sort,
-    time::Timestamp,
-};
-use mews_cluster::{
-    effect::PeerError,
-    node::{control, pace::WorkKind},
-    quorum,
-    task::Cx,
-    view::View,
-};
+use mews_base::{id::Position, sort, time::Timestamp};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
 use mews_domain::{
     loss::{WITNESS_KEY, Witness},
     meta::{self, MetaRow, MetaRows},
@@ -41,8 +31,9 @@ pub(super) use rows::{describe_row, read_damage_count};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local, remove_op, scan_meta, watch,
-    yield_to_requests,
+    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local,
+    gc::veto::{self, Deletion, Doubt, Scope},
+    remove_op, scan_meta, watch, yield_to_requests,
 };
 
 mews_base::named_enum! {
@@ -72,9 +63,17 @@ mews_base::named_enum! {
 }
 
 impl Repair {
-    /// Whether it drops data without references.
-    fn drops_data(self) -> bool {
-        matches!(self, Self::Versions | Self::Uploads | Self::BlockRefs)
+    /// What the repair deletes.
+    fn deletion(self) -> Option<Deletion> {
+        match self {
+            Self::Versions | Self::Uploads | Self::BlockRefs => Some(Deletion::OrphanedData),
+            Self::Tables
+            | Self::Blocks
+            | Self::Counters
+            | Self::Rebalance
+            | Self::Objects
+            | Self::Encryption => None,
+        }
     }
 
     fn progress_row(self) -> MetaRow<RepairRow> {
@@ -113,7 +112,9 @@ const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 /// The name of the row with the time of the last loss for which references were restored.
 const HANDLED_LOSS: &str = "block-refs/loss";
 
-pub(super) const DAMAGED_ROWS: &str = "it drops no data while rows are damaged";
+/// A repair pauses for these doubts, which usually end by themselves. The others can last until the operator acts, and lost
+/// references must be restored meanwhile. So the repair goes on, and leaves the data in doubt to its next run.
+const PASSING_DOUBTS: [Doubt; 2] = [Doubt::Damage, Doubt::HandOver];
 
 /// Unrepaired items whose names are kept. The log has all.
 const NAMES_MAX: usize = 100;
@@ -276,8 +277,7 @@ fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx);
     launch_due(cx).await?;
-    let damage = rows::read_damage_count(cx).await?;
-    if damage == Some(0) {
+    if rows::read_damage_count(cx).await? == Some(0) {
         launch(cx, Repair::Tables).await?;
     }
     let mut verdict = JobOutcome::Done;
@@ -286,20 +286,10 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // themselves.
     sort::by_key(&mut repairs, |(repair, _)| *repair == Repair::Tables);
     for (repair, row) in repairs {
-        // A row with a damaged key exists, but no lookup finds it. Its data would look orphaned.
-        if damage.is_some() && repair.drops_data() {
-            verdict = verdict.and(JobOutcome::Stalled(DAMAGED_ROWS));
-            continue;
-        }
-        // Without an agreed time, no data would count as old, and the repair would end without checking any.
-        if repair.drops_data() && cx.view().agreed_time(cx.now()).is_none() {
-            verdict = verdict.and(JobOutcome::Stalled(NO_AGREED_TIME));
-            continue;
-        }
         let mut run = RepairRun { cx, row };
         match run.continue_repair(slice, repair).await {
-            Ok(true) => {}
-            Ok(false) => return Ok(JobOutcome::Paused),
+            Ok(JobOutcome::Paused) => return Ok(JobOutcome::Paused),
+            Ok(outcome) => verdict = verdict.and(outcome),
             // A repair that fails does not block the others, and continues from the same position.
             Err(error) => {
                 let outcome = crate::judge_error(cx, &error).await;
@@ -321,16 +311,16 @@ struct RepairRun<'a> {
 }
 
 impl RepairRun<'_> {
-    /// Continues a repair, until it ends or has to wait for a hand-over. Returns false if the time slice ends first.
+    /// Continues a repair, until it ends, stalls, or has used up the time slice.
     async fn continue_repair(
         &mut self,
         slice: TimeSlice,
         repair: Repair,
-    ) -> Result<bool, PeerError> {
+    ) -> Result<JobOutcome, PeerError> {
         let Self { cx, .. } = *self;
         loop {
-            if repair.drops_data() && is_hand_over_pending(cx).await {
-                return Ok(true);
+            if let Some(reason) = find_stall(cx, repair).await? {
+                return Ok(JobOutcome::Stalled(reason));
             }
             let began = cx.now().mono;
             let before = self.row.clone();
@@ -354,10 +344,10 @@ impl RepairRun<'_> {
             let unchanged = repair.progress_row().guard(&before);
             let outcome = cx.commit(cx.view().node, batch.with_guard(unchanged)).await?;
             if !more || !matches!(outcome, Outcome::Applied(_)) {
-                return Ok(true);
+                return Ok(JobOutcome::Done);
             }
             if slice.is_over(cx) {
-                return Ok(false);
+                return Ok(JobOutcome::Paused);
             }
             // After the loss of a disk, this repair finds the missing copies.
             let work =
@@ -386,20 +376,17 @@ impl RepairRun<'_> {
     }
 }
 
-/// Whether a connected node without a role has rows to hand over. No proof asks that node, and its references and block
-/// lists arrive before the objects that name them.
-async fn is_hand_over_pending(cx: &Cx) -> bool {
-    let view = cx.view();
-    let is_outside = |node: &NodeId| view.is_up(*node) && !view.ring.members().contains(node);
-    if !view.peers.keys().any(is_outside) {
-        return false;
+/// Why a repair cannot take its next step now.
+async fn find_stall(cx: &Cx, repair: Repair) -> Result<Option<&'static str>, PeerError> {
+    let Some(deletion) = repair.deletion() else { return Ok(None) };
+    if let Some(doubt) = veto::find_veto(cx, deletion, Scope::Node, &PASSING_DOUBTS).await? {
+        return Ok(Some(doubt.describe_wait()));
     }
-    let status = cx.ask(control::ReadStatus).await;
-    let former = status.former_holders();
-    status.nodes.iter().filter(|node| is_outside(&node.id)).any(|node| {
-        let has_stored = former.contains(&node.id) || status.history.is_left_out(node.id);
-        has_stored && !status.has_handed_over(node)
-    })
+    // Without an agreed time, no data would count as old, and the repair would end without checking any.
+    if cx.view().agreed_time(cx.now()).is_none() {
+        return Ok(Some(NO_AGREED_TIME));
+    }
+    Ok(None)
 }
 
 /// Launches the periodic repairs that are due, and the restoration of references after a loss.

@@ -23,9 +23,9 @@ use crate::{
         drop_replicated::DataRef,
         queue,
         reference_check::{self, IdKind},
+        veto::{self, Deletion, Permit, Scope},
     },
     malformed_key, parse_position,
-    sync::doubtful_rows,
 };
 
 /// Ids gathered at a time, of 16 bytes each. For each such group, all rows of the position are read once.
@@ -35,12 +35,16 @@ impl RepairRun<'_> {
     /// Queues the next orphaned data to be dropped.
     pub(super) async fn drop_orphaned_data(&mut self) -> Result<bool, PeerError> {
         let Self { cx, .. } = *self;
-        let Some((position, mut ids)) = self.collect_old_ids(Table::BlockList).await? else {
+        let Some((position, ids)) = self.collect_old_ids(Table::BlockList).await? else {
             return Ok(false);
         };
-        for table in [Table::Claim, Table::Object, Table::Part, Table::Manifest] {
-            remove_referenced(cx, position, table, IdKind::Data, &mut ids).await?;
-        }
+        let referrers = [Table::Claim, Table::Object, Table::Part, Table::Manifest];
+        let Some((permit, ids)) =
+            select_orphans(cx, position, &referrers, IdKind::Data, ids).await?
+        else {
+            return Ok(true);
+        };
+        debug_assert!(permit.covers(position));
         let mut ops = Vec::new();
         for data in ids {
             if !has_open_intent(DataRef { cx, position, id: data }).await? {
@@ -58,15 +62,18 @@ impl RepairRun<'_> {
     pub(super) async fn drop_orphaned_uploads(&mut self) -> Result<bool, PeerError> {
         let Self { cx, .. } = *self;
         let table = if self.row.pass == 0 { Table::Part } else { Table::Manifest };
-        let Some((position, mut ids)) = self.collect_old_ids(table).await? else {
+        let Some((position, ids)) = self.collect_old_ids(table).await? else {
             let more = self.row.pass == 0;
             self.row.pass = 1;
             self.row.after.clear();
             return Ok(more);
         };
-        for table in [Table::Claim, Table::Upload, Table::Object] {
-            remove_referenced(cx, position, table, IdKind::Uploads, &mut ids).await?;
-        }
+        let referrers = [Table::Claim, Table::Upload, Table::Object];
+        let Some((permit, ids)) =
+            select_orphans(cx, position, &referrers, IdKind::Uploads, ids).await?
+        else {
+            return Ok(true);
+        };
         let mut ops = Vec::new();
         for upload in ids {
             log::info!("upload {upload} is orphaned and has rows");
@@ -75,7 +82,7 @@ impl RepairRun<'_> {
                 ops.push(Op::Enqueue { due: cx.now().wall, job });
             } else {
                 // Not treated as an aborted upload, which would be kept if it has a manifest.
-                DataRef { cx, position, id: upload }.mark_dropped().await?;
+                DataRef { cx, position, id: upload }.mark_dropped(permit).await?;
                 self.row.repaired += 1;
             }
         }
@@ -115,24 +122,28 @@ impl RepairRun<'_> {
     }
 }
 
-/// Removes from `ids` those that rows of a table refer to at this position, on any holder.
-async fn remove_referenced(
+/// Those of `ids` that no row of the `referrers` names on any holder. `None` if there is nothing to check, or a doubt keeps all.
+async fn select_orphans(
     cx: &Cx,
     position: Position,
-    table: Table,
+    referrers: &[Table],
     kind: IdKind,
-    ids: &mut BTreeSet<VersionId>,
-) -> Result<(), PeerError> {
-    // First, because a row that is published meanwhile is then found in its table.
-    if table == Table::Object && !ids.is_empty() && doubtful_rows::has_rows_at(cx, position).await?
-    {
-        ids.clear();
+    mut ids: BTreeSet<VersionId>,
+) -> Result<Option<(Permit, BTreeSet<VersionId>)>, PeerError> {
+    if ids.is_empty() {
+        return Ok(None);
     }
-    for holder in cx.view().ring.possible_holders(position) {
-        let rows = (table, key::position_range(position));
-        reference_check::remove_referenced(cx, holder, rows, kind, ids).await?;
+    let scope = Scope::Position(position);
+    let Some(permit) = veto::find_permit(cx, Deletion::OrphanedData, scope).await? else {
+        return Ok(None);
+    };
+    for table in referrers {
+        for holder in cx.view().ring.possible_holders(position) {
+            let rows = (*table, key::position_range(position));
+            reference_check::remove_referenced(cx, holder, rows, kind, &mut ids).await?;
+        }
     }
-    Ok(())
+    Ok(Some((permit, ids)))
 }
 
 /// Asks all holders. `job::gc::intents` handles data with an open intent.

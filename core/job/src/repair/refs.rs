@@ -6,7 +6,7 @@
 //! An interrupted write may leave a reference to a block that the data does not list. A job that drops the data follows
 //! the list, and would miss that reference. So this repair itself decides whether to drop unfinished data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, flow::Window, task::Cx};
@@ -27,9 +27,9 @@ use crate::{
     gc::{
         drop_replicated::{DataKind, DataRef},
         intents,
+        veto::{self, CleanupError, Deletion, Permit, Scope},
     },
     malformed_key, parse_block_ref, parse_position, run_concurrently, scan_from,
-    sync::doubtful_rows,
 };
 
 const CONCURRENT_READS: usize = 16;
@@ -70,17 +70,13 @@ impl RepairRun<'_> {
                 by_data.entry((owner, data)).or_default().push(block);
             }
         }
-        let checks = by_data.keys().map(|&(position, id)| is_dropped(DataRef { cx, position, id }));
-        let are_dropped = run_concurrently(CONCURRENT_READS, checks.collect()).await?;
-        let gone = by_data.keys().zip(are_dropped).filter(|(_, is_gone)| *is_gone);
-        let gone: BTreeSet<VersionId> = gone.map(|((_, id), _)| *id).collect();
-        for ((_, data), blocks) in by_data {
-            if gone.contains(&data) {
-                for block in blocks {
-                    let ops = vec![drop_reference_op(cx.view(), block, data)];
-                    commit_quorum(cx, Position::of_block(block), ops).await?;
-                    self.row.repaired += 1;
-                }
+        let checks =
+            by_data.keys().map(|&(position, id)| prove_dropped(DataRef { cx, position, id }));
+        let permits = run_concurrently(CONCURRENT_READS, checks.collect()).await?;
+        for (((position, id), blocks), permit) in by_data.into_iter().zip(permits) {
+            if let Some(permit) = permit {
+                drop_references(DataRef { cx, position, id }, permit, &blocks).await?;
+                self.row.repaired += blocks.len() as u64;
             }
         }
         Ok(self.row.advance_to(page.next))
@@ -119,18 +115,46 @@ impl RepairRun<'_> {
     }
 }
 
-/// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
-async fn is_dropped(listed: DataRef<'_>) -> Result<bool, PeerError> {
-    let DataRef { cx, position, id } = listed;
-    match read_remains(listed, &cx.view().ring.possible_holders(position)).await? {
-        // A node that is no holder may have the list of a held row.
-        DataRemains::Nothing => Ok(!doubtful_rows::has_rows_at(cx, position).await?),
+async fn drop_references(
+    data: DataRef<'_>,
+    permit: Permit,
+    blocks: &[Hash],
+) -> Result<(), PeerError> {
+    let DataRef { cx, position, id } = data;
+    debug_assert!(permit.covers(position));
+    for block in blocks {
+        let ops = vec![drop_reference_op(cx.view(), *block, id)];
+        commit_quorum(cx, Position::of_block(*block), ops).await?;
+    }
+    Ok(())
+}
+
+/// A permit if only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
+async fn prove_dropped(data: DataRef<'_>) -> Result<Option<Permit>, PeerError> {
+    let DataRef { cx, position, id } = data;
+    let holders = cx.view().ring.possible_holders(position);
+    // Most data is listed, and needs no permit.
+    if read_remains(data, &holders).await? == DataRemains::List {
+        return Ok(None);
+    }
+    let scope = Scope::Position(position);
+    let Some(permit) = veto::find_permit(cx, Deletion::OrphanedData, scope).await? else {
+        return Ok(None);
+    };
+    // Again, because a hand-over may have brought the list and ended in between.
+    match read_remains(data, &holders).await? {
+        DataRemains::Nothing => Ok(Some(permit)),
+        DataRemains::List => Ok(None),
         DataRemains::Unfinished(intent) => {
             let referrer = intents::find_stale_referrer(cx.view(), cx.now(), id, intent);
-            let Some(referrer) = referrer else { return Ok(false) };
-            listed.drop_if_unused(DataKind::Data(referrer.as_ref())).await
+            let Some(referrer) = referrer else { return Ok(None) };
+            let kind = DataKind::Data(referrer.as_ref());
+            match data.drop_unless_in_doubt(Deletion::InterruptedWrite, kind).await {
+                Ok(true) => Ok(Some(permit)),
+                Ok(false) | Err(CleanupError::Vetoed(_)) => Ok(None),
+                Err(CleanupError::Failed(error)) => Err(error),
+            }
         }
-        DataRemains::List => Ok(false),
     }
 }
 

@@ -17,7 +17,14 @@ use super::{
     entries::{read_counts, reschedule_ops, to_parked_due},
     hold::{StoredHold, list_holds, select_daily_holds},
 };
-use crate::{commit_local, gc::unlink::ReapEntry, remove_op, watch::salvage::read_salvage};
+use crate::{
+    commit_local,
+    gc::{
+        unlink::{ReapEntry, Reaped, reap_entries},
+        veto::{self, Deletion, Permit, Scope},
+    },
+    remove_op,
+};
 
 /// The wait of a block whose hold has no known end, or has ended by this node's clock but not by the agreed time.
 const RECHECK_DELAY: Duration = Duration::from_secs(600);
@@ -31,8 +38,8 @@ pub(crate) struct SnapshotHold {
     firm_holds: Vec<HoldRow>,
     /// Oldest first. Each lasts until the job `watch` removes its row.
     pub(super) daily_holds: Vec<StoredHold>,
-    /// A salvage holds every block: any snapshot may be restored, and the lost rows may refer to any block.
-    holds_all: bool,
+    /// `None` while a doubt keeps every block.
+    permit: Option<Permit>,
     /// How long a firm hold lasts.
     duration: Duration,
     now: Timestamp,
@@ -73,8 +80,23 @@ impl SnapshotHold {
             }
         }
         let daily_holds = select_daily_holds(stored);
-        let holds_all = read_salvage(cx).await?.is_some();
-        Ok(Self { firm_holds, daily_holds, holds_all, duration, now: now.wall, corrections })
+        let permit = veto::find_permit(cx, Deletion::UnreferencedBlock, Scope::Node).await?;
+        Ok(Self { firm_holds, daily_holds, permit, duration, now: now.wall, corrections })
+    }
+
+    /// Deletes blocks that none of these holds keeps. During a doubt, their entries are postponed instead.
+    pub(super) async fn reap_free_blocks(
+        &self,
+        cx: &Cx,
+        entries: Vec<ReapEntry>,
+    ) -> Result<Reaped, PeerError> {
+        if let Some(permit) = self.permit {
+            return reap_entries(cx, permit, entries).await;
+        }
+        let due = self.now.after(RECHECK_DELAY);
+        let ops = entries.into_iter().flat_map(|entry| reschedule_ops(entry, due));
+        commit_local(cx, ops.collect()).await?;
+        Ok(Reaped::default())
     }
 
     /// The due times of the blocks that wait for the end of a firm hold.
@@ -99,7 +121,7 @@ impl SnapshotHold {
 
     fn find_firm_end(&self, count: &BlockCountRow) -> Option<Timestamp> {
         let soon = self.now.after(RECHECK_DELAY);
-        if self.holds_all && count.refs == 0 {
+        if self.permit.is_none() && count.refs == 0 {
             return Some(soon);
         }
         let holds = self.firm_holds.iter().filter(|hold| hold.covers(count));
@@ -134,20 +156,20 @@ fn judge_block(count: &BlockCountRow, cover: Cover) -> BlockVerdict {
     }
 }
 
-/// Postpones the entries of held blocks, and returns the entries of the blocks that may be deleted.
-pub(crate) async fn postpone_held_blocks(
+/// Postpones the entries of held blocks, and deletes the other blocks.
+pub(crate) async fn reap_unheld_blocks(
     cx: &Cx,
     entries: Vec<ReapEntry>,
-) -> Result<Vec<ReapEntry>, PeerError> {
+) -> Result<Reaped, PeerError> {
     if entries.is_empty() {
-        return Ok(entries);
+        return Ok(Reaped::default());
     }
     let mut held = SnapshotHold::load(cx).await?;
     // Dates are corrected only when a deletion is due. Under a clock that is behind, every hold seems to be from the future,
     // and its new date would end it as soon as the clock is right. But no earlier deletion is due under such a clock.
     commit_local(cx, std::mem::take(&mut held.corrections)).await?;
-    if held.firm_holds.is_empty() && held.daily_holds.is_empty() && !held.holds_all {
-        return Ok(entries);
+    if held.firm_holds.is_empty() && held.daily_holds.is_empty() && held.permit.is_some() {
+        return held.reap_free_blocks(cx, entries).await;
     }
     let counts = read_counts(cx, &entries).await?;
     let mut free = Vec::new();
@@ -186,7 +208,7 @@ pub(crate) async fn postpone_held_blocks(
     {
         log::debug!("a hold has changed or ended, so the next run judges its blocks again");
     }
-    Ok(free)
+    held.reap_free_blocks(cx, free).await
 }
 
 /// The size of the files of these blocks, from a sample. It is 0 if their disk fails, because that space will not become free.

@@ -27,9 +27,7 @@ use super::{
     hold::{edit_daily, list_daily_holds},
 };
 use crate::{
-    JobOutcome, TimeSlice, commit_local,
-    gc::unlink::{ReapEntry, reap_entries},
-    remove_op, rest_after_page,
+    JobOutcome, TimeSlice, commit_local, gc::unlink::ReapEntry, remove_op, rest_after_page,
 };
 
 /// The blocks that are measured together. A yield exceeds the shortage by less than one such group.
@@ -241,10 +239,14 @@ async fn measure_deletions(cx: &Cx, deletions: &mut [Deletion]) -> u64 {
 }
 
 async fn carry_out(cx: &Cx, held: &SnapshotHold, plan: Plan) -> Result<(), PeerError> {
+    for Deletion { count, .. } in &plan.deletions {
+        debug_assert_eq!(count.refs, 0, "a block in use never yields");
+        debug_assert_eq!(held.find_cover(count).firm_until, None, "a firm hold never yields");
+    }
     commit_local(cx, plan.ops).await?;
     shorten_holds(cx, held, &plan.deletions).await?;
     let entries = plan.deletions.iter().map(|deletion| deletion.entry.clone()).collect();
-    let reaped = reap_entries(cx, entries).await?;
+    let reaped = held.reap_free_blocks(cx, entries).await?;
     // A block that a lagging site still keeps is not among the deleted blocks, and frees nothing.
     let deleted: BTreeSet<Hash> = reaped.deleted.into_iter().collect();
     let mut bytes_freed = 0;

@@ -4,7 +4,6 @@
 //! its table, where it keeps the file. All their data stays: the node erases nothing that it has handed over, and no node
 //! drops data at their position for lack of a row. The operator decides whether to publish or discard them.
 
-use mews_base::id::Position;
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
 use mews_domain::{
     meta::{self, MetaRow},
@@ -13,7 +12,6 @@ use mews_domain::{
 use mews_store::{
     Batch, Guard, Op, Outcome, Read, Table,
     digest::{self, CompareQuery, RowKey},
-    snapshots::SALVAGED_KEY,
     table::{key, names::MetaKey},
 };
 use serde_bytes::ByteBuf;
@@ -99,41 +97,6 @@ pub(crate) async fn hold_back(
 
 pub async fn count_rows(cx: &Cx) -> Result<u64, PeerError> {
     Ok(DoubtfulCount::read(cx).await?.rows())
-}
-
-/// Rows that no read finds. They may name any data at their position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HiddenRows {
-    Held,
-    /// A salvage has lost them, and a snapshot may bring them back.
-    Lost,
-}
-
-/// The hidden rows that any node may have at this position.
-pub(crate) async fn find_hidden_rows(
-    cx: &Cx,
-    position: Position,
-) -> Result<Option<HiddenRows>, PeerError> {
-    let mut nodes = cx.view().ring.possible_holders(position);
-    let others: Vec<_> = cx.view().list_keepers().filter(|node| !nodes.contains(node)).collect();
-    nodes.extend(others);
-    let mut found = None;
-    for node in nodes {
-        let range = key::held_range(&key::position_range(position).0);
-        if Pager::holder(cx, node, Table::Meta, range).has_rows().await? {
-            return Ok(Some(HiddenRows::Held));
-        }
-        let salvaged = key::prefix_range(SALVAGED_KEY);
-        if Pager::holder(cx, node, Table::Meta, salvaged).has_rows().await? {
-            found = Some(HiddenRows::Lost);
-        }
-    }
-    Ok(found)
-}
-
-/// Whether any node may have [`HiddenRows`] at this position.
-pub(crate) async fn has_rows_at(cx: &Cx, position: Position) -> Result<bool, PeerError> {
-    Ok(find_hidden_rows(cx, position).await?.is_some())
 }
 
 /// The names of the objects and uploads on a page of held rows, and the key at which the next page begins.

@@ -36,6 +36,7 @@ mod unlink;
 mod uploads;
 mod usage;
 mod versions;
+mod veto;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -118,6 +119,14 @@ fn cluster_with_layouts(layouts: &[Layout]) -> Cluster {
 /// Six nodes, of which the first three hold all partitions.
 fn three_replicas() -> Cluster {
     cluster_with_layouts(&[layout_held_by(1, &[0, 1, 2])])
+}
+
+/// The node answers reads, but its connection breaks before each commit.
+fn refuse_commits_at(cluster: &mut Cluster, node: usize) {
+    cluster.set_network(move |call| match call.to == node && call.effect.starts_with("Commit") {
+        true => Delivery::Unreachable,
+        false => Delivery::Answered,
+    });
 }
 
 trait ClusterJobs {

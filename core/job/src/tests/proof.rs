@@ -18,11 +18,11 @@ use super::{
 use crate::repair::RepairRow;
 
 /// The intent of data 5, whose writer was node 0. Older releases do not say which row is to name the data.
-fn writing_intent(named_by: Option<RowRef>) -> Op {
+pub(super) fn writing_intent(named_by: Option<RowRef>) -> Op {
     intent_op(shard_position(), test_id(5), IntentRow::writing(1, node_id(0), named_by))
 }
 
-fn object_referrer() -> Option<RowRef> {
+pub(super) fn object_referrer() -> Option<RowRef> {
     Some(RowRef { table: Table::Object, key: key::object(BUCKET, 0, b"key") })
 }
 
@@ -150,14 +150,14 @@ fn abandoned_intent_keeps_its_referrer() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([vec![writing_intent(object_referrer())], data_ops(5)].concat());
     cluster.restart();
-    cluster.down.insert(2);
+    refuse_commits_at(&mut cluster, 2);
     assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Failed);
     let value =
         cluster.hosts[1].store.get(Table::Intent, &key::intent(shard_position(), test_id(5)));
     let row: IntentRow = table::decode(Table::Intent, &value.unwrap().unwrap()).unwrap();
     assert!(row.is_abandoned_or_dropped());
     assert!(matches!(row, IntentRow::Writing { referrer, .. } if referrer == object_referrer()));
-    cluster.down.clear();
+    cluster.set_down(&[]);
     cluster.run_jobs_for_days();
     cluster.assert_empty();
 }
@@ -170,7 +170,7 @@ fn abandoned_data_waits_for_the_end_of_a_salvage() {
     cluster.apply_on_replicas([vec![writing_intent(None)], data_ops(5)].concat());
     cluster.restart();
     cluster.hosts[2].apply_ops(vec![meta::SALVAGED.set_op(&SalvageRow::default())]);
-    assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Failed);
+    assert!(matches!(cluster.run(0, Job::Intents), JobOutcome::Stalled(_)));
     cluster.assert_rows(Table::BlockList, 2);
     cluster.hosts[2].apply_ops(vec![crate::remove_op(Table::Meta, SALVAGED_KEY.to_vec())]);
     assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Done);

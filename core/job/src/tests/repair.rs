@@ -14,9 +14,9 @@ use mews_store::{
 };
 
 use super::*;
-use crate::repair::{
-    DAMAGED_ROWS, Repair, Unrepaired, cancel, launch, list_failures, list_running,
-};
+use crate::repair::{Repair, Unrepaired, cancel, launch, list_failures, list_running};
+
+const DAMAGED_ROWS: &str = gc::veto::Doubt::Damage.describe_wait();
 
 const THREE_DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
 

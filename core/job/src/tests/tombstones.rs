@@ -547,7 +547,7 @@ fn commit_of_abandoned_data_is_refused() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([vec![writing_intent_op(1)], data_ops(5)].concat());
     cluster.restart();
-    cluster.down.insert(2);
+    refuse_commits_at(&mut cluster, 2);
     cluster.run(0, Job::Intents);
     let ops = vec![
         intent_op(shard_position(), test_id(5), IntentRow::Done),

@@ -77,6 +77,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         if keeps_blocks {
             seen += " Until you accept the loss, the node keeps its earlier snapshots, and \
                      deletions free no space on it.";
+        } else {
+            seen += " Until you accept the loss, unfinished uploads and other unused data stay on \
+                     the disks. Deletions still free space.";
         }
         problems.push(code::DATA_LOSS.report(Subject::Node, seen).since(at));
     }

@@ -76,6 +76,7 @@ impl Stress {
     }
 
     pub(crate) fn converge(&mut self) -> Result<(), String> {
+        self.accept_losses();
         let every = Duration::from_secs(10);
         let converged = self.wait_until(
             "a healed cluster did not converge",
@@ -104,6 +105,7 @@ impl Stress {
     /// All hosts are off for a month. After that, everything on them must be consistent.
     pub(crate) fn check_after_downtime(&mut self) -> Result<(), String> {
         self.discard_held_rows();
+        self.accept_losses();
         self.wait_for_table_repairs()?;
         let set_back = self.list_set_back_clocks();
         for host in 0..self.cluster.hosts.len() {

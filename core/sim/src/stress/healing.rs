@@ -6,6 +6,7 @@ use std::time::Duration;
 use mews_core::{
     admin,
     admin_api::call::Call,
+    domain::loss::LOSS_KEY,
     id::{ClusterId, Hash, Position},
     node::status::Status,
     placement::layout::{Parameters, Redundancy},
@@ -263,6 +264,16 @@ impl Stress {
                 self.cluster.hosts[host].inspect(|rows| rows.get(Table::Meta, HELD_COUNT_KEY));
             if matches!(count, Ok(Some(_))) {
                 self.confirm_warning(host, "deletion");
+            }
+        }
+    }
+
+    /// Unused data stays until the operator has accepted each loss. The acceptance excuses nothing in the history.
+    pub(super) fn accept_losses(&mut self) {
+        for host in 0..self.cluster.hosts.len() {
+            let loss = self.cluster.hosts[host].inspect(|rows| rows.get(Table::Meta, LOSS_KEY));
+            if matches!(loss, Ok(Some(_))) {
+                self.confirm_warning(host, "loss");
             }
         }
     }

@@ -1,0 +1,282 @@
+//! The one table that says when data may be deleted.
+//!
+//! A proof that no row refers to some data covers only the rows that reads find. A [`Doubt`] is a reason why further rows may
+//! exist. [`decide`] says for each kind of [`Deletion`] whether it waits for that doubt to end. The functions that delete
+//! demand a [`Permit`], which only [`request_permit`] creates.
+
+use std::collections::BTreeSet;
+
+use mews_base::id::{NodeId, Position};
+use mews_cluster::{effect::PeerError, flow, node::control, task::Cx};
+use mews_domain::{meta, pager::Pager};
+use mews_store::{
+    StoreError, Table,
+    table::key::{self, RowRange},
+};
+
+/// A reason why rows may exist that no read finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// A node [holds rows back](crate::sync::doubtful_rows), which the operator may publish.
+    HeldRows,
+    /// A connected node without a role has rows to hand over. Its references and block lists arrive before its objects.
+    HandOver,
+    /// A database has damaged rows. No lookup finds a row whose key is damaged.
+    Damage,
+    /// A salvage has lost rows, which a recovery or a snapshot may bring back.
+    Salvage,
+    /// The operator has not accepted a loss, and may still restore a later database.
+    Loss,
+}
+
+impl Doubt {
+    /// A veto names the first doubt that it finds. The doubts about rows that still exist come first, because such rows can
+    /// show that the data is in use.
+    pub(crate) const ALL: [Self; 5] =
+        [Self::HeldRows, Self::HandOver, Self::Damage, Self::Salvage, Self::Loss];
+
+    /// Why a job waits, for the status.
+    pub(crate) const fn describe_wait(self) -> &'static str {
+        match self {
+            Self::HeldRows => "it keeps unused data until you restore or discard the held objects",
+            Self::HandOver => "it keeps unused data until a removed node has handed over its own",
+            Self::Damage => "it drops no data while rows are damaged",
+            Self::Salvage => "it keeps unused data until a salvaged node has recovered",
+            Self::Loss => "it keeps unused data until you accept the data loss",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deletion {
+    /// Drops data that a row gives up: a tombstone, a later version or part, a closed upload, or a dropped intent.
+    GivenUpData,
+    /// Deletes the file of a block whose last reference was dropped.
+    UnreferencedBlock,
+    /// Drops the data of a write whose writer is gone.
+    InterruptedWrite,
+    /// Aborts a multipart upload because of its age.
+    StaleUpload,
+    /// Drops data, parts or references that no row names.
+    OrphanedData,
+    /// Sets a block file aside that no row counts.
+    Quarantine,
+    /// Deletes such a file at the end of its quarantine.
+    OrphanedFile,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Proceed,
+    Wait,
+}
+
+pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
+    use Doubt::{Damage, HandOver, HeldRows, Loss, Salvage};
+    use Verdict::{Proceed, Wait};
+    match deletion {
+        Deletion::GivenUpData => match doubt {
+            // The proof is a row that exists, and a client's deletion must free space however long a doubt lasts.
+            HeldRows | HandOver | Damage | Salvage | Loss => Proceed,
+        },
+        Deletion::UnreferencedBlock => match doubt {
+            // A held reference stays in its table, and so keeps its block.
+            HeldRows => Proceed,
+            // The leaving node keeps its own file until the holders have the block.
+            HandOver => Proceed,
+            // The store keeps a block whose count or reference is damaged.
+            Damage => Proceed,
+            // The salvage has counted only the references that it could read.
+            Salvage => Wait,
+            // A client's deletion must free space. The blocks of lost objects have no count, and are orphaned files.
+            Loss => Proceed,
+        },
+        Deletion::InterruptedWrite => match doubt {
+            // An old snapshot may have the open intent of an object that is held back.
+            HeldRows => Wait,
+            // As in release 0.6.0.
+            HandOver => Proceed,
+            // As in release 0.6.0.
+            Damage => Proceed,
+            // The row that ended the write may be among the lost ones.
+            Salvage => Wait,
+            // As in release 0.6.0.
+            Loss => Proceed,
+        },
+        Deletion::StaleUpload => match doubt {
+            // As in release 0.6.0.
+            HeldRows => Proceed,
+            // As in release 0.6.0.
+            HandOver => Proceed,
+            // A completion replaces the upload's own row, and that row is sound.
+            Damage => Proceed,
+            // As in release 0.6.0.
+            Salvage => Proceed,
+            // As in release 0.6.0.
+            Loss => Proceed,
+        },
+        Deletion::OrphanedData => match doubt {
+            // A held row may name any data at its position.
+            HeldRows => Wait,
+            // The object that names the data may be yet to arrive.
+            HandOver => Wait,
+            // The data of a row with a damaged key looks orphaned.
+            Damage => Wait,
+            // The data of a lost row looks orphaned.
+            Salvage => Wait,
+            // As in release 0.6.0.
+            Loss => Proceed,
+        },
+        Deletion::Quarantine => match doubt {
+            // A read brings the file back, so a row that appears later loses nothing.
+            HeldRows | HandOver | Salvage | Loss => Proceed,
+            // A damaged row may count the file, and its block would be set aside again after each read.
+            Damage => Wait,
+        },
+        Deletion::OrphanedFile => match doubt {
+            // A held reference stays in its table, so its file is no orphan.
+            HeldRows => Proceed,
+            // The leaving node keeps its own file until the holders have the block.
+            HandOver => Proceed,
+            // A damaged row may count the file.
+            Damage => Wait,
+            // As in release 0.6.0.
+            Salvage => Proceed,
+            // The later database may count the file.
+            Loss => Wait,
+        },
+    }
+}
+
+/// The nodes whose doubts count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// This node alone, for its own files.
+    Node,
+    /// All nodes that may have rows of this position. All have to answer.
+    Position(Position),
+}
+
+/// Shows that no doubt forbids a deletion. The caller still has to prove that no readable row refers to the data.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Permit {
+    deletion: Deletion,
+    scope: Scope,
+}
+
+impl Permit {
+    pub(crate) fn is_for(self, deletion: Deletion) -> bool {
+        self.deletion == deletion
+    }
+
+    pub(crate) fn covers(self, position: Position) -> bool {
+        self.scope == Scope::Position(position)
+    }
+}
+
+/// Why a cleanup has not ended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CleanupError {
+    #[error("{}", .0.describe_wait())]
+    Vetoed(Doubt),
+    #[error(transparent)]
+    Failed(#[from] PeerError),
+}
+
+impl From<StoreError> for CleanupError {
+    fn from(error: StoreError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// Looks for each doubt that the deletion waits for.
+///
+/// Call this before the search for rows that refer to the data. A row whose doubt ends meanwhile is then found in its table.
+pub(crate) async fn request_permit(
+    cx: &Cx,
+    deletion: Deletion,
+    scope: Scope,
+) -> Result<Permit, CleanupError> {
+    match find_veto(cx, deletion, scope, &Doubt::ALL).await? {
+        Some(doubt) => Err(CleanupError::Vetoed(doubt)),
+        None => Ok(Permit { deletion, scope }),
+    }
+}
+
+/// [`request_permit`] for a caller that leaves the data to a later run.
+pub(crate) async fn find_permit(
+    cx: &Cx,
+    deletion: Deletion,
+    scope: Scope,
+) -> Result<Option<Permit>, PeerError> {
+    match request_permit(cx, deletion, scope).await {
+        Ok(permit) => Ok(Some(permit)),
+        Err(CleanupError::Vetoed(_)) => Ok(None),
+        Err(CleanupError::Failed(error)) => Err(error),
+    }
+}
+
+/// The first of these doubts that exists, and that the deletion waits for.
+pub(crate) async fn find_veto(
+    cx: &Cx,
+    deletion: Deletion,
+    scope: Scope,
+    doubts: &[Doubt],
+) -> Result<Option<Doubt>, PeerError> {
+    for &doubt in doubts {
+        if decide(deletion, doubt) == Verdict::Wait && has_doubt(cx, scope, doubt).await? {
+            return Ok(Some(doubt));
+        }
+    }
+    Ok(None)
+}
+
+async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<bool, PeerError> {
+    let only = |row_key: &[u8]| (row_key.to_vec(), Some(key::successor(row_key)));
+    let records = match (doubt, scope) {
+        (Doubt::HandOver, _) => return Ok(!list_leaving_nodes(cx).await.is_empty()),
+        (Doubt::HeldRows, Scope::Node) => key::held_range(&[]),
+        (Doubt::HeldRows, Scope::Position(at)) => key::held_range(&key::position_range(at).0),
+        (Doubt::Damage, _) => only(meta::DAMAGED_COUNT.key()),
+        (Doubt::Salvage, _) => only(meta::SALVAGED.key()),
+        (Doubt::Loss, _) => only(meta::LOSS.key()),
+    };
+    match scope {
+        Scope::Node => Pager::local(cx, Table::Meta, records).has_rows().await,
+        Scope::Position(position) => has_record_anywhere(cx, position, records).await,
+    }
+}
+
+/// Whether a node that may have rows of the position has a row of [`Table::Meta`] in this range, sound or damaged.
+async fn has_record_anywhere(
+    cx: &Cx,
+    position: Position,
+    records: RowRange,
+) -> Result<bool, PeerError> {
+    let mut nodes = BTreeSet::from_iter(cx.view().ring.possible_holders(position));
+    nodes.extend(cx.view().list_keepers());
+    let mut reads = Vec::new();
+    for node in nodes {
+        reads.push(Pager::holder(cx, node, Table::Meta, records.clone()).has_rows());
+    }
+    Ok(flow::try_join_bounded(reads).await?.contains(&true))
+}
+
+/// The connected nodes without a role that have rows to hand over. They are no possible holders, so no proof asks them.
+pub(crate) async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
+    let view = cx.view();
+    let is_outside = |node: &NodeId| view.is_up(*node) && !view.ring.members().contains(node);
+    if !view.peers.keys().any(is_outside) {
+        return Vec::new();
+    }
+    let status = cx.ask(control::ReadStatus).await;
+    let former = status.former_holders();
+    let mut leaving = Vec::new();
+    for node in status.nodes.iter().filter(|node| is_outside(&node.id)) {
+        let has_stored = former.contains(&node.id) || status.history.is_left_out(node.id);
+        if has_stored && !status.has_handed_over(node) {
+            leaving.push(node.id);
+        }
+    }
+    leaving
+}

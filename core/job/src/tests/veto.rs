@@ -1,0 +1,241 @@
+//! Each doubt keeps the data of the deletions that wait for it, and only for as long as the doubt lasts.
+
+use mews_base::id::ClusterId;
+use mews_cluster::{
+    node::status::{NodeStatus, Status},
+    placement::lineage::Lineage,
+    testing::create_single_node,
+};
+use mews_store::{
+    snapshots::SalvageRow,
+    table::upload::UploadRow,
+};
+
+use super::{
+    proof::{object_referrer, writing_intent},
+    tombstones::{
+        BUCKET, blocks_content, completed_upload_ops, data_ops, merge_op, object_op,
+        shard_position, two_byte_part,
+    },
+    *,
+};
+use crate::{
+    gc::veto::Doubt,
+    repair::{Repair, launch},
+};
+
+const EIGHT_DAYS: Duration = Duration::from_secs(8 * 24 * 3600);
+
+/// The node without a role that has rows to hand over.
+const LEAVING: usize = 3;
+
+fn build_status_with_leaving_node(cluster: &Cluster) -> Status {
+    let id = ClusterId([1; 16]);
+    let mut history = Lineage::new(id, build_layout(1, 4, |at| vec![0, 1, 2 + at % 2]));
+    let draft = history.draft_without(vec![node_id(LEAVING)]).unwrap();
+    history.apply(draft, id, cluster.now.wall).unwrap();
+    let mut status = create_single_node(cluster.now).status(cluster.now);
+    status.history = history.into();
+    status.nodes = vec![NodeStatus { id: node_id(LEAVING), up: true, ..NodeStatus::default() }];
+    status
+}
+
+/// Runs `work` while one node has the doubt.
+fn run_in_doubt(cluster: &mut Cluster, at: usize, doubt: Doubt, work: impl FnOnce(&mut Cluster)) {
+    let held_key = key::held_row(Table::Object, &key::object(BUCKET, 0, b"held"));
+    let record = match doubt {
+        Doubt::HeldRows => meta::HELD_ROWS.at(held_key).set_op(&Default::default()),
+        Doubt::Damage => meta::DAMAGED_COUNT.set_op(&1),
+        Doubt::Salvage => meta::SALVAGED.set_op(&SalvageRow::default()),
+        Doubt::Loss => watch::record_loss(cluster.now.wall, "a snapshot was restored"),
+        Doubt::HandOver => {
+            let status = build_status_with_leaving_node(cluster);
+            cluster.hosts.iter_mut().for_each(|host| host.status = Some(status.clone()));
+            work(cluster);
+            cluster.hosts.iter_mut().for_each(|host| host.status = None);
+            return;
+        }
+    };
+    let Op::Merge { key, .. } = record.clone() else { panic!("a record is a row") };
+    cluster.hosts[at].apply_ops(vec![record]);
+    work(cluster);
+    cluster.hosts[at].apply_ops(vec![remove_op(Table::Meta, key)]);
+}
+
+/// Runs the job and the queue on node 0, until all delays have passed.
+fn clean_up(cluster: &mut Cluster, job: Job) {
+    for _ in 0..5 {
+        cluster.run(0, job);
+        cluster.run(0, Job::Queue);
+        cluster.elapse(Duration::from_secs(2 * 3600));
+    }
+}
+
+fn launch_and_clean_up(cluster: &mut Cluster, repair: Repair) {
+    cluster.run_flow(0, move |cx| async move { launch(&cx, repair).await }).unwrap();
+    clean_up(cluster, Job::Repair);
+}
+
+fn count_live_references(cluster: &Cluster) -> usize {
+    let rows = cluster.hosts[0].store.rows(Table::BlockRef);
+    let rows = rows.map(|(_, value)| table::decode::<BlockRefRow>(Table::BlockRef, value).unwrap());
+    rows.filter(|row| row.is_live()).count()
+}
+
+/// `rows` have two references, which `work` on node 0 drops. It must wait for a doubt on that node, and for one on another holder.
+fn assert_data_waits(doubt: Doubt, rows: &[Op], work: impl Fn(&mut Cluster)) {
+    for at in [0, 2] {
+        let mut cluster = three_replicas();
+        cluster.apply_on_replicas(rows.to_vec());
+        cluster.restart();
+        run_in_doubt(&mut cluster, at, doubt, &work);
+        assert_eq!(count_live_references(&cluster), 2, "during {doubt:?} at {at}");
+        work(&mut cluster);
+        assert_eq!(count_live_references(&cluster), 0, "after {doubt:?} at {at}");
+    }
+}
+
+fn interrupted_write_ops() -> Vec<Op> {
+    [vec![writing_intent(object_referrer())], data_ops(5)].concat()
+}
+
+fn part_ops() -> Vec<Op> {
+    let part = merge_op(key::part(shard_position(), test_id(3), 1), &two_byte_part(5));
+    [data_ops(5), vec![part]].concat()
+}
+
+fn upload_op(row: &UploadRow) -> Op {
+    merge_op(key::upload(BUCKET, 0, b"key", test_id(3)), row)
+}
+
+fn assert_interrupted_write_waits(doubt: Doubt) {
+    assert_data_waits(doubt, &interrupted_write_ops(), |cluster| {
+        clean_up(cluster, Job::Intents);
+        if doubt == Doubt::HeldRows {
+            // Held rows end the intent, and leave its data to the repair.
+            launch_and_clean_up(cluster, Repair::Versions);
+        }
+    });
+}
+
+fn assert_orphaned_data_waits(doubt: Doubt) {
+    assert_data_waits(doubt, &data_ops(5), |it| launch_and_clean_up(it, Repair::Versions));
+    assert_data_waits(doubt, &part_ops(), |it| launch_and_clean_up(it, Repair::Uploads));
+    let mut references = data_ops(5);
+    references.retain(|op| matches!(op, Op::Merge { table: Table::BlockRef, .. }));
+    assert_data_waits(doubt, &references, |it| launch_and_clean_up(it, Repair::BlockRefs));
+    let mut without_manifest = part_ops();
+    without_manifest.push(upload_op(&UploadRow::Closed { etag: Some("e".to_owned()) }));
+    assert_data_waits(doubt, &without_manifest, |it| clean_up(it, Job::Queue));
+}
+
+/// Node 0 has twenty blocks in use, and one orphan.
+fn cluster_with_orphan() -> Cluster {
+    let mut cluster = three_replicas();
+    cluster.hosts[0].put_data(POSITION, test_id(1), &(0..20).map(test_block).collect::<Vec<_>>());
+    assert_eq!(cluster.hosts[0].files.store(&[test_block(20)]), [Ok(())]);
+    cluster.elapse(EIGHT_DAYS);
+    cluster
+}
+
+fn assert_quarantine_waits(doubt: Doubt) {
+    let mut cluster = cluster_with_orphan();
+    run_in_doubt(&mut cluster, 0, doubt, |cluster| clean_up(cluster, Job::Orphans));
+    assert_eq!(cluster.hosts[0].blocks().len(), 21);
+    clean_up(&mut cluster, Job::Orphans);
+    assert_eq!(cluster.hosts[0].blocks().len(), 20);
+}
+
+/// The doubt begins after the job has got its first permit.
+fn assert_orphaned_file_waits(doubt: Doubt) {
+    let mut cluster = cluster_with_orphan();
+    clean_up(&mut cluster, Job::Orphans);
+    cluster.elapse(EIGHT_DAYS);
+    let files = cluster.hosts[0].disk.list_files().len();
+    cluster.hosts[0].trace.clear();
+    cluster.slow_disks = true;
+    let mut job = cluster.begin_job(0, Job::Orphans);
+    while !cluster.hosts[0].trace.iter().any(|line| line.contains("Chore")) {
+        assert!(job.step(&mut cluster), "the job lists the files");
+    }
+    run_in_doubt(&mut cluster, 0, doubt, |cluster| job.run(cluster));
+    assert_eq!(cluster.hosts[0].disk.list_files().len(), files);
+    clean_up(&mut cluster, Job::Orphans);
+    assert_eq!(cluster.hosts[0].disk.list_files().len(), files - 1);
+}
+
+/// A client has deleted an object, whose block is on node 0.
+fn cluster_with_deletion() -> Cluster {
+    let mut cluster = three_replicas();
+    for host in &mut cluster.hosts[..3] {
+        host.put_data(shard_position(), test_id(5), &[test_block(1)]);
+    }
+    cluster.apply_on_replicas(vec![object_op(1, blocks_content(5))]);
+    cluster.apply_on_replicas(vec![object_op(2, Content::Deleted)]);
+    cluster
+}
+
+fn assert_unreferenced_block_waits(doubt: Doubt) {
+    let mut cluster = cluster_with_deletion();
+    run_in_doubt(&mut cluster, 0, doubt, |cluster| clean_up(cluster, Job::Queue));
+    assert_eq!(cluster.hosts[0].blocks().len(), 1);
+    clean_up(&mut cluster, Job::Queue);
+    assert_eq!(cluster.hosts[0].blocks().len(), 0);
+}
+
+/// One test for each cell of the table that says "wait".
+macro_rules! test_waits {
+    ($($name:ident: $assert:ident($doubt:ident),)*) => {$(
+        #[test]
+        fn $name() {
+            $assert(Doubt::$doubt);
+        }
+    )*};
+}
+
+test_waits! {
+    unreferenced_block_waits_for_a_salvage: assert_unreferenced_block_waits(Salvage),
+    interrupted_write_waits_for_held_rows: assert_interrupted_write_waits(HeldRows),
+    interrupted_write_waits_for_a_salvage: assert_interrupted_write_waits(Salvage),
+    orphaned_data_waits_for_held_rows: assert_orphaned_data_waits(HeldRows),
+    orphaned_data_waits_for_a_hand_over: assert_orphaned_data_waits(HandOver),
+    orphaned_data_waits_for_damaged_rows: assert_orphaned_data_waits(Damage),
+    orphaned_data_waits_for_a_salvage: assert_orphaned_data_waits(Salvage),
+    quarantine_waits_for_damaged_rows: assert_quarantine_waits(Damage),
+    orphaned_file_waits_for_damaged_rows: assert_orphaned_file_waits(Damage),
+    orphaned_file_waits_for_an_unconfirmed_loss: assert_orphaned_file_waits(Loss),
+}
+
+#[test]
+fn deletion_by_a_client_frees_space_during_each_doubt_but_a_salvage() {
+    for doubt in [Doubt::HeldRows, Doubt::HandOver, Doubt::Damage, Doubt::Loss] {
+        let mut cluster = cluster_with_deletion();
+        run_in_doubt(&mut cluster, 0, doubt, |cluster| clean_up(cluster, Job::Queue));
+        assert_eq!(cluster.hosts[0].blocks().len(), 0, "{doubt:?}");
+    }
+}
+
+#[test]
+fn multipart_deletion_and_abort_by_a_client_drop_data_during_each_doubt() {
+    let deleted = [completed_upload_ops(), vec![object_op(10, Content::Deleted)]].concat();
+    let aborted = vec![upload_op(&UploadRow::Closed { etag: None })];
+    for doubt in Doubt::ALL {
+        for ending in [&deleted, &aborted] {
+            let mut cluster = three_replicas();
+            cluster.apply_on_replicas([part_ops(), ending.clone()].concat());
+            run_in_doubt(&mut cluster, 0, doubt, |cluster| clean_up(cluster, Job::Queue));
+            assert_eq!(count_live_references(&cluster), 0, "{doubt:?}");
+        }
+    }
+}
+
+#[test]
+fn waiting_job_names_its_doubt() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas(interrupted_write_ops());
+    cluster.restart();
+    run_in_doubt(&mut cluster, 1, Doubt::Salvage, |cluster| {
+        let reason = Doubt::Salvage.describe_wait();
+        assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Stalled(reason));
+    });
+}
