@@ -100,8 +100,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Damage => Proceed,
             // The row that ended the write may be among the lost ones.
             Salvage => Wait,
-            // As in release 0.6.0.
-            Loss => Proceed,
+            // A restored snapshot may be from the middle of a write that the later database has acknowledged.
+            Loss => Wait,
         },
         Deletion::StaleUpload => match doubt {
             // As in release 0.6.0.
