@@ -96,8 +96,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             HeldRows => Wait,
             // As in release 0.6.0.
             HandOver => Proceed,
-            // As in release 0.6.0.
-            Damage => Proceed,
+            // The row that ended the write may have a damaged key.
+            Damage => Wait,
             // The row that ended the write may be among the lost ones.
             Salvage => Wait,
             // A restored snapshot may be from the middle of a write that the later database has acknowledged.

@@ -196,6 +196,7 @@ macro_rules! test_waits {
 test_waits! {
     unreferenced_block_waits_for_a_salvage: assert_unreferenced_block_waits(Salvage),
     interrupted_write_waits_for_held_rows: assert_interrupted_write_waits(HeldRows),
+    interrupted_write_waits_for_damaged_rows: assert_interrupted_write_waits(Damage),
     interrupted_write_waits_for_a_salvage: assert_interrupted_write_waits(Salvage),
     interrupted_write_waits_for_an_unconfirmed_loss: assert_interrupted_write_waits(Loss),
     orphaned_data_waits_for_held_rows: assert_orphaned_data_waits(HeldRows),
