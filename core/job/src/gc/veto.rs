@@ -94,8 +94,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
         Deletion::InterruptedWrite => match doubt {
             // An old snapshot may have the open intent of an object that is held back.
             HeldRows => Wait,
-            // As in release 0.6.0.
-            HandOver => Proceed,
+            // The write may have ended on the leaving node.
+            HandOver => Wait,
             // The row that ended the write may have a damaged key.
             Damage => Wait,
             // The row that ended the write may be among the lost ones.

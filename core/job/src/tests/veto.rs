@@ -196,6 +196,7 @@ macro_rules! test_waits {
 test_waits! {
     unreferenced_block_waits_for_a_salvage: assert_unreferenced_block_waits(Salvage),
     interrupted_write_waits_for_held_rows: assert_interrupted_write_waits(HeldRows),
+    interrupted_write_waits_for_a_hand_over: assert_interrupted_write_waits(HandOver),
     interrupted_write_waits_for_damaged_rows: assert_interrupted_write_waits(Damage),
     interrupted_write_waits_for_a_salvage: assert_interrupted_write_waits(Salvage),
     interrupted_write_waits_for_an_unconfirmed_loss: assert_interrupted_write_waits(Loss),
@@ -240,4 +241,18 @@ fn waiting_job_names_its_doubt() {
         let reason = Doubt::Salvage.describe_wait();
         assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Stalled(reason));
     });
+}
+
+/// The holders refuse a row that names abandoned data.
+#[test]
+fn abandoned_write_and_hand_over_do_not_wait_for_each_other() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas(interrupted_write_ops());
+    cluster.apply_on_replicas(vec![intent_op(shard_position(), test_id(5), IntentRow::Abandoned)]);
+    cluster.hosts[LEAVING].apply_ops(vec![object_op(1, blocks_content(5))]);
+    run_in_doubt(&mut cluster, 0, Doubt::HandOver, |cluster| clean_up(cluster, Job::Intents));
+    let wanted = mews_store::Guard::Wanted { position: shard_position(), data: test_id(5) };
+    let batch = Batch::new(cluster.now.wall, vec![object_op(1, blocks_content(5))]);
+    let outcome = cluster.hosts[0].apply(&batch.with_guard(wanted));
+    assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
 }
