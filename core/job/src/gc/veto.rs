@@ -124,8 +124,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Damage => Wait,
             // The data of a lost row looks orphaned.
             Salvage => Wait,
-            // As in release 0.6.0.
-            Loss => Proceed,
+            // The later database may have the row that names the data.
+            Loss => Wait,
         },
         Deletion::Quarantine => match doubt {
             // A read brings the file back, so a row that appears later loses nothing.
