@@ -140,8 +140,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             HandOver => Proceed,
             // A damaged row may count the file.
             Damage => Wait,
-            // As in release 0.6.0.
-            Salvage => Proceed,
+            // A lost row may have counted the file.
+            Salvage => Wait,
             // The later database may count the file.
             Loss => Wait,
         },

@@ -207,6 +207,7 @@ test_waits! {
     orphaned_data_waits_for_an_unconfirmed_loss: assert_orphaned_data_waits(Loss),
     quarantine_waits_for_damaged_rows: assert_quarantine_waits(Damage),
     orphaned_file_waits_for_damaged_rows: assert_orphaned_file_waits(Damage),
+    orphaned_file_waits_for_a_salvage: assert_orphaned_file_waits(Salvage),
     orphaned_file_waits_for_an_unconfirmed_loss: assert_orphaned_file_waits(Loss),
 }
 
