@@ -112,8 +112,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Damage => Proceed,
             // As in release 0.6.0.
             Salvage => Proceed,
-            // As in release 0.6.0.
-            Loss => Proceed,
+            // The later database may have the completed object, which needs these parts.
+            Loss => Wait,
         },
         Deletion::OrphanedData => match doubt {
             // A held row may name any data at its position.

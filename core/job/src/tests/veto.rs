@@ -8,7 +8,7 @@ use mews_cluster::{
 };
 use mews_store::{
     snapshots::SalvageRow,
-    table::upload::UploadRow,
+    table::{access::BucketRow, upload::UploadRow},
 };
 
 use super::{
@@ -129,6 +129,13 @@ fn assert_orphaned_data_waits(doubt: Doubt) {
     assert_data_waits(doubt, &without_manifest, |it| clean_up(it, Job::Queue));
 }
 
+fn assert_stale_upload_waits(doubt: Doubt) {
+    let mut rows = part_ops();
+    rows.push(merge_op(BUCKET.0.to_vec(), &BucketRow { shards: 1, ..BucketRow::default() }));
+    rows.push(upload_op(&UploadRow::Open(Default::default())));
+    assert_data_waits(doubt, &rows, |cluster| clean_up(cluster, Job::Uploads));
+}
+
 /// Node 0 has twenty blocks in use, and one orphan.
 fn cluster_with_orphan() -> Cluster {
     let mut cluster = three_replicas();
@@ -200,6 +207,7 @@ test_waits! {
     interrupted_write_waits_for_damaged_rows: assert_interrupted_write_waits(Damage),
     interrupted_write_waits_for_a_salvage: assert_interrupted_write_waits(Salvage),
     interrupted_write_waits_for_an_unconfirmed_loss: assert_interrupted_write_waits(Loss),
+    stale_upload_waits_for_an_unconfirmed_loss: assert_stale_upload_waits(Loss),
     orphaned_data_waits_for_held_rows: assert_orphaned_data_waits(HeldRows),
     orphaned_data_waits_for_a_hand_over: assert_orphaned_data_waits(HandOver),
     orphaned_data_waits_for_damaged_rows: assert_orphaned_data_waits(Damage),
