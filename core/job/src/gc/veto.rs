@@ -110,8 +110,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             HandOver => Proceed,
             // A completion replaces the upload's own row, and that row is sound.
             Damage => Proceed,
-            // As in release 0.6.0.
-            Salvage => Proceed,
+            // A salvage may have taken the table of uploads from the commit before the completion.
+            Salvage => Wait,
             // The later database may have the completed object, which needs these parts.
             Loss => Wait,
         },
