@@ -104,8 +104,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Loss => Wait,
         },
         Deletion::StaleUpload => match doubt {
-            // As in release 0.6.0.
-            HeldRows => Proceed,
+            // The completed object may be held back.
+            HeldRows => Wait,
             // As in release 0.6.0.
             HandOver => Proceed,
             // A completion replaces the upload's own row, and that row is sound.
