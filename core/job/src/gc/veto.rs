@@ -106,8 +106,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
         Deletion::StaleUpload => match doubt {
             // The completed object may be held back.
             HeldRows => Wait,
-            // As in release 0.6.0.
-            HandOver => Proceed,
+            // The upload may have been completed on the leaving node.
+            HandOver => Wait,
             // A completion replaces the upload's own row, and that row is sound.
             Damage => Proceed,
             // A salvage may have taken the table of uploads from the commit before the completion.
