@@ -53,6 +53,7 @@ pub use counts::{count_commit, count_read};
 pub use list::placeholder_row;
 pub use replaced::ReplacedVersions;
 use table::names::MetaKey;
+pub use versions::find_kept_version;
 
 /// Key in [`Table::Meta`] of the format marker, such as `mews 4`. The only value without a checksum.
 pub const FORMAT_KEY: &[u8] = MetaKey::Format.bytes();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mews_base::id::BucketId;
+
 use super::{
     Snapshot, StoreError, Table, apply::BatchApplier, hook::short_key_error, is_damaged,
     read::read_sound,
@@ -27,13 +29,22 @@ pub(super) fn has_missed_versioning(
     row_key: &[u8],
     row: &ObjectRow,
 ) -> Result<bool, StoreError> {
+    has_missed_versioning_of(|id| read_sound(snapshot, Table::Bucket, &id.0), row_key, row)
+}
+
+/// Most rows need no look at their bucket.
+fn has_missed_versioning_of(
+    read_bucket: impl FnOnce(BucketId) -> Result<Option<BucketRow>, StoreError>,
+    row_key: &[u8],
+    row: &ObjectRow,
+) -> Result<bool, StoreError> {
     let deletes_known_row =
         row.content == Content::Deleted && (row.ballot().is_some() || row.copy_source.is_some());
     if row.slot == Some(VersionSlot::Id) || deletes_known_row {
         return Ok(false);
     }
     let id = key::bucket_of(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
-    let Some(bucket) = read_sound::<BucketRow>(snapshot, Table::Bucket, &id.0)? else {
+    let Some(bucket) = read_bucket(id)? else {
         return Ok(false);
     };
     // Resharding deletes the old rows of keys that have moved.
@@ -60,13 +71,26 @@ pub(super) fn version_row_of_replaced(
     loser: &ObjectRow,
     winner: &ObjectRow,
 ) -> Result<Option<(Vec<u8>, ObjectRow)>, StoreError> {
+    find_kept_version(|id| read_sound(snapshot, Table::Bucket, &id.0), row_key, loser, winner)
+}
+
+/// The version row, and its key, that a replica keeps of its row `loser` when `winner` arrives at the same key.
+///
+/// # Errors
+/// The key is malformed, or `read_bucket` fails.
+pub fn find_kept_version(
+    read_bucket: impl FnOnce(BucketId) -> Result<Option<BucketRow>, StoreError>,
+    row_key: &[u8],
+    loser: &ObjectRow,
+    winner: &ObjectRow,
+) -> Result<Option<(Vec<u8>, ObjectRow)>, StoreError> {
     let kept = version_row_of_loser(row_key, loser, winner);
     let is_lost =
         kept.is_none() && loser.content.meta().is_some() && loser.version != winner.version;
     // Nothing but its deletion replaces a version with an ID.
     let is_write = !key::is_version(row_key)
         || winner.slot == Some(VersionSlot::Null) && row_key.ends_with(&key::NULL_VERSION);
-    if !is_lost || !is_write || !has_missed_versioning(snapshot, row_key, winner)? {
+    if !is_lost || !is_write || !has_missed_versioning_of(read_bucket, row_key, winner)? {
         return Ok(kept);
     }
     if !key::is_version(row_key) {

@@ -61,8 +61,8 @@ impl DataRef<'_> {
     /// Drops an upload whose object row at `row_key` has been replaced. Returns false if the drop has to wait.
     ///
     /// An upload can be completed twice, and the second row may have reached too few replicas for a quorum to see it.
-    /// That row can still spread and become the current version. So the drop waits until no holder that answers has a
-    /// row that names the upload. A holder that is down is left out, so that deletions free space without it.
+    /// That row can still spread and become the current version. So the drop waits until no holder that answers has such
+    /// a row. A holder that is down is left out, so that deletions free space without it.
     pub(crate) async fn drop_replaced_upload(
         self,
         permit: Permit,
@@ -72,11 +72,18 @@ impl DataRef<'_> {
             return Ok(true);
         }
         let current = find_current_key(row_key)?;
+        let versions = key::prefix_range(key::versions_prefix(&current));
+        // First the current row: once another row replaces it, it is among the versions.
+        let ranges = [(current.clone(), Some(key::successor(&current))), versions];
         for holder in self.cx.view().ring.holders(self.position) {
-            match self.is_upload_named_at(holder, &current).await {
-                Ok(true) => return Ok(false),
-                Ok(false) | Err(PeerError::Unreachable) => {}
-                Err(error) => return Err(error),
+            for range in ranges.clone() {
+                let rows = match self.list_naming_rows(holder, range).await {
+                    Err(PeerError::Unreachable) => break,
+                    rows => rows?,
+                };
+                if self.may_become_version(rows).await? {
+                    return Ok(false);
+                }
             }
         }
         self.mark_dropped(permit).await?;
@@ -202,11 +209,9 @@ impl DataRef<'_> {
         }
         // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
         for holder in cx.view().ring.possible_holders(position) {
-            let mut pager = Pager::holder(cx, holder, Table::Object, versions.clone());
-            while let Some((_, value)) = pager.next_row().await? {
-                if is_named(&value)? {
-                    return Ok(true);
-                }
+            let rows = self.list_naming_rows(holder, versions.clone()).await?;
+            if self.may_become_version(rows).await? {
+                return Ok(true);
             }
         }
         Ok(false)

@@ -13,8 +13,10 @@ use mews_domain::pager::Pager;
 use mews_store::{
     Read, Table,
     claim::ClaimRow,
+    find_kept_version,
     table::{
         self,
+        access::BucketRow,
         key::{self, RowRange},
         object::{Content, ObjectRow},
         upload::{IntentRow, ManifestRow, PartRow, RowRef, UploadRow},
@@ -74,21 +76,59 @@ impl DataRef<'_> {
         Ok(unreferenced.is_empty())
     }
 
-    /// Whether this holder has a version of an object that names the upload. `current` is the key of the current row.
-    pub(crate) async fn is_upload_named_at(
+    /// The object rows of a holder in this range that name the data or upload, with their keys. Each completion leaves at most two.
+    pub(crate) async fn list_naming_rows(
         self,
         holder: NodeId,
-        current: &[u8],
-    ) -> Result<bool, PeerError> {
-        let after_current = [current, &[0]].concat();
-        let versions = key::prefix_range(key::versions_prefix(current));
-        let mut unnamed = BTreeSet::from([self.id]);
-        // First the current row: once another row replaces it, it is among the versions.
-        for range in [(current.to_vec(), Some(after_current)), versions] {
-            let rows = (Table::Object, range);
-            remove_referenced(self.cx, holder, rows, IdKind::Uploads, &mut unnamed).await?;
+        range: RowRange,
+    ) -> Result<Vec<(Vec<u8>, ObjectRow)>, PeerError> {
+        let mut rows = Vec::new();
+        let mut pager = Pager::holder(self.cx, holder, Table::Object, range);
+        while let Some((row_key, value)) = pager.next_row().await? {
+            let row: ObjectRow = table::decode(Table::Object, &value)?;
+            if row.content.data_id() == Some(self.id) {
+                rows.push((row_key, row));
+            }
         }
-        Ok(unnamed.is_empty())
+        Ok(rows)
+    }
+
+    /// Whether one of these rows of a single holder can still spread, and become a version of its object.
+    pub(crate) async fn may_become_version(
+        self,
+        rows: Vec<(Vec<u8>, ObjectRow)>,
+    ) -> Result<bool, PeerError> {
+        for (row_key, row) in rows {
+            if !self.is_superseded(row_key, row).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a write quorum has later rows that leave nothing of this row, wherever the rows meet. A holder that cannot
+    /// write keeps such a row for as long as its fault lasts.
+    async fn is_superseded(self, row_key: Vec<u8>, row: ObjectRow) -> Result<bool, PeerError> {
+        let Self { cx, position, .. } = self;
+        let id = key::bucket_of(&row_key).ok_or_else(|| malformed_key(Table::Object, &row_key))?;
+        let mut values = quorum::get_confirmed(cx, vec![(Table::Bucket, id.0.to_vec())]).await?;
+        let bucket: Option<BucketRow> =
+            table::decode_optional(Table::Bucket, values.pop().flatten())?;
+        // A replaced row may live on as the null version, and a replaced null version under its ID.
+        let mut remainder = Some((row_key, row));
+        while let Some((row_key, row)) = remainder {
+            let read = Read::Object { key: row_key.clone(), payload: false };
+            let answer = quorum::read_from_write_quorum(cx, position, read).await?;
+            let Some(found) = answer.into_object() else { return Ok(false) };
+            let winner: ObjectRow = table::decode(Table::Object, &found.row)?;
+            if winner.write_order() <= row.write_order()
+                || winner.content.data_id() == Some(self.id)
+            {
+                return Ok(false);
+            }
+            remainder = find_kept_version(|_| Ok(bucket.clone()), &row_key, &row, &winner)?;
+        }
+        Ok(true)
     }
 }
 

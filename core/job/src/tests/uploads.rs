@@ -3,6 +3,7 @@
 use mews_store::table::{
     access::BucketRow,
     block::BlockListRow,
+    object::VersionSlot,
     upload::{ManifestPart, ManifestRow, PartRow, UploadRow},
 };
 
@@ -122,4 +123,66 @@ fn parts_referenced_on_one_replica_are_kept() {
         assert_eq!(cluster.hosts[at].count(Table::BlockList), 1);
         assert!(cluster.hosts[at].store.get(Table::BlockList, &kept).unwrap().is_some());
     }
+}
+
+/// The row of a completion at this time, as the current one and as a version.
+fn completion_rows(at: u64, slot: Option<VersionSlot>) -> Vec<(Vec<u8>, ObjectRow)> {
+    let upload = test_id(UPLOAD_ID);
+    let parts =
+        ManifestRef { upload, count: 1, pages: vec![0], completion: None, has_own_pages: false };
+    let content = Content::Parts(Meta { size: 1, ..Meta::default() }, parts);
+    let row = ObjectRow { slot, ..ObjectRow::new(test_id(at), content) };
+    let current = key::object(BUCKET, 0, b"key");
+    let version = row.to_version_row(&current, false);
+    [(current, row)].into_iter().chain(version).collect()
+}
+
+/// Node 2 answers reads late, and can write nothing. It misses the deletion, at the time 20, of an upload that was completed at
+/// the time 10. It may also have the only row of a second completion. Returns whether node 0 drops the data.
+fn is_dropped_beside_sick_holder(
+    slot: Option<VersionSlot>,
+    second_completion: Option<u64>,
+) -> bool {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas([uploaded_part_ops(5), vec![manifest_op(5)]].concat());
+    for (row_key, row) in completion_rows(10, slot) {
+        cluster.apply_on_replicas(vec![merge_op(row_key, &row)]);
+    }
+    if let Some(at) = second_completion {
+        let (row_key, row) = completion_rows(at, slot).remove(0);
+        cluster.hosts[2].apply_ops(vec![merge_op(row_key, &row)]);
+    }
+    for (row_key, _) in completion_rows(10, slot) {
+        let tombstone = ObjectRow { slot, ..ObjectRow::new(test_id(20), Content::Deleted) };
+        for host in &mut cluster.hosts[..2] {
+            host.apply_ops(vec![merge_op(row_key.clone(), &tombstone)]);
+        }
+    }
+    cluster.set_network(|call| match call.to {
+        2 if call.effect.starts_with("Commit") => Delivery::Lost,
+        2 => Delivery::Slow(Duration::from_secs(5)),
+        _ => Delivery::Answered,
+    });
+    for _ in 0..6 {
+        cluster.elapse(Duration::from_secs(600));
+        cluster.run(0, Job::Queue);
+    }
+    cluster.hosts[0].count(Table::BlockList) == 0
+}
+
+#[test]
+fn holder_that_cannot_write_does_not_keep_a_deleted_upload() {
+    for slot in [None, Some(VersionSlot::Null), Some(VersionSlot::Id)] {
+        assert!(is_dropped_beside_sick_holder(slot, None), "{slot:?}");
+    }
+    assert!(
+        is_dropped_beside_sick_holder(None, Some(15)),
+        "the deletion outranks both completions"
+    );
+}
+
+#[test]
+fn holder_that_cannot_write_keeps_an_upload_whose_row_can_become_a_version() {
+    assert!(!is_dropped_beside_sick_holder(None, Some(25)), "the row outranks the deletion");
+    assert!(!is_dropped_beside_sick_holder(Some(VersionSlot::Id), Some(15)), "it has its own ID");
 }
