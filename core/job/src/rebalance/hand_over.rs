@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::{
-    id::{NodeId, Position, VersionId},
+    id::{NodeId, Position},
     time::Timestamp,
 };
 use mews_cluster::{
@@ -32,18 +32,22 @@ use mews_domain::pager::Pager;
 use mews_store::{
     Answer, Batch, Guard, Op, Outcome, Read, Rows, Table,
     digest::{
-        self, CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
+        CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
     },
     table::{
         self,
         key::{self, RowRange},
-        merge,
         upload::IntentRow,
     },
 };
-use serde::{Deserialize, Serialize};
 
-use super::row_origin::{RowOrigin, parse_origin};
+use super::{
+    pending_row::{
+        HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row, mark_unreferenced,
+    },
+    progress::HandOverProgress,
+    row_origin::{RowOrigin, parse_origin},
+};
 use crate::{
     TimeSlice, commit_local,
     repair::{self, refs, withheld},
@@ -59,45 +63,6 @@ const PARTITIONS_PER_READ: usize = 64;
 
 /// Rows per batch: at most some 1.3 MiB, with inline payloads or as pages of a manifest.
 const ROWS_PER_BATCH: usize = 32;
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HandOverProgress {
-    #[serde(rename = "t")]
-    tables_done: usize,
-    /// The key up to which the next table is finished.
-    #[serde(rename = "a", with = "serde_bytes")]
-    after: Vec<u8>,
-    /// Rows that too few of their holders have yet.
-    #[serde(rename = "w")]
-    pub waiting: u64,
-    /// The most rows that were held back at a time during this pass. If there were any, it proves nothing: the operator may
-    /// have put them back into tables that it has finished.
-    #[serde(rename = "u")]
-    pub held: u64,
-    /// Whether any row was in doubt, including rows that belong to an object or upload.
-    #[serde(rename = "p")]
-    has_kept_rows: bool,
-    /// Not zero while the node [withholds](withheld) damaged rows. The pass then proves nothing.
-    #[serde(rename = "d", default)]
-    pub damaged: u64,
-    /// The beginning of the pass, if the clocks of a majority were known.
-    #[serde(rename = "b", default)]
-    pub began: Option<Timestamp>,
-}
-
-mews_store::impl_decode!(HandOverProgress);
-
-impl HandOverProgress {
-    /// Whether each row is on its holders, deleted, or held back.
-    pub(crate) fn has_judged_all(&self) -> bool {
-        self.tables_done >= FULL_COPY_TABLES.len() + SHARDED_TABLES.len() && self.waiting == 0
-    }
-
-    /// Whether the holders have all rows.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.has_judged_all() && self.held == 0 && self.damaged == 0
-    }
-}
 
 pub(super) struct HandOver<'a> {
     pub cx: &'a Cx,
@@ -198,6 +163,10 @@ impl HandOver<'_> {
     ) -> Result<bool, PeerError> {
         let (first, until) = key_range(table, positions);
         let sets = self.replica_sets(table, positions);
+        debug_assert!(
+            sets.iter().all(|set| !set.nodes.contains(&self.cx.view().node)),
+            "the own copy proves nothing"
+        );
         let range = (first.max(progress.after.clone()), until.clone());
         let mut pager = Pager::local(self.cx, table, range);
         while let Some(rows) = pager.next_page().await? {
@@ -257,48 +226,51 @@ impl HandOver<'_> {
         let has = self.send_rows(table, &full_rows, &answers).await;
         let all_answered =
             sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
-        let mut deleted = Vec::new();
+        let mut forgotten = Vec::new();
         let mut doubtful = Vec::new();
-        for (at, row) in full_rows.iter().enumerate() {
-            let nowhere = answers.values().all(|it| it.values.get(at).is_some_and(Option::is_none));
-            let Some(row) = row else {
-                if nowhere && withheld::is_damaged_here(self.cx, table, &rows[at].0).await {
-                    if all_answered {
-                        log::error!(
-                            "cannot hand over damaged row {}, and no present holder has it; `mews \
-                             status` shows what to do",
-                            repair::describe_row(table, &rows[at].0)
-                        );
-                        withheld::record_withholding(self.cx).await?;
-                        progress.damaged += 1;
-                    } else {
-                        progress.waiting += 1;
-                    }
-                }
-                continue;
+        for (at, ((row_key, _), row)) in rows.iter().zip(&full_rows).enumerate() {
+            let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
+            let holders = HolderFacts {
+                has_quorum: has_write_quorum(sets, |node| has.contains(&(*node, at))),
+                all_answered,
+                all_lack_key: answers.values().all(is_missing),
             };
-            if has_write_quorum(sets, |node| has.contains(&(*node, at))) {
-                continue;
-            }
-            if !all_answered || (row.is_complete && (row.is_young || !nowhere)) {
-                progress.waiting += 1;
-            } else if digest::is_tombstone(table, &row.value).unwrap_or(false) {
-                // It deletes nothing that the holders have.
-            } else if self.judge_row(self.choose_judge(row), row, &answers) == Verdict::Deleted {
-                deleted.push(row);
-            } else {
-                progress.has_kept_rows = true;
-                // The other rows belong to an object or upload at their position, and share its fate.
-                let stands_alone = matches!(table, Table::Object | Table::Upload | Table::BlockRef)
-                    || (table == Table::Part && !nowhere);
-                doubtful.extend(stands_alone.then_some((&row.key[..], &row.value[..])));
+            let verdict = match row {
+                Some(row) => {
+                    let if_missing = self.judge_row(self.choose_judge(row), row, &answers);
+                    row.judge(table, holders, if_missing)
+                }
+                None if withheld::is_damaged_here(self.cx, table, row_key).await => {
+                    judge_damaged_row(holders)
+                }
+                // The row was removed meanwhile, or counts as waiting because it does not decode.
+                None => continue,
+            };
+            debug_assert!(
+                all_answered || matches!(verdict, RowVerdict::Delivered | RowVerdict::Wait),
+                "{verdict:?} needs the answer of each holder"
+            );
+            match verdict {
+                RowVerdict::Delivered | RowVerdict::Obsolete => {}
+                RowVerdict::Wait => progress.waiting += 1,
+                RowVerdict::Forget => forgotten.push(Op::Forget { table, key: row_key.clone() }),
+                RowVerdict::Hold => {
+                    progress.has_kept_rows = true;
+                    doubtful.extend(row.as_ref().map(|row| (&row.key[..], &row.value[..])));
+                }
+                RowVerdict::FollowOwner => progress.has_kept_rows = true,
+                RowVerdict::Withhold => {
+                    log::error!(
+                        "cannot hand over damaged row {}, and no present holder has it; `mews \
+                         status` shows what to do",
+                        repair::describe_row(table, row_key)
+                    );
+                    withheld::record_withholding(self.cx).await?;
+                    progress.damaged += 1;
+                }
             }
         }
-        if matches!(table, Table::Object | Table::Upload) {
-            // At once, so that they stay deleted if the operator publishes others.
-            let ops = deleted.iter().map(|row| Op::Forget { table, key: row.key.clone() });
-            commit_local(self.cx, ops.collect()).await?;
-        }
+        commit_local(self.cx, forgotten).await?;
         doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
         Ok(())
@@ -335,11 +307,11 @@ impl HandOver<'_> {
     ) -> Result<(), PeerError> {
         for (at, row) in references.iter_mut().enumerate() {
             let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
-            if let Some(row) = row.as_mut().filter(|row| !row.is_young)
+            if let Some(row) = row.as_mut().filter(|row| row.may_be_deleted)
                 && answers.values().all(is_missing)
                 && self.judge_row(self.judge, row, answers) == Verdict::InDoubt
             {
-                row.is_young = refs::is_listed(self.cx, &row.key, &row.value).await?;
+                row.may_be_deleted = !refs::is_listed(self.cx, &row.key, &row.value).await?;
             }
         }
         Ok(())
@@ -452,7 +424,7 @@ impl HandOver<'_> {
             key: key.to_vec(),
             value: value.into_vec(),
             inline,
-            is_young: self.restore || is_row_young,
+            may_be_deleted: !self.restore && !is_row_young,
             is_complete: self.restore || !partial || is_data_young,
             may_lack_data: !(self.restore || (self.judge.has_skipped_quorum && is_row_young)),
             is_data_young,
@@ -485,92 +457,6 @@ impl HandOver<'_> {
             }
         }
         answers
-    }
-}
-
-/// Marks rows as incomplete if their data may have been dropped, because no holder refers to it.
-fn mark_unreferenced(
-    table: Table,
-    rows: &mut [Option<PendingRow>],
-    answers: &BTreeMap<NodeId, Testimony>,
-) {
-    for (at, row) in rows.iter_mut().enumerate() {
-        let Some(row) = row.as_mut().filter(|row| row.may_lack_data) else { continue };
-        let theirs = answers.values().filter_map(|answer| answer.values.get(at)?.as_ref());
-        let theirs: Vec<_> = theirs.map(|theirs| parse_origin(table, &row.key, theirs)).collect();
-        let is_completed_otherwise = theirs
-            .iter()
-            .flatten()
-            .any(|theirs| theirs.data == row.data && theirs.completion != row.completion);
-        if !row.is_data_young || is_completed_otherwise {
-            row.is_complete = theirs.iter().any(|theirs| match theirs {
-                Ok(theirs) => (theirs.data, theirs.completion) == (row.data, row.completion),
-                // A damaged row may have named it.
-                Err(_) => true,
-            });
-        }
-    }
-}
-
-/// A row that too few of its holders have.
-struct PendingRow {
-    key: Vec<u8>,
-    value: Vec<u8>,
-    inline: Option<serde_bytes::ByteBuf>,
-    /// No tombstone that deletes it can have been collected yet.
-    is_young: bool,
-    /// The holders have the rows that it refers to.
-    is_complete: bool,
-    /// The holders may have dropped its data, unless one of them names the data. If a write quorum was skipped, a young
-    /// row can complete an old upload whose parts they have.
-    may_lack_data: bool,
-    /// If the holders have dropped its data, they remember that.
-    is_data_young: bool,
-    /// `None` for rows whose tombstones are never collected.
-    written: Option<Timestamp>,
-    /// The data that the row names, or the upload.
-    data: Option<VersionId>,
-    /// The completion that has selected the upload's parts.
-    completion: Option<VersionId>,
-}
-
-enum SendDecision {
-    /// The holder has it, or something later.
-    AlreadyThere,
-    /// The holder applies it only if the guard holds.
-    Send(Option<Guard>, Op),
-    /// The row might revive a deleted one, or lack rows that it refers to.
-    Never,
-}
-
-impl PendingRow {
-    fn position(&self) -> Option<Position> {
-        key::position_of(&self.key)
-    }
-
-    /// Decides about a holder that has `theirs` at the row's key.
-    fn decide_send(&self, table: Table, theirs: Option<&Vec<u8>>) -> SendDecision {
-        let Self { key, value, inline, is_young, is_complete, .. } = self;
-        let merged =
-            theirs.map(|theirs| merge::merge_encoded(table, theirs.clone(), value.clone()));
-        if let (Some(theirs), Some(Ok(merged))) = (theirs, merged)
-            && *theirs == merged
-        {
-            return SendDecision::AlreadyThere;
-        }
-        // A row that exists there has not been deleted. The guard covers a deletion at this moment.
-        let unchanged = theirs.filter(|_| !is_young).map(|theirs| Guard::Unchanged {
-            table,
-            key: key.clone(),
-            value: theirs.clone(),
-        });
-        if !is_complete || (!is_young && unchanged.is_none()) {
-            return SendDecision::Never;
-        }
-        let key = key.clone();
-        let value = value.clone();
-        let inline = digest::to_inline_bytes(inline.clone());
-        SendDecision::Send(unchanged, Op::Merge { table, key, value, inline })
     }
 }
 

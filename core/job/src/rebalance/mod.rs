@@ -3,4 +3,6 @@
 pub(super) mod hand_over;
 mod left_out;
 pub mod offload;
+mod pending_row;
+mod progress;
 pub(super) mod row_origin;

@@ -13,10 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::{
-    id::{Hash, NodeId, Position},
-    time::Timestamp,
-};
+use mews_base::id::{Hash, NodeId, Position};
 use mews_cluster::{
     effect::PeerError,
     node::{gossip::DoubtState, pace::WorkKind},
@@ -36,9 +33,11 @@ use mews_store::{
         queue::QueueItem,
     },
 };
-use serde::{Deserialize, Serialize};
 
-use super::hand_over::{HandOver, HandOverProgress};
+use super::{
+    hand_over::HandOver,
+    progress::{HandOverProgress, OffloadRow, Phase},
+};
 use crate::{
     JobOutcome, OffloadProgress, TimeSlice,
     block::inspect,
@@ -60,54 +59,6 @@ const VERIFIED_PER_QUESTION: usize = 8;
 
 const PROGRESS_ROW: MetaRow<OffloadRow> = MetaRow::new(MetaKey::Offload);
 
-/// The progress of offloading: the value of the row at [`PROGRESS_ROW`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct OffloadRow {
-    /// The layout version that this progress belongs to.
-    #[serde(rename = "v")]
-    version: u64,
-    /// The oldest version in force when this progress began. When it retires, the node gives up more partitions.
-    #[serde(rename = "o", default)]
-    oldest: u64,
-    /// When a pass over everything last ended with nothing left.
-    #[serde(rename = "e")]
-    ended: Option<Timestamp>,
-    /// The reference up to which the current pass has come.
-    #[serde(rename = "a", with = "serde_bytes")]
-    after: Vec<u8>,
-    /// References that had to stay in the current pass.
-    #[serde(rename = "k")]
-    kept: u64,
-    #[serde(rename = "h", default)]
-    hand_over: HandOverProgress,
-    /// The newest layout version for which this node had nothing to offload while no other version was in force.
-    #[serde(rename = "s", default)]
-    clean_version: u64,
-    /// Whether the operator has published the held rows, so that the next hand-over sends them with all their data.
-    #[serde(rename = "r", default)]
-    restore: bool,
-    /// The number of rows that the last restoration has held back again, because their holders had dropped the data.
-    #[serde(rename = "u", default)]
-    unrestorable: u64,
-    /// The beginning of the hand-over whose held rows the operator has discarded; see [`HandOver::judged_since`].
-    #[serde(rename = "j", default)]
-    judged_since: Option<Timestamp>,
-}
-
-mews_store::impl_decode!(OffloadRow);
-
-impl OffloadRow {
-    /// Whether this progress belongs to the layouts in force.
-    fn is_current(&self, view: &View) -> bool {
-        (self.version, self.oldest) == (view.ring.version(), view.ring.oldest())
-    }
-
-    /// Whether this node may have copies that no new holder replaces.
-    fn needs_verification(&self, view: &View) -> bool {
-        view.ring.has_fewer_copies_since(self.clean_version, view.node)
-    }
-}
-
 /// Hands over and removes rows for one time slice.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
@@ -120,68 +71,65 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if publish_held_rows(cx, slice).await? == JobOutcome::Paused {
         return Ok(JobOutcome::Paused);
     }
-    let mut row = load_progress(cx).await?;
-    let oldest = view.ring.oldest();
-    if !row.is_current(view) {
-        let restore = row.restore && row.version == version;
-        let OffloadRow { clean_version, unrestorable, .. } = row;
-        let empty = OffloadRow::default();
-        row = OffloadRow { version, oldest, restore, clean_version, unrestorable, ..empty };
-    }
-    let released = list_released_ranges(view);
+    let stored = load_progress(cx).await?;
+    let mut row = stored.clone();
+    row.follow_layouts(view);
     // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
-    let clean = has_no_rows(cx, &released).await?;
-    let settled = clean && oldest == version;
-    if clean && row.ended.is_some() && settled == (row.clean_version == version) {
-        return Ok(JobOutcome::Done);
-    }
-    // These rows are handed over, and stay only as spare copies. A later comparison would find deleted ones in doubt.
-    if view.keeps_copies && !clean && row.ended.is_some() {
+    let is_clean = has_no_rows(cx, &list_released_ranges(view)).await?;
+    if row.stays_ended(view, is_clean) {
         return Ok(JobOutcome::Done);
     }
     let held = doubtful_rows::count_rows(cx).await?;
-    let is_withholding = withheld::is_withholding(cx).await?;
-    let are_discarded = held == 0 && row.hand_over.held > 0;
-    if are_discarded && row.hand_over.has_judged_all() && row.hand_over.damaged == 0 {
-        row.judged_since = row.hand_over.began;
+    row.begin_run(held, withheld::is_withholding(cx).await?, is_clean);
+    let outcome = run_phases(cx, slice, &mut row, is_clean).await;
+    if row != stored {
+        PROGRESS_ROW.save(cx, &row).await?;
     }
-    if are_discarded || (!is_withholding && row.hand_over.damaged > 0) {
-        row.hand_over = HandOverProgress::default();
-    }
-    let before = row.clone();
-    row.ended = None;
-    if held == 0 {
-        row.unrestorable = 0;
-    }
-    row.hand_over.held = held.max(row.hand_over.held);
-    if is_withholding && !clean {
-        row.hand_over.damaged = row.hand_over.damaged.max(1);
-    }
-    let mut verdict = hand_over(cx, slice, &mut row).await;
-    if verdict == Ok(JobOutcome::Done) && !row.hand_over.is_complete() {
-        // The data of held and damaged rows stays until the operator has acted.
-        if row.restore {
-            row.unrestorable = doubtful_rows::count_rows(cx).await?;
+    outcome
+}
+
+/// Goes from phase to phase, until one has to wait. `is_clean` says that the run has begun without rows to offload.
+async fn run_phases(
+    cx: &Cx,
+    slice: TimeSlice,
+    row: &mut OffloadRow,
+    is_clean: bool,
+) -> Result<JobOutcome, PeerError> {
+    loop {
+        match row.phase() {
+            Phase::Comparing => {
+                if !compare_rows(cx, slice, row).await? {
+                    return Ok(JobOutcome::Paused);
+                }
+                debug_assert_ne!(row.phase(), Phase::Comparing);
+            }
+            Phase::AwaitingHolders => {
+                let waiting = row.hand_over.waiting;
+                row.hand_over = HandOverProgress::default();
+                log::info!(
+                    "offload: keeping {waiting} rows until enough of their new nodes have them"
+                );
+                return Ok(crate::wait_or_fail(cx).await);
+            }
+            Phase::AwaitingOperator => {
+                if row.restore {
+                    row.unrestorable = doubtful_rows::count_rows(cx).await?;
+                    row.restore = false;
+                }
+                return Ok(JobOutcome::Done);
+            }
+            Phase::Removing => {
+                if !is_clean && !cx.view().keeps_copies {
+                    let outcome = remove_released_rows(cx, slice, row).await?;
+                    if outcome != JobOutcome::Done {
+                        return Ok(outcome);
+                    }
+                }
+                row.record_end(cx.now().wall, is_clean);
+            }
+            Phase::Ended => return Ok(JobOutcome::Done),
         }
-        row.restore = false;
-        if row != before {
-            PROGRESS_ROW.save(cx, &row).await?;
-        }
-        return verdict;
     }
-    if verdict == Ok(JobOutcome::Done) && !clean && !view.keeps_copies {
-        let released: Vec<RowRange> = released.into_iter().map(key::partition_range).collect();
-        verdict = remove_released_rows(cx, slice, &released, &mut row).await;
-    }
-    if verdict == Ok(JobOutcome::Done) {
-        row.hand_over = HandOverProgress::default();
-        row.ended = Some(cx.now().wall);
-        row.restore = false;
-        row.judged_since = None;
-        row.clean_version = if settled { version } else { row.clean_version };
-    }
-    PROGRESS_ROW.save(cx, &row).await?;
-    verdict
 }
 
 /// Puts held rows back into their tables, if the operator has asked for it. The hand-over then begins again.
@@ -198,36 +146,27 @@ async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, Peer
     Ok(JobOutcome::Done)
 }
 
-/// Hands rows over to their present holders. Done once these have all that are not deleted or held back.
-async fn hand_over(
-    cx: &Cx,
-    slice: TimeSlice,
-    row: &mut OffloadRow,
-) -> Result<JobOutcome, PeerError> {
+/// Continues the pass of the hand-over. Returns false if the time slice ends first.
+async fn compare_rows(cx: &Cx, slice: TimeSlice, row: &mut OffloadRow) -> Result<bool, PeerError> {
     let judge = Judge::load(cx).await?;
     let hand_over =
         HandOver { cx, slice, judge, restore: row.restore, judged_since: row.judged_since };
-    if !hand_over.run(&mut row.hand_over).await? {
-        return Ok(JobOutcome::Paused);
-    }
-    let waiting = row.hand_over.waiting;
-    if waiting > 0 {
-        row.hand_over = HandOverProgress::default();
-        log::info!("offload: keeping {waiting} rows until enough of their new nodes have them");
-        return Ok(crate::wait_or_fail(cx).await);
-    }
-    Ok(JobOutcome::Done)
+    hand_over.run(&mut row.hand_over).await
 }
 
 /// Removes all rows at positions that this node does not hold, references last.
 async fn remove_released_rows(
     cx: &Cx,
     slice: TimeSlice,
-    released: &[RowRange],
     row: &mut OffloadRow,
 ) -> Result<JobOutcome, PeerError> {
+    debug_assert_eq!(row.phase(), Phase::Removing);
+    debug_assert!(row.is_current(cx.view()), "a hand-over proves nothing for other layouts");
+    debug_assert!(!cx.view().recovering, "rows may still arrive");
+    let released = list_released_ranges(cx.view()).into_iter();
+    let released: Vec<RowRange> = released.map(key::partition_range).collect();
     for table in OFFLOADED_TABLES {
-        for range in released {
+        for range in &released {
             let mut pager = Pager::local(cx, table, range.clone());
             while let Some(rows) = pager.next_page().await? {
                 let ops = rows.into_iter().map(|(key, _)| Op::Forget { table, key });
@@ -239,14 +178,17 @@ async fn remove_released_rows(
             }
         }
     }
-    release_references(cx, slice, released, row).await
+    release_references(cx, slice, &released, row).await
 }
 
 pub async fn read_state(cx: &Cx) -> Result<OffloadProgress, PeerError> {
     let row = load_progress(cx).await?;
     // A holder that has not verified its files does not know yet that it needs those of this node.
-    let has_handed_over =
-        row.ended.is_some() || (row.hand_over.is_complete() && !row.needs_verification(cx.view()));
+    let has_handed_over = match row.phase() {
+        Phase::Comparing | Phase::AwaitingHolders | Phase::AwaitingOperator => false,
+        Phase::Removing => !row.needs_verification(cx.view()),
+        Phase::Ended => true,
+    };
     // Only a node that holds nothing has passed all its rows on. The version of a holder would count as a proof if the
     // other side of a fork has lost this node in a version with the same number.
     let view = cx.view();
@@ -264,7 +206,7 @@ pub(crate) async fn read_clean_version(cx: &Cx) -> Result<u64, PeerError> {
 pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
     let view = cx.view();
     let row = load_progress(cx).await?;
-    let has_ended = row.is_current(view) && (row.ended.is_some() || row.hand_over.has_judged_all());
+    let has_ended = row.is_current(view) && row.phase().has_judged_all();
     Ok(!has_ended && !has_no_rows(cx, &list_released_ranges(view)).await?)
 }
 
@@ -344,7 +286,6 @@ async fn release_references(
         log::info!("offload: keeping {kept} references until the new nodes have their blocks");
         return Ok(crate::wait_or_fail(cx).await);
     }
-    row.ended = Some(cx.now().wall);
     Ok(JobOutcome::Done)
 }
 

@@ -65,6 +65,10 @@ pub(crate) async fn hold_back(
     table: Table,
     rows: &[(&[u8], &[u8])],
 ) -> Result<(), PeerError> {
+    debug_assert!(
+        rows.is_empty() || digest::SHARDED_TABLES.contains(&table),
+        "held rows are found by their position"
+    );
     for rows in rows.chunks(ROWS_PER_BATCH) {
         let count = DoubtfulCount::read(cx).await?;
         let keys = rows.iter().map(|(row_key, _)| RowKey::from(row_key.to_vec())).collect();

@@ -1,0 +1,181 @@
+//! The stored progress of an [offload](super::offload), and the phases that follow from it.
+
+use mews_base::time::Timestamp;
+use mews_cluster::view::View;
+use mews_store::digest::{FULL_COPY_TABLES, SHARDED_TABLES};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// A pass compares the rows with their holders, and sends the missing ones.
+    Comparing,
+    /// The pass has left rows that too few holders have. They are compared again.
+    AwaitingHolders,
+    /// Rows are held back or withheld. All data stays until the operator has acted, and a new pass follows.
+    AwaitingOperator,
+    /// The holders have all rows, so this node removes its own.
+    Removing,
+    /// No row is left, except spare copies.
+    Ended,
+}
+
+impl Phase {
+    /// Whether each row is on its holders, deleted, or held back.
+    pub(super) fn has_judged_all(self) -> bool {
+        match self {
+            Self::Comparing | Self::AwaitingHolders => false,
+            Self::AwaitingOperator | Self::Removing | Self::Ended => true,
+        }
+    }
+}
+
+/// The progress of offloading, as it is stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OffloadRow {
+    /// The layout version that this progress belongs to.
+    #[serde(rename = "v")]
+    pub version: u64,
+    /// The oldest version in force when this progress began. When it retires, the node gives up more partitions.
+    #[serde(rename = "o", default)]
+    pub oldest: u64,
+    /// When a pass over everything last ended with nothing left.
+    #[serde(rename = "e")]
+    pub ended: Option<Timestamp>,
+    /// The reference up to which the current pass has come.
+    #[serde(rename = "a", with = "serde_bytes")]
+    pub after: Vec<u8>,
+    /// References that had to stay in the current pass.
+    #[serde(rename = "k")]
+    pub kept: u64,
+    #[serde(rename = "h", default)]
+    pub hand_over: HandOverProgress,
+    /// The newest layout version for which this node had nothing to offload while no other version was in force.
+    #[serde(rename = "s", default)]
+    pub clean_version: u64,
+    /// Whether the operator has published the held rows, so that the next hand-over sends them with all their data.
+    #[serde(rename = "r", default)]
+    pub restore: bool,
+    /// The number of rows that the last restoration has held back again, because their holders had dropped the data.
+    #[serde(rename = "u", default)]
+    pub unrestorable: u64,
+    /// The beginning of the hand-over whose held rows the operator has discarded; see [`super::hand_over::HandOver::judged_since`].
+    #[serde(rename = "j", default)]
+    pub judged_since: Option<Timestamp>,
+}
+
+mews_store::impl_decode!(OffloadRow);
+
+impl OffloadRow {
+    /// Whether this progress belongs to the layouts in force.
+    pub(super) fn is_current(&self, view: &View) -> bool {
+        (self.version, self.oldest) == (view.ring.version(), view.ring.oldest())
+    }
+
+    /// Whether this node may have copies that no new holder replaces.
+    pub(super) fn needs_verification(&self, view: &View) -> bool {
+        view.ring.has_fewer_copies_since(self.clean_version, view.node)
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        let pass = &self.hand_over;
+        if self.ended.is_some() {
+            Phase::Ended
+        } else if pass.tables_done < FULL_COPY_TABLES.len() + SHARDED_TABLES.len() {
+            Phase::Comparing
+        } else if pass.waiting > 0 {
+            Phase::AwaitingHolders
+        } else if pass.held > 0 || pass.damaged > 0 {
+            Phase::AwaitingOperator
+        } else {
+            Phase::Removing
+        }
+    }
+
+    /// Begins again if other layouts are in force.
+    pub(super) fn follow_layouts(&mut self, view: &View) {
+        if self.is_current(view) {
+            return;
+        }
+        *self = Self {
+            version: view.ring.version(),
+            oldest: view.ring.oldest(),
+            restore: self.restore && self.version == view.ring.version(),
+            clean_version: self.clean_version,
+            unrestorable: self.unrestorable,
+            ..Self::default()
+        };
+    }
+
+    /// Whether a run has nothing to do. `is_clean` says that the node has no rows at the positions of others.
+    pub(super) fn stays_ended(&self, view: &View, is_clean: bool) -> bool {
+        if self.phase() != Phase::Ended {
+            return false;
+        }
+        if !is_clean {
+            // Spare copies are handed over. A later comparison would find the deleted ones in doubt.
+            return view.keeps_copies;
+        }
+        let is_only_layout = self.oldest == self.version;
+        is_only_layout == (self.clean_version == self.version)
+    }
+
+    /// Takes note of the rows that are `held` or withheld now. Once the operator has dealt with them, a new pass begins.
+    pub(super) fn begin_run(&mut self, held: u64, is_withholding: bool, is_clean: bool) {
+        self.ended = None;
+        let are_discarded = held == 0 && self.hand_over.held > 0;
+        let is_salvaged = !is_withholding && self.hand_over.damaged > 0;
+        if are_discarded && self.phase().has_judged_all() && self.hand_over.damaged == 0 {
+            self.judged_since = self.hand_over.began;
+        }
+        if are_discarded || is_salvaged {
+            self.hand_over = HandOverProgress::default();
+        }
+        if held == 0 {
+            self.unrestorable = 0;
+        }
+        self.hand_over.held = held.max(self.hand_over.held);
+        if is_withholding && !is_clean {
+            self.hand_over.damaged = self.hand_over.damaged.max(1);
+        }
+        debug_assert!(held == 0 || self.phase() != Phase::Removing, "held rows keep their data");
+    }
+
+    pub(super) fn record_end(&mut self, now: Timestamp, is_clean: bool) {
+        debug_assert_eq!(self.phase(), Phase::Removing);
+        self.hand_over = HandOverProgress::default();
+        self.ended = Some(now);
+        self.restore = false;
+        self.judged_since = None;
+        if is_clean && self.oldest == self.version {
+            self.clean_version = self.version;
+        }
+    }
+}
+
+/// The progress of one pass over all rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HandOverProgress {
+    #[serde(rename = "t")]
+    pub tables_done: usize,
+    /// The key up to which the next table is finished.
+    #[serde(rename = "a", with = "serde_bytes")]
+    pub after: Vec<u8>,
+    /// Rows that too few of their holders have yet.
+    #[serde(rename = "w")]
+    pub waiting: u64,
+    /// The most rows that were held back at a time during this pass. If there were any, it proves nothing: the operator may
+    /// have put them back into tables that it has finished.
+    #[serde(rename = "u")]
+    pub held: u64,
+    /// Whether any row was in doubt, including rows that belong to an object or upload.
+    #[serde(rename = "p")]
+    pub has_kept_rows: bool,
+    /// Not zero while the node [withholds](crate::repair::withheld) damaged rows. The pass then proves nothing.
+    #[serde(rename = "d", default)]
+    pub damaged: u64,
+    /// The beginning of the pass, if the clocks of a majority were known.
+    #[serde(rename = "b", default)]
+    pub began: Option<Timestamp>,
+}
+
+mews_store::impl_decode!(HandOverProgress);
