@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Host;
 use crate::{
-    job::keep::KeepMemory,
+    job::{keep::KeepMemory, rebalance::ResumePoint},
     node::{Node, Setup, control::*, uplink::Admission},
     rpc::Origin,
     service::Service,
@@ -76,6 +76,8 @@ impl Host {
             |Tune(tuning)| self.view_mut().config.tuning = tuning,
             |Remember::<KeepMemory>(memory)| self.keep_memory = memory,
             |_: Recall<KeepMemory>| self.keep_memory,
+            |Remember::<ResumePoint>(point)| self.resume_point = point,
+            |_: Recall<ResumePoint>| self.resume_point.clone(),
             |ReportMissing(_)| (),
             |ReportWithheldRow| (),
             |StartJob(_)| (),

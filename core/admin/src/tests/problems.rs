@@ -116,7 +116,12 @@ fn a_node_with_restorable_objects_keeps_its_role() {
 #[test]
 fn each_finding_is_one_problem_whose_severity_decides_the_health() {
     type Change = fn(&mut NodeStatus);
-    let cases: [(Change, _, &str); 10] = [
+    let cases: [(Change, _, &str); 11] = [
+        (
+            |node| node.notices.doubt = mews_cluster::node::gossip::DoubtState::Growing,
+            code::PENDING_SEARCH,
+            "cellar looks for objects",
+        ),
         (|node| node.up = false, code::NODE_DOWN, "cellar is down"),
         (|node| node.unconfirmed_rows = 9, code::HELD_ROWS, "cellar has 9 rows"),
         (|node| node.damaged_rows = 2, code::DAMAGED_ROWS, "cellar has 2 damaged rows"),

@@ -284,6 +284,11 @@ codes! {
         meaning: "A removed node may still have the only copies of some data.",
         summary: "{node} is leaving, and hands its data to the others.",
         way: Ask(Question::MachineOrWait, "Keep all nodes running.");
+    PENDING_SEARCH = "pending-search": Warning, Hours, Outage, Sound,
+        meaning: "After a recovery, a node has yet to check whether it has objects that no other \
+            node has.",
+        summary: "{node} looks for objects that are no longer in the store.",
+        way: Wait("Keep all nodes running.");
     NODE_REFUSED = "node-refused": Warning, Soon, Separation, Sound,
         meaning: "A node is refused because of its release.",
         summary: "{node} runs a release that is too old for the cluster.",

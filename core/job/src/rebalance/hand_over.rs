@@ -23,7 +23,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    node::pace::WorkKind,
+    node::{control, pace::WorkKind},
     quorum,
     task::Cx,
     view::{Replicas, View},
@@ -45,7 +45,7 @@ use super::{
     pending_row::{
         HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row, mark_unreferenced,
     },
-    progress::HandOverProgress,
+    progress::{HandOverProgress, ResumePoint},
     row_origin::{RowOrigin, parse_origin},
 };
 use crate::{
@@ -173,7 +173,13 @@ impl HandOver<'_> {
             let rows = super::left_out::forget_drops(self.cx, table, rows).await?;
             for chunk in self.find_underreplicated(table, &sets, rows).await.chunks(ROWS_PER_BATCH)
             {
-                self.hand_over_rows(table, &sets, chunk, progress).await?;
+                let before = progress.clone();
+                let handed_over = self.hand_over_rows(table, &sets, chunk, progress).await;
+                // Also after an error, because the waiting rows are stored then, too.
+                if before.waiting == 0 && progress.waiting > 0 {
+                    self.remember_resume_point(before).await;
+                }
+                handed_over?;
             }
             let Some(next) = pager.next.clone().or_else(|| until.clone()) else { break };
             progress.after.clone_from(&next);
@@ -183,6 +189,11 @@ impl HandOver<'_> {
             rest_after_page(&pager, WorkKind::Maintenance).await;
         }
         Ok(true)
+    }
+
+    async fn remember_resume_point(&self, before: HandOverProgress) {
+        let earlier = self.cx.ask(control::Recall::<ResumePoint>::default()).await;
+        self.cx.ask(control::Remember(earlier.move_to(before, self.cx.now().mono))).await;
     }
 
     /// The rows that are not the same on a write quorum.

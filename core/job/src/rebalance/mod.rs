@@ -6,3 +6,5 @@ pub mod offload;
 mod pending_row;
 mod progress;
 pub(super) mod row_origin;
+
+pub use progress::ResumePoint;

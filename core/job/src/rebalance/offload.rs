@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use mews_base::id::{Hash, NodeId, Position};
 use mews_cluster::{
     effect::PeerError,
-    node::{gossip::DoubtState, pace::WorkKind},
+    node::{control, gossip::DoubtState, pace::WorkKind},
     quorum,
     task::Cx,
     view::View,
@@ -36,7 +36,7 @@ use mews_store::{
 
 use super::{
     hand_over::HandOver,
-    progress::{HandOverProgress, OffloadRow, Phase},
+    progress::{OffloadRow, Phase, ResumePoint},
 };
 use crate::{
     JobOutcome, OffloadProgress, TimeSlice,
@@ -105,7 +105,15 @@ async fn run_phases(
             }
             Phase::AwaitingHolders => {
                 let waiting = row.hand_over.waiting;
-                row.hand_over = HandOverProgress::default();
+                let point = cx.ask(control::Recall::<ResumePoint>::default()).await;
+                let resumed = point.resume(&row.hand_over, cx.now().mono);
+                if resumed.is_none() {
+                    cx.ask(control::Remember(ResumePoint::default())).await;
+                }
+                row.hand_over = resumed.unwrap_or_default();
+                if point.has_moved {
+                    continue;
+                }
                 log::info!(
                     "offload: keeping {waiting} rows until enough of their new nodes have them"
                 );
@@ -212,11 +220,12 @@ pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
 
 /// What the operator can decide about the `held` rows of this node.
 pub(crate) async fn assess_doubt(cx: &Cx, held: u64) -> Result<DoubtState, PeerError> {
-    if held == 0 {
-        Ok(DoubtState::Open)
-    } else if has_unjudged_rows(cx).await? {
+    // After an ordinary change of the layout, the holders have each acknowledged row, and no search is worth a report.
+    let forced = cx.view().ring.forced_version();
+    let expects_held_rows = held > 0 || (forced > 0 && forced > read_clean_version(cx).await?);
+    if expects_held_rows && has_unjudged_rows(cx).await? {
         Ok(DoubtState::Growing)
-    } else if load_progress(cx).await?.unrestorable == held {
+    } else if held > 0 && load_progress(cx).await?.unrestorable == held {
         Ok(DoubtState::Unrestorable)
     } else {
         Ok(DoubtState::Open)

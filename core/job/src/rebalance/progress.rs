@@ -1,6 +1,8 @@
 //! The stored progress of an [offload](super::offload), and the phases that follow from it.
 
-use mews_base::time::Timestamp;
+use std::time::Duration;
+
+use mews_base::time::{Instant, Timestamp};
 use mews_cluster::view::View;
 use mews_store::digest::{FULL_COPY_TABLES, SHARDED_TABLES};
 use serde::{Deserialize, Serialize};
@@ -179,3 +181,41 @@ pub(crate) struct HandOverProgress {
 }
 
 mews_store::impl_decode!(HandOverProgress);
+
+/// A pass that is stuck at one page for this long begins again, because the holders may have lost earlier rows meanwhile.
+const RESUME_TIME_MAX: Duration = Duration::from_secs(3600);
+
+/// The first page on which a row of the current pass had to wait. The next attempt begins there, so a pass ends although a
+/// connection breaks in each attempt. It is kept in memory, and after a restart the pass begins again.
+#[derive(Clone, Debug, Default)]
+pub struct ResumePoint {
+    /// The progress before that page.
+    before: HandOverProgress,
+    /// When an attempt first had to wait there.
+    since: Option<Instant>,
+    /// The attempt before did not wait at this page. The connection may be back already, so the next attempt begins at once.
+    pub(super) has_moved: bool,
+}
+
+impl ResumePoint {
+    pub(super) fn move_to(self, before: HandOverProgress, now: Instant) -> Self {
+        debug_assert_eq!(before.waiting, 0, "each earlier row is judged");
+        let is_same_page = self.since.is_some()
+            && before.tables_done == self.before.tables_done
+            && before.after == self.before.after;
+        let since = if is_same_page { self.since } else { Some(now) };
+        Self { before, since, has_moved: !is_same_page }
+    }
+
+    /// The progress from which the attempt after `ended` goes on. `None` if the pass has to begin again.
+    pub(super) fn resume(
+        &self,
+        ended: &HandOverProgress,
+        now: Instant,
+    ) -> Option<HandOverProgress> {
+        if !self.has_moved && now.since(self.since?) >= RESUME_TIME_MAX {
+            return None;
+        }
+        Some(HandOverProgress { held: ended.held, damaged: ended.damaged, ..self.before.clone() })
+    }
+}

@@ -9,6 +9,7 @@ mod daily_holds;
 mod damaged_rows;
 mod fetch;
 mod hand_over;
+mod held_search;
 mod keep;
 mod keys;
 mod lifecycle;

@@ -7,6 +7,7 @@ use mews_store::block::status::DiskState;
 
 use crate::{
     node::{
+        gossip::DoubtState,
         gossip::Space,
         status::{NodeStatus, Status},
     },
@@ -43,7 +44,7 @@ impl CheckedNode<'_> {
             self.find_held_rows(),
             self.find_damaged_rows(),
             self.find_missing_key(),
-            self.find_unfinished_drain(),
+            self.find_unfinished_drain().or_else(|| self.find_pending_search()),
             self.find_missing_blocks(),
             self.find_failed_blocks(),
             self.find_missed_writes(),
@@ -92,15 +93,30 @@ impl CheckedNode<'_> {
     fn find_held_rows(&self) -> Option<Problem> {
         let name = &self.name;
         let rows = self.node.unconfirmed_rows;
-        (rows > 0).then(|| {
-            code::HELD_ROWS.report(
-                Subject::Node,
-                format!(
-                    "{name} has {rows} rows that exist on no other node: written during a network \
-                     partition, or lost or deleted elsewhere since."
-                ),
-            )
-        })
+        if rows == 0 {
+            return None;
+        }
+        let mut seen = format!(
+            "{name} has {rows} rows that exist on no other node: written during a network \
+             partition, or lost or deleted elsewhere since."
+        );
+        if self.is_searching() {
+            seen += " It looks for more.";
+        }
+        Some(code::HELD_ROWS.report(Subject::Node, seen))
+    }
+
+    /// Whether the node may yet find rows that exist on no other node.
+    fn is_searching(&self) -> bool {
+        self.node.up && self.node.notices.doubt == DoubtState::Growing
+    }
+
+    fn find_pending_search(&self) -> Option<Problem> {
+        if !self.is_searching() || self.node.unconfirmed_rows > 0 {
+            return None;
+        }
+        let seen = format!("{} looks for objects that exist on no other node.", self.name);
+        Some(code::PENDING_SEARCH.report(Subject::Node, seen))
     }
 
     fn find_damaged_rows(&self) -> Option<Problem> {
@@ -150,6 +166,7 @@ impl CheckedNode<'_> {
             ));
         }
         let seen = match node.up {
+            true if self.is_searching() => "is draining, and looks for objects that only it has",
             true => "is draining",
             false => "is down and may hold data that is not replicated yet",
         };
