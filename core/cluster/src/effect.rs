@@ -199,6 +199,20 @@ pub struct SnapshotId {
     pub is_daily: bool,
 }
 
+/// The snapshots of one kind whose files the host has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotListing {
+    pub ids: Vec<SnapshotId>,
+    /// False if a disk is missing or unreadable, so that further snapshots may exist.
+    pub is_complete: bool,
+}
+
+impl SnapshotListing {
+    pub fn proves_absence(&self, id: SnapshotId) -> bool {
+        self.is_complete && !self.ids.contains(&id)
+    }
+}
+
 /// An operation on the snapshots of one kind: the daily ones, or the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotCommand {
@@ -218,7 +232,7 @@ pub enum SnapshotCommand {
         /// As for [`Self::Take`].
         rest: u32,
     },
-    /// Remove a snapshot. Idempotent.
+    /// Remove a snapshot. Idempotent. Fails if the snapshot may be on a missing or unreadable disk.
     Remove {
         id: SnapshotId,
     },
@@ -257,7 +271,7 @@ pub enum Completion {
     Held(Result<Vec<bool>, PeerError>),
     Chore(Result<ChoreReport, PeerError>),
     /// The snapshots of the operation's kind after it.
-    Snapshots(Result<Vec<SnapshotId>, PeerError>),
+    Snapshots(Result<SnapshotListing, PeerError>),
     Searched(Result<SearchResult, String>),
     Acme(Result<AcmeReport, AcmeError>),
     Control(AnyAnswer),

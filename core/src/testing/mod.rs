@@ -114,8 +114,8 @@ pub struct Faults {
     pub webhook: Option<String>,
     /// Why no snapshot can be made, if so.
     pub snapshot: Option<PeerError>,
-    /// The folder of the snapshots cannot be listed just after a copy.
-    pub hides_snapshots_after_copy: bool,
+    /// The snapshots on a disk that is missing.
+    pub hidden_snapshots: Vec<crate::effect::SnapshotId>,
     /// The lack of room of the disks. Freed bytes lower it for good.
     pub shortage: crate::node::control::Shortage,
     /// There is no memory to read ahead.

@@ -7,7 +7,7 @@ use crate::{
     block::files::BlockPin,
     effect::{
         ClientEffect, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
-        ResponseBody, SnapshotCommand,
+        ResponseBody, SnapshotCommand, SnapshotListing,
     },
     history::{Record, search::Search},
     http::ResponseHead,
@@ -247,7 +247,7 @@ impl RunningTask {
             Effect::Local(LocalEffect::Snapshot(SnapshotCommand::Take { .. }))
                 if host.faults.snapshot.is_some() =>
             {
-                Completion::Snapshots(host.faults.snapshot.clone().map_or(Ok(Vec::new()), Err))
+                Completion::Snapshots(Err(host.faults.snapshot.clone().expect("see the guard")))
             }
             Effect::Local(LocalEffect::Snapshot(SnapshotCommand::Verify { id, .. }))
                 if !host.snapshots.contains(&id) =>
@@ -260,9 +260,6 @@ impl RunningTask {
                     SnapshotCommand::Take { id, .. } => {
                         host.snapshots.push(id);
                         host.snapshot_rows.insert(id, host.store.clone());
-                        if host.faults.hides_snapshots_after_copy {
-                            return StepResult::Done(Completion::Snapshots(Ok(Vec::new())));
-                        }
                     }
                     SnapshotCommand::Remove { id } => {
                         host.snapshots.retain(|other| *other != id);
@@ -270,7 +267,9 @@ impl RunningTask {
                     }
                 }
                 let listed = host.snapshots.iter().filter(|id| id.is_daily == shot.is_daily());
-                Completion::Snapshots(Ok(listed.copied().collect()))
+                let hidden = &host.faults.hidden_snapshots;
+                let ids = listed.copied().filter(|id| !hidden.contains(id)).collect();
+                Completion::Snapshots(Ok(SnapshotListing { ids, is_complete: hidden.is_empty() }))
             }
             Effect::Local(LocalEffect::SearchHistory(filter)) => {
                 let mut search = Search::new(*filter);

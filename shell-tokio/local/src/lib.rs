@@ -12,6 +12,19 @@ use std::{
 use mews_daemon::{config, plan};
 pub use user::{User, is_root};
 
+/// Whether an error proves that a path does not exist.
+pub fn is_absence(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// The metadata of a path, through symbolic links. `None` if the path does not exist.
+pub fn examine(path: impl AsRef<Path>) -> io::Result<Option<fs::Metadata>> {
+    match fs::metadata(path) {
+        Err(error) if is_absence(&error) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
 /// The directory of a command without `--dir`.
 pub fn find_default_dir() -> &'static str {
     // A link to a disk that is not mounted still means the node of this folder.

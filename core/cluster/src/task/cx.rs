@@ -27,7 +27,7 @@ use crate::{
     alert::{Delivery, Receipt},
     effect::{
         ClientEffect, ClientGone, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
-        PulledChunk, ResponseBody, SnapshotCommand, SnapshotId,
+        PulledChunk, ResponseBody, SnapshotCommand, SnapshotId, SnapshotListing,
     },
     node::{
         control::{AnyCommand, Command, Renew},
@@ -193,7 +193,7 @@ impl Cx {
     }
 
     /// See [`LocalEffect::Snapshot`].
-    pub fn snapshot(&self, command: SnapshotCommand) -> Wait<Result<Vec<SnapshotId>, PeerError>> {
+    pub fn snapshot(&self, command: SnapshotCommand) -> Wait<Result<SnapshotListing, PeerError>> {
         self.issue(Effect::Local(LocalEffect::Snapshot(command)))
     }
 

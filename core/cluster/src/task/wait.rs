@@ -18,7 +18,7 @@ use super::{try_with_context, with_context};
 use crate::{
     acme::{AcmeError, AcmeReport},
     alert::Receipt,
-    effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotId},
+    effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotListing},
     history::search::SearchResult,
     node::control::AnyAnswer,
 };
@@ -48,7 +48,7 @@ completes!(
     Loaded => Result<Payload, PeerError>,
     Held => Result<Vec<bool>, PeerError>,
     Chore => Result<ChoreReport, PeerError>,
-    Snapshots => Result<Vec<SnapshotId>, PeerError>,
+    Snapshots => Result<SnapshotListing, PeerError>,
     Acme => Result<AcmeReport, AcmeError>,
     Control => AnyAnswer,
     Asked => Result<Result<String, String>, PeerError>,

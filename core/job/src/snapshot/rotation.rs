@@ -78,7 +78,7 @@ async fn find_surplus_files(
         return Ok(Vec::new());
     }
     let is_daily = retention.kind.is_daily();
-    let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?;
+    let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?.ids;
     own.retain(|own| on_disk.contains(&to_id(own)));
     Ok(select_surplus(&own, retention))
 }

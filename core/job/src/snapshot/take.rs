@@ -43,7 +43,7 @@ pub(super) async fn take_for_undo(cx: &Cx) -> Result<SnapshotId, PeerError> {
 
 async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<SnapshotId, PeerError> {
     let is_daily = kind.is_daily();
-    let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?;
+    let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?.ids;
     let earlier: Vec<SnapshotId> = list_own(cx, kind).await?.iter().map(to_id).collect();
     let mut id = SnapshotId { at: cx.now().wall, is_daily };
     while on_disk.contains(&id) || earlier.contains(&id) {
@@ -55,8 +55,8 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     let mut state = if is_daily { renewal::read_state(cx, id.at).await } else { None };
     hold::begin(cx, id).await?;
     let rest = renewal::choose_rest(cx);
-    let on_disk_after = match cx.snapshot(SnapshotCommand::Take { id, rest }).await {
-        Ok(on_disk) => on_disk,
+    let listing = match cx.snapshot(SnapshotCommand::Take { id, rest }).await {
+        Ok(listing) => listing,
         Err(error) => {
             if is_daily {
                 hold::remove_daily(cx, id.at).await?;
@@ -77,9 +77,8 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     })
     .await?;
     for other in earlier {
-        // An operator has deleted the file, or a crash has interrupted the copy. One listing is no proof of that, because
-        // a listing leaves out a folder that the host cannot read at that moment.
-        if !on_disk.contains(&other) && !on_disk_after.contains(&other) {
+        // An operator has deleted the file, or a crash has interrupted the copy.
+        if listing.proves_absence(other) {
             forget_snapshot(cx, other).await?;
         }
     }

@@ -235,15 +235,41 @@ fn snapshots_of_the_previous_release_hold_blocks_and_are_rotated() {
     assert_eq!(host.snapshots, later);
 }
 
+fn list_offered(host: &mut Host) -> Vec<SnapshotId> {
+    let (held, _) =
+        host.run_flow(|cx| async move { crate::snapshot::offer::list_held(&cx).await.unwrap() });
+    held.iter().map(|held| held.id).collect()
+}
+
 #[test]
-fn failed_listing_after_a_copy_forgets_no_earlier_snapshot() {
-    let mut host = host_without_holds(14);
-    take_explicit(&mut host);
-    host.faults.hides_snapshots_after_copy = true;
+fn snapshot_is_forgotten_only_after_a_complete_listing() {
+    let mut host = super::bare_host(14);
+    let first = take_explicit(&mut host);
+    host.faults.hidden_snapshots = vec![first];
     let second = take_explicit(&mut host);
-    host.faults.hides_snapshots_after_copy = false;
+    assert_eq!(list_offered(&mut host), [first, second]);
+
+    // An empty disk replaces the missing one.
+    host.faults.hidden_snapshots.clear();
+    host.snapshots.retain(|id| *id != first);
     let third = take_explicit(&mut host);
-    assert_eq!(host.snapshots, [second, third], "only a known snapshot is rotated out");
+    assert_eq!(list_offered(&mut host), [second, third]);
+}
+
+#[test]
+fn missing_disk_stops_no_rotation_and_loses_its_old_snapshot_when_it_returns() {
+    let mut host = super::bare_host(15);
+    let first = run_job_after(&mut host, DAY)[0];
+    host.faults.hidden_snapshots = vec![first];
+    let second = run_job_after(&mut host, DAY)[1];
+    assert_eq!(list_offered(&mut host), [first, second]);
+    for _ in 0..5 {
+        run_job_after(&mut host, DAY);
+    }
+    assert!(!list_offered(&mut host).contains(&first), "its hold has ended");
+    assert!(host.snapshots.contains(&first) && !host.snapshots.contains(&second));
+    host.faults.hidden_snapshots.clear();
+    assert!(!run_job_after(&mut host, HOUR).contains(&first));
 }
 
 #[test]

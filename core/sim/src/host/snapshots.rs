@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     block::disk::Disk,
-    effect::{PeerError, SnapshotCommand, SnapshotId},
+    effect::{PeerError, SnapshotCommand, SnapshotId, SnapshotListing},
     job::snapshot,
     store::{Answer, Batch, DAMAGED_COUNT_KEY, Op, Read, Table, copy, read::answer_read},
     task::Task,
@@ -74,12 +74,14 @@ impl Host {
         &mut self,
         world: &mut World,
         command: SnapshotCommand,
-    ) -> Result<Vec<SnapshotId>, PeerError> {
+    ) -> Result<SnapshotListing, PeerError> {
         let is_daily = command.is_daily();
         let dir = choose_dir(is_daily);
         if self.is_dir_faulty(dir) {
             return match command {
-                SnapshotCommand::List { .. } => Ok(Vec::new()),
+                SnapshotCommand::List { .. } => {
+                    Ok(SnapshotListing { ids: Vec::new(), is_complete: false })
+                }
                 SnapshotCommand::Take { .. }
                 | SnapshotCommand::Verify { .. }
                 | SnapshotCommand::Remove { .. } => {
@@ -115,7 +117,8 @@ impl Host {
                 }
             }
         }
-        Ok(self.snapshots.keys().copied().filter(|id| id.is_daily == is_daily).collect())
+        let ids = self.snapshots.keys().copied().filter(|id| id.is_daily == is_daily).collect();
+        Ok(SnapshotListing { ids, is_complete: true })
     }
 
     fn copy_database(&mut self) -> Result<DatabaseDisk, PeerError> {

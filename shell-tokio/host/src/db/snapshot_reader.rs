@@ -86,11 +86,11 @@ impl SnapshotReader {
         &self,
         id: SnapshotId,
         read: &Read,
-        find_file: impl FnOnce() -> Option<PathBuf>,
+        find_file: impl FnOnce() -> Result<PathBuf, PeerError>,
     ) -> Result<Answer, PeerError> {
         let shared = match self.find_open(id) {
             Some(shared) => shared,
-            None => self.open_file(id, &find_file().ok_or(PeerError::Missing)?)?,
+            None => self.open_file(id, &find_file()?)?,
         };
         let db = shared.0.as_ref().ok_or(PeerError::Missing)?;
         let rows = db.shared_snapshot()?;
@@ -165,7 +165,9 @@ mod tests {
 
     fn read_row(reader: &SnapshotReader, number: u64, path: &Path) -> Result<Answer, PeerError> {
         let read = Read::Get(vec![(Table::Meta, b"row".to_vec())]);
-        reader.read(to_id(number), &read, || Some(path.to_owned()).filter(|it| it.exists()))
+        reader.read(to_id(number), &read, || {
+            Some(path.to_owned()).filter(|it| it.exists()).ok_or(PeerError::Missing)
+        })
     }
 
     #[test]

@@ -18,7 +18,7 @@ use mews_core::{
         snapshots::{self, DAILY_DIR, Place},
         startup::StartupError,
     },
-    effect::{PeerError, SnapshotCommand, SnapshotId},
+    effect::{PeerError, SnapshotCommand, SnapshotId, SnapshotListing},
     id::Hash,
     store::{
         self, Answer, copy,
@@ -52,12 +52,24 @@ pub struct Snapshots {
     daily_dirs: Vec<PathBuf>,
     /// Earlier places of the daily one, such as read-only data directories. Only a restore looks there.
     former_dirs: Vec<PathBuf>,
+    /// A directory below one of these counts only while the marker of that disk is present.
+    data_dirs: Vec<PathBuf>,
+    /// Whether the start has left out a disk with snapshots: for the other kinds, and for the daily ones.
+    lacks_disk: [bool; 2],
     database: PathBuf,
     /// Held while a snapshot is made or waits: one for each kind, so that the daily one makes no command fail.
     request_locks: [Mutex<()>; 2],
     /// The database records its changes for one copy at a time.
     copy_lock: Mutex<()>,
     reader: SnapshotReader,
+}
+
+/// The folders of one kind of snapshots.
+#[derive(Default)]
+struct Search {
+    found: Vec<(SnapshotId, PathBuf)>,
+    /// Why further snapshots may exist.
+    failure: Option<PeerError>,
 }
 
 impl Snapshots {
@@ -79,6 +91,8 @@ impl Snapshots {
             dir,
             daily_dirs,
             former_dirs,
+            data_dirs: setup.data_dirs.iter().map(|dir| PathBuf::from(&dir.path)).collect(),
+            lacks_disk: [false; 2],
             database: meta.join(plan::DATABASE),
             request_locks: Default::default(),
             copy_lock: Mutex::new(()),
@@ -86,9 +100,16 @@ impl Snapshots {
         }
     }
 
+    /// `usable` is `setup` without the disks that the start has left out. Those are never touched, because they may hang.
+    pub(crate) fn on_usable_disks(setup: &Setup, usable: &Setup) -> Self {
+        let all = Self::new(setup);
+        let usable = Self::new(usable);
+        Self { lacks_disk: [usable.dir != all.dir, usable.daily_dirs != all.daily_dirs], ..usable }
+    }
+
     /// Performs a [`LocalEffect::Snapshot`](mews_core::effect::LocalEffect::Snapshot). Blocks for as long as a copy
     /// takes. [`PeerError::Busy`] if a snapshot of that kind is being made already.
-    pub fn perform(&self, db: &Db, command: SnapshotCommand) -> Result<Vec<SnapshotId>, PeerError> {
+    pub fn perform(&self, db: &Db, command: SnapshotCommand) -> Result<SnapshotListing, PeerError> {
         let is_daily = command.is_daily();
         match command {
             SnapshotCommand::List { .. } => {}
@@ -104,23 +125,23 @@ impl Snapshots {
             SnapshotCommand::Verify { id, rest } => self.verify_snapshot(db, id, rest)?,
             SnapshotCommand::Remove { id } => {
                 self.reader.close(id);
-                for dir in self.select_dirs(is_daily) {
-                    let path = dir.join(snapshots::format_name(id));
-                    if path.exists() {
-                        remove_dir_if_exists(&path).map_err(|error| disk_error(&path, &error))?;
-                        log::info!("removed metadata snapshot {}", path.display());
-                    }
+                for path in self.find_folders(id)? {
+                    remove_dir_if_exists(&path).map_err(|error| disk_error(&path, &error))?;
+                    log::info!("removed metadata snapshot {}", path.display());
                 }
             }
         }
-        let paths = list_paths(self.select_dirs(is_daily));
-        let ids = paths.iter().filter_map(|path| snapshots::parse_name(to_file_name(path)));
-        Ok(ids.filter(|id| id.is_daily == is_daily).collect())
+        let Search { found, failure } = self.search_dirs(is_daily);
+        let ids = found.into_iter().map(|(id, _)| id).collect();
+        Ok(SnapshotListing { ids, is_complete: failure.is_none() })
     }
 
     /// Performs a [`PeerEffect::ReadSnapshot`](mews_core::effect::PeerEffect::ReadSnapshot). Blocks.
     pub fn read(&self, id: SnapshotId, read: &store::Read) -> Result<Answer, PeerError> {
-        self.reader.read(id, read, || Some(self.find_folder(id)?.join(plan::DATABASE)))
+        self.reader.read(id, read, || {
+            let folders = self.find_folders(id)?;
+            Ok(folders.first().ok_or(PeerError::Missing)?.join(plan::DATABASE))
+        })
     }
 
     /// Closes the files of snapshots that nobody has read for a while.
@@ -128,9 +149,67 @@ impl Snapshots {
         self.reader.close_idle();
     }
 
-    fn find_folder(&self, id: SnapshotId) -> Option<PathBuf> {
-        let name = snapshots::format_name(id);
-        self.select_dirs(id.is_daily).iter().map(|dir| dir.join(&name)).find(|path| path.exists())
+    /// The folder of a snapshot, and its copies on other disks. Empty only if the snapshot is certainly gone.
+    fn find_folders(&self, id: SnapshotId) -> Result<Vec<PathBuf>, PeerError> {
+        let Search { mut found, failure } = self.search_dirs(id.is_daily);
+        found.retain(|(other, _)| *other == id);
+        match failure {
+            Some(error) if found.is_empty() => Err(error),
+            Some(_) | None => Ok(found.into_iter().map(|(_, path)| path).collect()),
+        }
+    }
+
+    /// A directory that fails does not hide the snapshots in the others.
+    fn search_dirs(&self, is_daily: bool) -> Search {
+        let mut search = Search::default();
+        if self.lacks_disk[usize::from(is_daily)] {
+            let reason = "the node has started without one of its disks; see `mews disk list`";
+            search.failure = Some(PeerError::Disk(reason.to_owned()));
+        }
+        let mut dirs = self.select_dirs(is_daily).to_vec();
+        if dirs.iter().all(|dir| self.find_data_dir(dir).is_some()) {
+            // An earlier start without these disks has put its snapshots beside the database.
+            dirs.push(self.database.with_file_name(plan::SNAPSHOTS_DIR));
+            dirs.dedup();
+        }
+        for dir in dirs {
+            match self.list_mounted_dir(&dir) {
+                Ok(paths) => {
+                    let add_id =
+                        |path: PathBuf| Some((snapshots::parse_name(to_file_name(&path))?, path));
+                    search.found.extend(paths.into_iter().filter_map(add_id));
+                }
+                Err(error) => {
+                    // No warning: the job may ask each minute, and the next snapshot warns of the disk.
+                    log::debug!("cannot list {}: {error}", dir.display());
+                    search.failure = Some(disk_error(&dir, &error));
+                }
+            }
+        }
+        search.found.retain(|(id, _)| id.is_daily == is_daily);
+        search
+    }
+
+    fn list_mounted_dir(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        // Checked twice, because the disk may come or go during the listing.
+        self.check_mounted(dir)?;
+        let paths = list_dir(dir)?;
+        self.check_mounted(dir)?;
+        Ok(paths)
+    }
+
+    fn find_data_dir(&self, dir: &Path) -> Option<&PathBuf> {
+        // The innermost one, if a disk is mounted below another.
+        self.data_dirs.iter().filter(|data| dir.starts_with(data)).max()
+    }
+
+    fn check_mounted(&self, dir: &Path) -> io::Result<()> {
+        if let Some(data) = self.find_data_dir(dir)
+            && !data.join(MARKER_FILE).try_exists()?
+        {
+            return Err(io::Error::other("its disk is not mounted"));
+        }
+        Ok(())
     }
 
     fn select_dirs(&self, is_daily: bool) -> &[PathBuf] {
@@ -139,10 +218,7 @@ impl Snapshots {
 
     /// Creates a directory of snapshots, and removes the remains of a crash from it.
     fn prepare_place(&self, dir: &Path) -> io::Result<Place> {
-        // All others are in data directories.
-        if dir != self.dir && !dir.with_file_name(MARKER_FILE).try_exists()? {
-            return Err(io::Error::other("its disk is not mounted"));
-        }
+        self.check_mounted(dir)?;
         disk::create_dirs(dir)?;
         remove_dir_if_exists(&dir.join(plan::SNAPSHOT_PARTIAL))?;
         Ok(Place {
@@ -217,7 +293,7 @@ impl Snapshots {
     /// See [`SnapshotCommand::Verify`].
     fn verify_snapshot(&self, db: &Db, id: SnapshotId, pause_factor: u32) -> Result<(), PeerError> {
         let name = snapshots::format_name(id);
-        let path = self.find_folder(id);
+        let path = self.find_folders(id)?.into_iter().next();
         let path = path.ok_or_else(|| PeerError::Disk(format!("{name} is missing")))?;
         let failed = |error: io::Error| disk_error(&path, &error);
         let stored = fs::read(path.join(CHECKSUM_FILE)).map_err(failed)?;
@@ -234,7 +310,14 @@ impl Snapshots {
     fn list_restorable(&self) -> Vec<PathBuf> {
         let meta = disk::parent_dir(&self.database).to_owned();
         let dirs = [&[self.dir.clone(), meta][..], &self.daily_dirs, &self.former_dirs].concat();
-        let mut paths = list_paths(&dirs);
+        let mut paths = Vec::new();
+        for dir in dirs {
+            match list_dir(&dir) {
+                Ok(listed) => paths.extend(listed),
+                // A rescue goes on with the disks that work.
+                Err(error) => log::warn!("cannot list {}: {error}", dir.display()),
+            }
+        }
         paths.retain(|path| {
             let name = to_file_name(path);
             snapshots::parse_name(name).is_some()
@@ -253,14 +336,20 @@ impl Snapshots {
         let meta = disk::parent_dir(&self.database);
         let named = known.iter().filter(|path| to_file_name(path) == from).cloned();
         let paths = [PathBuf::from(from), self.dir.join(from), meta.join(from)];
-        let mut files =
+        let files =
             paths.into_iter().chain(named).flat_map(|path| [path.join(plan::DATABASE), path]);
-        files.find(|path| path.is_file()).ok_or_else(|| {
-            let names = self.list_names();
-            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            let reason = format!("unknown snapshot; available: {names}");
-            StartupError::Snapshot { from: from.to_owned(), reason }
-        })
+        let mut cause = "unknown snapshot".to_owned();
+        for file in files {
+            match mews_local::examine(&file) {
+                Ok(Some(found)) if found.is_file() => return Ok(file),
+                Ok(_) => {}
+                Err(error) => cause = format!("cannot examine {}: {error}", file.display()),
+            }
+        }
+        let names = self.list_names();
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let reason = format!("{cause}; available: {names}");
+        Err(StartupError::Snapshot { from: from.to_owned(), reason })
     }
 
     /// The folders of all snapshots, with their times.
@@ -355,15 +444,9 @@ fn check_private(dir: &Path) -> Result<(), PeerError> {
     )))
 }
 
-/// The entries of directories, which need not exist. One that fails must not hide the snapshots in the others.
-fn list_paths(dirs: &[PathBuf]) -> Vec<PathBuf> {
-    let list = |dir: &PathBuf| -> io::Result<Vec<PathBuf>> {
-        if_found(fs::read_dir(dir))?.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
-    };
-    let listed = dirs.iter().filter_map(|dir| {
-        list(dir).inspect_err(|error| log::warn!("cannot list {}: {error}", dir.display())).ok()
-    });
-    listed.flatten().collect()
+/// The entries of a directory, which need not exist.
+fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    if_found(fs::read_dir(dir))?.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
 }
 
 /// Empty if it is not UTF-8, which no name of a snapshot is.

@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use mews_core::{
     block::{files::DataDir, status::DiskState},
     daemon::{plan, setup::Setup},
-    effect::{SnapshotCommand, SnapshotId},
+    effect::{SnapshotCommand, SnapshotId, SnapshotListing},
     id::{ClusterId, NodeId},
     node::layouts,
     placement::{layout::Parameters, lineage::Lineage},
@@ -89,6 +89,60 @@ fn blocks_and_snapshots_avoid_disks_that_are_left_out() {
         SnapshotCommand::Take { id: SnapshotId { at: Timestamp(2), is_daily: true }, rest: 0 };
     node.snapshots.perform(&node.db, take).expect_err("its disk has gone since the start");
     assert!(!fs::exists(path("good")).unwrap());
+}
+
+fn take_daily(node: &OpenedNode, at: u64) -> SnapshotId {
+    let id = SnapshotId { at: Timestamp(at), is_daily: true };
+    node.snapshots.perform(&node.db, SnapshotCommand::Take { id, rest: 0 }).unwrap();
+    id
+}
+
+fn list_daily(node: &OpenedNode) -> SnapshotListing {
+    node.snapshots.perform(&node.db, SnapshotCommand::List { is_daily: true }).unwrap()
+}
+
+#[test]
+fn listing_of_snapshots_is_incomplete_while_a_disk_is_unplugged_or_unreadable() {
+    let home = TestHome::new("unplugged");
+    let mut setup = home.setup();
+    let path = |name| home.0.join(name).display().to_string();
+    let dir = |name| DataDir { path: path(name), capacity: 1, read_only: false };
+    setup.data_dirs = ["usb", "other"].map(dir).to_vec();
+    let (_, node) = open_node(&setup).unwrap();
+    let remove = |id| node.snapshots.perform(&node.db, SnapshotCommand::Remove { id });
+    fs::rename(path("other"), path("away")).unwrap();
+    let first = take_daily(&node, 1);
+    fs::rename(path("away"), path("other")).unwrap();
+
+    fs::rename(path("usb"), path("away")).unwrap();
+    let second = take_daily(&node, 2);
+    assert_eq!(list_daily(&node), SnapshotListing { ids: vec![second], is_complete: false });
+    remove(first).expect_err("its file would stay");
+    remove(second).expect("the other disk works");
+    fs::rename(path("away"), path("usb")).unwrap();
+    assert_eq!(list_daily(&node), SnapshotListing { ids: vec![first], is_complete: true });
+
+    let folder = path("usb/metadata-snapshots");
+    fs::remove_dir_all(&folder).unwrap();
+    assert!(list_daily(&node).proves_absence(first));
+    fs::write(&folder, "").unwrap();
+    assert!(!list_daily(&node).proves_absence(first));
+}
+
+#[test]
+fn snapshots_from_before_and_during_a_start_without_their_disk_stay_known() {
+    let home = TestHome::new("unplugged-at-start");
+    let first = take_daily(&home.open_ok(), 1);
+    keep_two_copies(&home);
+    let [data, away] = [plan::DATA_DIR, "away"].map(|name| home.0.join(name));
+    fs::rename(&data, &away).unwrap();
+    let node = home.open_ok();
+    let second = take_daily(&node, 2);
+    assert_eq!(list_daily(&node), SnapshotListing { ids: vec![second], is_complete: false });
+    drop(node);
+    fs::rename(&away, &data).unwrap();
+    let both = SnapshotListing { ids: vec![first, second], is_complete: true };
+    assert_eq!(list_daily(&home.open_ok()), both);
 }
 
 /// Opening a named pipe blocks, like a read of a hung disk.

@@ -241,7 +241,7 @@ impl StoreDir {
         db.set_sync_runner(journal::run_data_sync);
         let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
         journal::spawn_syncer(&db, &self.meta)?;
-        let snapshots = Arc::new(Snapshots::new(&usable));
+        let snapshots = Arc::new(Snapshots::on_usable_disks(setup, &usable));
         Ok(OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots })
     }
 

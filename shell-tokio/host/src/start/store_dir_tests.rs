@@ -191,7 +191,7 @@ fn manually_restored_snapshot_starts_recovery() {
     let at = Timestamp(1);
     let id = SnapshotId { at, is_daily: false };
     let taken = member.snapshots.perform(&member.db, SnapshotCommand::Take { id, rest: 0 });
-    assert_eq!(taken, Ok(vec![id]));
+    assert_eq!(taken.unwrap().ids, [id]);
     drop(member);
     let snapshot =
         home.meta(plan::SNAPSHOTS_DIR).join(plan::snapshot_name(at)).join(plan::DATABASE);
@@ -373,7 +373,7 @@ fn daily_snapshot_is_named_and_restored_after_the_loss_of_the_metadata_directory
     store_a_block(&first);
     let id = SnapshotId { at: Timestamp(1), is_daily: true };
     let taken = first.snapshots.perform(&first.db, SnapshotCommand::Take { id, rest: 0 });
-    assert_eq!(taken, Ok(vec![id]));
+    assert_eq!(taken.unwrap().ids, [id]);
     drop(first);
     let name = "1970-01-01T00-00-00.001Z-daily";
     let folder = home.0.join("data/metadata-snapshots").join(name);
@@ -399,7 +399,7 @@ fn verification_of_a_daily_snapshot_notices_damage_and_deletion() {
     let id = SnapshotId { at: Timestamp(1), is_daily: true };
     node.snapshots.perform(&node.db, SnapshotCommand::Take { id, rest: 0 }).expect("taken");
     let verify = || node.snapshots.perform(&node.db, SnapshotCommand::Verify { id, rest: 0 });
-    assert_eq!(verify(), Ok(vec![id]));
+    assert_eq!(verify().unwrap().ids, [id]);
     let folder = home.0.join("data/metadata-snapshots/1970-01-01T00-00-00.001Z-daily");
     let sound = fs::read(folder.join(plan::DATABASE)).expect("it exists");
     let mut flipped = sound.clone();
