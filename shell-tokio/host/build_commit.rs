@@ -23,7 +23,9 @@ fn main() {
     }
     // `RECORD_HEAD_LEN` changes with a checkout, and its log with each commit. A missing file would cause a rebuild each time.
     let files = ["HEAD", "logs/HEAD"].map(|name| run_git(&["rev-parse", "--git-path", name]));
-    for file in files.into_iter().flatten().filter(|file| Path::new(file).exists()) {
+    for file in
+        files.into_iter().flatten().filter(|file| Path::new(file).try_exists().unwrap_or(true))
+    {
         println!("cargo::rerun-if-changed={file}");
     }
 }

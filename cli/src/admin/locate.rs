@@ -119,7 +119,7 @@ pub fn describe_stopped_node(dir: &str) -> String {
 fn read_token_in_dir(dir: &Path) -> Result<Sourced<String>, Failure> {
     // `serve` creates it beside the metadata.
     let beside = dir.join(plan::META_DIR).join(plan::ADMIN_TOKEN);
-    read_token(&if beside.exists() { beside } else { dir.join(plan::ADMIN_TOKEN) })
+    read_token(&if mews_local::may_exist(&beside) { beside } else { dir.join(plan::ADMIN_TOKEN) })
 }
 
 /// Beside `MEWS_ADMIN_URL`, the variable has the token for that address.

@@ -132,7 +132,9 @@ impl<'a> Backup<'a> {
         let mut reports = match cluster::fetch_list(&self.client, call::ListBackups, &[]) {
             Ok(reports) => reports,
             // No warning is needed here, because sending this run's report will fail with one.
-            Err(_) if may_begin_anew || Folder::is_backup(self.dir) => Vec::new(),
+            Err(_) if may_begin_anew || Folder::is_backup(self.dir).map_err(Failure::failed)? => {
+                Vec::new()
+            }
             Err(failure) => {
                 return Err(failure.map_reason(|reason| {
                     format!(
@@ -153,8 +155,11 @@ impl<'a> Backup<'a> {
         let is_first = turn == Turn::First;
         let may_begin_anew = is_first && self.args.new;
         let reports = self.fetch_reports(may_begin_anew)?;
-        let has_disappeared = !reports.is_empty() && !Folder::is_backup(self.dir);
-        let result = if has_disappeared && !may_begin_anew {
+        let is_backup = Folder::is_backup(self.dir);
+        let has_disappeared = !reports.is_empty() && matches!(is_backup, Ok(false));
+        let result = if let Err(error) = is_backup {
+            Err(Failure::failed(error))
+        } else if has_disappeared && !may_begin_anew {
             Err(Failure::Failed(format!(
                 "{} had a backup, and has none now. Check that its disk is mounted. To begin a new \
                  backup there, add --new",

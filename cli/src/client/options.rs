@@ -3,6 +3,7 @@
 use std::{fs, io, path::Path};
 
 use mews_daemon::plan;
+use mews_local::may_exist;
 
 use super::{S3Bucket, S3Store};
 use crate::{
@@ -52,7 +53,7 @@ fn find_endpoint(given: Option<&str>, dir: Option<&str>) -> Result<String, Failu
     };
     match AdminOptions::for_local_node(dir) {
         // The token may be only in the daemon's environment. Another store would refuse the directory's key.
-        Err(_) if dir.join(plan::CREDENTIALS).exists() => {
+        Err(_) if may_exist(dir.join(plan::CREDENTIALS)) => {
             terminal::print_message(&format!(
                 "note: cannot read the admin token or URL in --dir, so --endpoint is {USUAL}"
             ));
@@ -68,7 +69,7 @@ fn find_endpoint(given: Option<&str>, dir: Option<&str>) -> Result<String, Failu
 }
 
 fn has_node(dir: &str) -> bool {
-    Path::new(dir).join(plan::META_DIR).join(plan::ADMIN_URL).exists()
+    may_exist(Path::new(dir).join(plan::META_DIR).join(plan::ADMIN_URL))
 }
 
 /// The key in `--access-key` and `--secret-key`, if they are given.
@@ -91,14 +92,14 @@ fn find_credentials(args: &BucketOptions<'_>) -> Result<AccessKey, Failure> {
     // Only the directory of quickstart has that file.
     let file = args.dir.map(|dir| Path::new(dir).join(plan::CREDENTIALS));
     let is_optional = args.dir.is_some_and(has_node) && key_from_env().is_some();
-    if let Some(file) = file.filter(|file| file.exists() || !is_optional) {
+    if let Some(file) = file.filter(|file| may_exist(file) || !is_optional) {
         return read_credentials(&file);
     }
     if let Some(key) = key_from_env() {
         return Ok(key);
     }
     let default_file = Path::new("./mews-data/credentials");
-    if default_file.exists() {
+    if may_exist(default_file) {
         return read_credentials(default_file);
     }
     Err(Failure::failed(

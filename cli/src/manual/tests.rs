@@ -114,7 +114,7 @@ fn man_write_creates_a_file_for_each_page() {
     let said = run_man(&asked).expect("written");
     let count = fs::read_dir(&dir).expect("there").count();
     assert_eq!(said, format!("Wrote {count} pages to {}.\n", dir.display()));
-    assert!(dir.join("mews-layout-assign.1").exists());
+    assert!(dir.join("mews-layout-assign.1").try_exists().unwrap());
     fs::remove_dir_all(&dir).expect("ours");
 }
 

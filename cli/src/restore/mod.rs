@@ -86,7 +86,7 @@ fn confirm_access(question: AccessQuestion) -> bool {
 fn plan_restore<'a>(client: &'a Client, args: &RestoreArgs) -> Result<Session<'a>, Failure> {
     let cluster = client.open_store()?;
     let mut target = fetch_inventory(client, &cluster)?;
-    let mut contents = if Folder::is_backup(&args.dir) {
+    let mut contents = if Folder::is_backup(&args.dir).map_err(Failure::failed)? {
         backup::read_backup(args, &target)?
     } else {
         plain::read_plain_folder(args)?

@@ -65,8 +65,11 @@ fn check_folder(args: &RestoreArgs) -> Result<PathBuf, Failure> {
     };
     let dir = args.dir.canonicalize().map_err(unreadable)?;
     let is_empty = std::fs::read_dir(&dir).map_err(unreadable)?.next().is_none();
-    if let Some(backup) = dir.ancestors().find(|above| Folder::is_backup(above)) {
-        let backup = quote(&backup.to_string_lossy());
+    for above in dir.ancestors() {
+        if !Folder::is_backup(above).map_err(Failure::failed)? {
+            continue;
+        }
+        let backup = quote(&above.to_string_lossy());
         return Err(Failure::Failed(format!(
             "{shown} is inside a backup, which also has the metadata. Use: mews restore {backup} \
              --bucket BUCKET --prefix PREFIX"
@@ -93,17 +96,22 @@ fn check_folder(args: &RestoreArgs) -> Result<PathBuf, Failure> {
 /// `.mews`.
 fn check_children(dir: &Path, args: &RestoreArgs) -> Result<(), Failure> {
     let shown = args.dir.display();
-    let children = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    if let Some(backup) = children.map(|child| child.path()).find(|child| Folder::is_backup(child))
-    {
-        let backup = quote(&backup.to_string_lossy());
-        return Err(Failure::Failed(format!(
-            "{shown} is no backup, but has one. Use: mews restore {backup}"
-        )));
+    let unreadable = |error| Failure::Failed(format!("cannot list {shown}: {error}"));
+    for child in std::fs::read_dir(dir).map_err(unreadable)? {
+        let child = child.map_err(unreadable)?.path();
+        // The upload names each unreadable folder, such as `lost+found`, and goes on.
+        if matches!(Folder::is_backup(&child), Ok(true)) {
+            let backup = quote(&child.to_string_lossy());
+            return Err(Failure::Failed(format!(
+                "{shown} is no backup, but has one. Use: mews restore {backup}"
+            )));
+        }
     }
-    let Some(bucket) = args.bucket.iter().find(|bucket| dir.join(bucket).is_dir()) else {
+    let Some(bucket) = args.bucket.first() else { return Ok(()) };
+    let found = mews_local::examine(dir.join(bucket)).map_err(unreadable)?;
+    if found.is_none_or(|found| !found.is_dir()) {
         return Ok(());
-    };
+    }
     Err(Failure::Failed(format!(
         "{shown} is no backup: it lacks the folder .mews. To upload the files of this bucket, use: \
          mews restore {} --to {}",

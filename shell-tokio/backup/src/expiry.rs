@@ -6,6 +6,7 @@
 //!
 //! * The source is only a part of the store, may have lost data, or may have a wrong clock.
 //! * A catalog, the index of a bucket's versions, cannot be read. It may hide a large deletion.
+//! * The file of a run cannot be read.
 //!
 //! If most of a bucket has vanished, the backup asks the owner whether that was meant. Until the
 //! owner answers, the bucket has an *open question*, and none of its objects expire. The old runs
@@ -63,7 +64,7 @@ impl Cutoffs {
 struct ExpiryFacts {
     /// Whether the source is the whole store, and without a reported loss.
     coverage: Coverage,
-    /// Whether the store reports lost data or a wrong clock.
+    /// Whether the store reports lost data or a wrong clock, or the file of a run is unreadable.
     is_store_doubtful: bool,
     /// The oldest run that `--keep` demands. `None` if no run is older than `--keep`.
     oldest_by_age: Option<u64>,
@@ -123,9 +124,18 @@ fn gather_facts(
     now: Timestamp,
     report: &mut RunReport,
 ) -> Result<ExpiryFacts, BackupError> {
-    // A run with a damaged file has no known age. It expires once a later run is old enough.
-    let runs = folder.list_runs()?.into_iter().filter_map(|number| folder.read_run(number).ok());
-    let starts: Vec<_> = runs.map(|run| (run.number, run.start_time())).collect();
+    let mut starts = Vec::new();
+    for number in folder.list_runs()? {
+        match folder.read_sound_run(number) {
+            Ok(Some(run)) => starts.push((number, run.start_time())),
+            // A run with a damaged file has no known age. It expires once a later run is old enough.
+            Ok(None) => {}
+            Err(error) => {
+                report.doubt.get_or_insert(error.to_string());
+                report.unreadable_run = Some(error);
+            }
+        }
+    }
     let retention =
         Retention { starts: &starts, now, keep: Duration::from_secs(identity.keep_secs) };
     if report.coverage == Coverage::Whole
@@ -169,7 +179,7 @@ fn list_partly_expired_runs(
 ) -> Result<Vec<RunRecord>, BackupError> {
     let mut runs = Vec::new();
     for number in folder.list_runs()?.into_iter().filter(|number| *number < cutoffs.by_age) {
-        let Ok(mut run) = folder.read_run(number) else { continue };
+        let Some(mut run) = folder.read_sound_run(number)? else { continue };
         let (expired, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut run.buckets)
             .into_iter()
             .partition(|state| number < cutoffs.find_for_bucket(&state.folder));

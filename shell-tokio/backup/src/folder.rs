@@ -60,19 +60,22 @@ pub struct Folder {
 
 impl Folder {
     /// Whether a run has ever begun in this folder.
-    pub fn is_backup(dir: &Path) -> bool {
-        dir.join(IDENTITY_FILE).exists() || dir.join(RUNS_DIR).exists()
+    pub fn is_backup(dir: &Path) -> Result<bool, BackupError> {
+        let has = |name| {
+            is_present(&dir.join(name)).map_err(|error| BackupError::inaccessible(dir, error))
+        };
+        Ok(has(IDENTITY_FILE)? || has(RUNS_DIR)?)
     }
 
     /// A file that belongs to the user of the last run. `None` without a backup.
     pub fn locate_last_write(dir: &Path) -> Option<PathBuf> {
         let files = [SPARE_RUN_FILE, IDENTITY_FILE].map(|name| dir.join(name));
-        files.into_iter().find(|file| file.exists())
+        files.into_iter().find(|file| !matches!(is_present(file), Ok(false)))
     }
 
     /// Opens a backup without writing to it.
     pub fn open_for_reading(dir: &Path) -> Result<Self, BackupError> {
-        if !Self::is_backup(dir) {
+        if !Self::is_backup(dir)? {
             return Err(BackupError::NoBackup(dir.to_owned()));
         }
         let root = Root::open(dir)?;
@@ -89,7 +92,7 @@ impl Folder {
     ///
     /// The backup of another cluster is refused, unless `adopts` is set (`--adopt`).
     pub fn open_for_run(dir: &Path, cluster_id: &str, adopts: bool) -> Result<Self, BackupError> {
-        let is_new = !Self::is_backup(dir);
+        let is_new = !Self::is_backup(dir)?;
         if is_new {
             create_folder(dir)?;
         }
@@ -173,6 +176,14 @@ impl Folder {
         self.read_run_file(&run_file(number, "json"), number)
     }
 
+    /// `None` if the file of the run is damaged. An IO error is no damage, because it may pass.
+    pub(crate) fn read_sound_run(&self, number: u64) -> Result<Option<RunRecord>, BackupError> {
+        match self.read_run(number) {
+            Err(BackupError::DamagedFile(_)) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
     /// Reads the second copy of a run's file. Returns `None` if there is no sound one: only the
     /// last run has a copy, and release 0.4.0 wrote none.
     pub fn read_spare_run(&self, number: u64) -> Option<RunRecord> {
@@ -207,8 +218,14 @@ impl Folder {
 
     /// Reads the last run whose file is sound. Without one, returns a run that has no buckets.
     pub(crate) fn read_last_run(&self) -> Result<RunRecord, BackupError> {
-        let mut numbers = self.list_runs()?.into_iter().rev();
-        Ok(numbers.find_map(|number| self.read_run(number).ok()).unwrap_or_default())
+        for number in self.list_runs()?.into_iter().rev() {
+            match self.read_sound_run(number) {
+                Ok(Some(run)) => return Ok(run),
+                Ok(None) => {}
+                Err(error) => return self.read_spare_run(number).ok_or(error),
+            }
+        }
+        Ok(RunRecord::default())
     }
 
     /// Writes the file of the newest run, and its second copy.
@@ -275,6 +292,13 @@ impl Folder {
     }
 }
 
+fn is_present(path: &Path) -> std::io::Result<bool> {
+    match path.try_exists() {
+        Err(error) if error.kind() == ErrorKind::NotADirectory => Ok(false),
+        found => found,
+    }
+}
+
 fn run_file(number: u64, extension: &str) -> String {
     format!("{RUNS_DIR}/{number:06}.{extension}")
 }
@@ -308,11 +332,12 @@ fn create_folder(dir: &Path) -> Result<(), BackupError> {
     if let Some(mount_point) = fstab::find_missing_mount(&absolute) {
         return Err(BackupError::NotMounted { dir: dir.to_owned(), mount_point });
     }
+    let examine = || dir.metadata().map_err(|error| BackupError::inaccessible(dir, error));
     // Only the owner may enter the folder, because it will contain all private objects of the
     // store.
     match DirBuilder::new().mode(0o700).create(dir) {
         Ok(()) => return Root::open(absolute.parent().unwrap_or(dir))?.sync_folder(""),
-        Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => {}
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && examine()?.is_dir() => {}
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(BackupError::NoParent(dir.to_owned()));
         }

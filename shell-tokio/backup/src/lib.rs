@@ -18,6 +18,8 @@
 //! **Invariant:** only the module `expiry` deletes contents, and only contents that no kept run
 //! refers to.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may use `Path::exists`"))]
+
 mod buckets;
 mod catalog;
 mod content;

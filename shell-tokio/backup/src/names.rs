@@ -231,8 +231,13 @@ impl<'a> PathChooser<'a> {
     /// looks for it in lower case, with a combining accent, and with a final dot.
     fn has_exact_names(&self) -> Result<bool, BackupError> {
         self.root.create_folders(&format!("{MIRROR_DIR}/.Caf\u{e9}"))?;
-        let exists = |name: &&str| self.root.join(&format!("{MIRROR_DIR}/{name}")).exists();
-        Ok(![".caf\u{e9}", ".Cafe\u{301}", ".Caf\u{e9}."].iter().any(exists))
+        for name in [".caf\u{e9}", ".Cafe\u{301}", ".Caf\u{e9}."] {
+            // An error is no proof: the file system may refuse such a name.
+            if !matches!(self.root.join(&format!("{MIRROR_DIR}/{name}")).try_exists(), Ok(false)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Fails if somebody has replaced a folder above this file by a symbolic link or a mount point.

@@ -115,6 +115,8 @@ pub struct RunReport {
     pub expired: Expired,
     /// Why no old run and no deleted object was allowed to expire, such as a wrong clock.
     pub doubt: Option<String>,
+    /// The IO error on the file of an earlier run.
+    pub unreadable_run: Option<BackupError>,
     /// Large deletions. Their objects stay in the backup until the owner agrees.
     pub deletions: Vec<BackupDeletion>,
     /// The buckets that clients still changed while the run listed them for the last time.
@@ -213,7 +215,9 @@ impl RunReport {
                 "the store reports lost data, so the backup may be incomplete; see `mews fix`"
                     .to_owned(),
             ),
-            (None, _) => None,
+            (None, _) => self.unreadable_run.as_ref().map(|error| {
+                format!("{error}. Check its disk. If the file stays unreadable, delete it")
+            }),
         }
     }
 

@@ -173,7 +173,11 @@ pub fn warn_of_fuse(dir: &Path) {
 pub fn create_dirs(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(plan::DIR_MODE).create(path) {
         Ok(()) => sync_dir(parent_dir(path)),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+        Err(error)
+            if error.kind() == io::ErrorKind::AlreadyExists && fs::metadata(path)?.is_dir() =>
+        {
+            Ok(())
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             create_dirs(parent_dir(path))?;
             DirBuilder::new().mode(plan::DIR_MODE).create(path)?;
@@ -201,7 +205,9 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// then damage the file.
 pub fn replace_or_overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match replace_file(path, bytes) {
-        Err(error) if is_full(&error) && path.exists() => overwrite_file(path, bytes)?.sync_all(),
+        Err(error) if is_full(&error) && path.try_exists()? => {
+            overwrite_file(path, bytes)?.sync_all()
+        }
         replaced => replaced,
     }
 }

@@ -25,14 +25,20 @@ pub fn examine(path: impl AsRef<Path>) -> io::Result<Option<fs::Metadata>> {
     }
 }
 
+/// False only if the path certainly does not exist. For callers that use the path next, and so report its error.
+pub fn may_exist(path: impl AsRef<Path>) -> bool {
+    !matches!(examine(path), Ok(None))
+}
+
 /// The directory of a command without `--dir`.
 pub fn find_default_dir() -> &'static str {
     // A link to a disk that is not mounted still means the node of this folder.
-    if fs::symlink_metadata(plan::DEFAULT_DIR).is_err() && Path::new(plan::SYSTEM_DIR).exists() {
-        plan::SYSTEM_DIR
-    } else {
-        plan::DEFAULT_DIR
-    }
+    let has_own = match fs::symlink_metadata(plan::DEFAULT_DIR) {
+        Ok(_) => true,
+        // Under `sudo -u mews`, the working directory is often closed to that user.
+        Err(error) => !is_absence(&error) && error.kind() != ErrorKind::PermissionDenied,
+    };
+    if !has_own && may_exist(plan::SYSTEM_DIR) { plan::SYSTEM_DIR } else { plan::DEFAULT_DIR }
 }
 
 pub fn is_system_dir(dir: &str) -> bool {
@@ -43,7 +49,11 @@ pub fn is_system_dir(dir: &str) -> bool {
 pub fn has_package_config() -> bool {
     match fs::read_to_string(plan::SYSTEM_CONFIG) {
         Ok(text) => config::is_complete(&text) != Some(false),
-        Err(error) => error.kind() == ErrorKind::PermissionDenied,
+        // A package writes UTF-8, and Docker mounts a directory in place of a missing file.
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::IsADirectory) => {
+            false
+        }
+        Err(error) => !is_absence(&error),
     }
 }
 

@@ -87,7 +87,7 @@ pub(super) fn add_disk(client: &Client, args: &DiskAdd) -> Result<Output, Failur
     options.write(true).create(true).truncate(false).mode(plan::SECRET_MODE);
     let open = || options.open(&local.config).map_err(cannot_write);
     // A new file follows the marker, so that an unwritable disk leaves none.
-    let opened = if local.config.exists() { Some(open()?) } else { None };
+    let opened = if mews_local::may_exist(&local.config) { Some(open()?) } else { None };
     if is_packaged {
         service::allow_writing(&path)?;
     }
@@ -134,8 +134,8 @@ fn find_local_node(client: &Client) -> Result<LocalNode<'_>, Failure> {
     let dir = client.node_dir().and_then(Path::to_str).ok_or_else(|| {
         Failure::usage("run this command on the machine of the disk, without --admin and --token")
     })?;
-    let last = read_text(Path::new(dir).join(plan::META_DIR).join(plan::LAST_START_FILE));
-    let last = last.ok().and_then(|text| LastStart::parse(&text)).ok_or_else(|| {
+    let last = read_config(&Path::new(dir).join(plan::META_DIR).join(plan::LAST_START_FILE))?;
+    let last = LastStart::parse(&last).ok_or_else(|| {
         Failure::failed("the node has not recorded its configuration file; name it with --config")
     })?;
     let own = Path::new(dir).join(plan::CONFIG_FILE);
@@ -218,14 +218,19 @@ fn check_disk(
             "the node has {path} already. If `mews disk list` lacks it, restart the node"
         )));
     }
-    let existing = Path::new(path).ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("/"));
+    let existing = Path::new(path)
+        .ancestors()
+        .find(|dir| mews_local::may_exist(dir))
+        .unwrap_or(Path::new("/"));
     let found = fs::metadata(existing).map_err(failed)?;
     let real = fs::canonicalize(existing).map_err(failed)?;
-    if let Some(used) = real.ancestors().find(|dir| dir.join(plan::OWNER_FILE).exists()) {
-        return Err(Failure::Failed(format!(
-            "{} has the files of a node. Name a directory outside it",
-            used.display()
-        )));
+    for used in real.ancestors() {
+        if mews_local::examine(used.join(plan::OWNER_FILE)).map_err(failed)?.is_some() {
+            return Err(Failure::Failed(format!(
+                "{} has the files of a node. Name a directory outside it",
+                used.display()
+            )));
+        }
     }
     // Desktops mount disks below `/run`, which is in memory. In a container, `/etc/hosts` is on the system disk of the host.
     let mut others = present.iter().map(String::as_str).chain(["/", "/run", "/etc/hosts"]);
@@ -249,7 +254,7 @@ fn check_disk(
 }
 
 fn find_foreign_file(dir: &Path) -> io::Result<Option<String>> {
-    if !dir.exists() {
+    if !dir.try_exists()? {
         return Ok(None);
     }
     for entry in fs::read_dir(dir)? {

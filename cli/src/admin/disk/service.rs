@@ -3,6 +3,7 @@
 use std::{fs, path::Path, process::Command};
 
 use mews_daemon::{folder::format_start_command, plan};
+use mews_local::may_exist;
 
 use crate::failure::Failure;
 
@@ -15,7 +16,7 @@ const DROP_IN_FILE: &str = "mews-disks.conf";
 const IMAGE_PROGRAM: &str = "/mewsd";
 
 fn has_unit() -> bool {
-    UNITS.iter().any(|unit| Path::new(unit).exists())
+    UNITS.iter().any(may_exist)
 }
 
 /// Whether the unit of a package runs the node of this file. That unit lets it write only to the listed paths.
@@ -33,10 +34,10 @@ pub(super) fn allow_writing(dir: &str) -> Result<(), Failure> {
         ))
     };
     let present =
-        if file.exists() { fs::read_to_string(&file).map_err(failed)? } else { String::new() };
+        if may_exist(&file) { fs::read_to_string(&file).map_err(failed)? } else { String::new() };
     fs::create_dir_all(DROP_IN_DIR).map_err(failed)?;
     fs::write(&file, add_writable_path(&present, dir)).map_err(failed)?;
-    if !Path::new("/run/systemd/system").exists() {
+    if !may_exist("/run/systemd/system") {
         return Ok(());
     }
     match Command::new("systemctl").arg("daemon-reload").status() {
@@ -70,11 +71,11 @@ pub(super) fn format_restart(dir: Option<&str>, config: &Path) -> String {
     const SERVICE: &str = "sudo systemctl restart mewsd";
     match dir {
         _ if is_packaged(config) => SERVICE.to_owned(),
-        Some(dir) if mews_local::is_system_dir(dir) && Path::new(IMAGE_PROGRAM).exists() => {
+        Some(dir) if mews_local::is_system_dir(dir) && may_exist(IMAGE_PROGRAM) => {
             "docker compose restart".to_owned()
         }
         // The unit of the tutorial.
-        _ if Path::new(UNITS[0]).exists() => SERVICE.to_owned(),
+        _ if may_exist(UNITS[0]) => SERVICE.to_owned(),
         Some(dir) => format!("{}    # after Ctrl-C in its terminal", format_start_command(dir)),
         None => "# stop the daemon, and start it as usual".to_owned(),
     }

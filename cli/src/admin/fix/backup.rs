@@ -10,14 +10,14 @@ use crate::{
     restore,
 };
 
-/// The folder of a backup with this name, if it is on this machine and mounted.
+/// The folder of a backup with this name, if it is on this machine and readable.
 fn find_local_folder(name: &str) -> Option<PathBuf> {
     let (host, folder) = api::locate_backup(name)?;
     let is_here = rustix::system::uname().nodename().to_string_lossy() == host;
     // The end of a path may look like a list of buckets.
     let whole = name.split_once(':')?.1;
     let mut folders = [whole, folder].into_iter().map(PathBuf::from);
-    folders.find(|folder| is_here && Folder::is_backup(folder))
+    folders.find(|folder| is_here && matches!(Folder::is_backup(folder), Ok(true)))
 }
 
 /// Fails with the command if the folder is elsewhere.

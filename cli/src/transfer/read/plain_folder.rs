@@ -61,16 +61,16 @@ pub fn list_files<'a>(
             }
             // A backup must not be uploaded, because its folder `.mews` may contain the secrets of
             // access keys.
-            if Folder::is_backup(&path) {
-                return Some(build_unreadable(
-                    key,
-                    "a backup; restore it by its own path".to_owned(),
-                ));
+            match Folder::is_backup(&path) {
+                Ok(false) => {}
+                Ok(true) => {
+                    let reason = "a backup; restore it by its own path".to_owned();
+                    return Some(build_unreadable(key, reason));
+                }
+                Err(error) => return Some(build_unreadable(key, format!("cannot list {error}"))),
             }
             match list_children(&path, &key, prefix) {
-                Ok(children)
-                    if children.is_empty() && is_empty_folder(&path) && key.starts_with(prefix) =>
-                {
+                Ok(children) if children.is_empty() && key.starts_with(prefix) => {
                     return Some(describe_file(path, key));
                 }
                 Ok(children) => pending.extend(children),
@@ -80,10 +80,6 @@ pub fn list_files<'a>(
             }
         }
     }))
-}
-
-fn is_empty_folder(path: &Path) -> bool {
-    fs::read_dir(path).is_ok_and(|mut children| children.next().is_none())
 }
 
 /// The keys and paths of the children of `dir`, whose own key is `parent`, in descending order. A

@@ -425,3 +425,23 @@ fn search_notices_a_lost_file_of_the_catalog() {
     let damage = find_versions(&folder, &|_, _| true, &mut drop).unwrap();
     assert_eq!(damage.texts, ["bucket files: its catalog lacks objects"]);
 }
+
+#[test]
+fn unreadable_run_stops_the_expiry_and_fails_the_run_after_its_copies() {
+    let mut bench = Bench::begin_short_backup("a=1");
+    // Each access to a link to itself fails, even for root.
+    let file = bench.dir.join(".mews/runs/000001.json");
+    fs::remove_file(&file).unwrap();
+    std::os::unix::fs::symlink(&file, &file).unwrap();
+    Folder::is_backup(&file).expect_err("an error is no absence");
+    let store = MemoryStore { listed: parse_objects("a=1 b=2"), ..MemoryStore::default() };
+    for _ in 0..5 {
+        bench.day += 1;
+        let report = bench.run_with(&store, bench.options());
+        assert!(report.describe_failure().unwrap().contains("000001.json"));
+        assert_eq!(report.expired.runs, 0);
+        assert_eq!(bench.read_state(report.run), store.listed);
+    }
+    fs::remove_file(&file).unwrap();
+    assert!(bench.back_up_daily("a=1 b=2", 1).expired.runs > 0);
+}

@@ -132,10 +132,13 @@ fn read_room(meta: &Path) -> io::Result<(Space, u64)> {
 fn adjust_ballast_to(dir: &Path, space: Space, inodes: u64) -> io::Result<()> {
     // Deletions then have as much room as they must leave.
     let size = 2 * space.reserve_floor(None);
-    let is_complete = dir.join((BALLAST_FILES - 1).to_string()).exists();
+    let last_file = dir.join((BALLAST_FILES - 1).to_string());
     if space.available < space.reserve_floor(None) || inodes < BALLAST_FILES / 2 {
         free_ballast(dir)?;
-    } else if !is_complete && space.usable_bytes(None) > size && inodes > 4 * BALLAST_FILES {
+    } else if !last_file.try_exists()?
+        && space.usable_bytes(None) > size
+        && inodes > 4 * BALLAST_FILES
+    {
         disk::create_dirs(dir)?;
         for number in 0..BALLAST_FILES {
             let file = File::create(dir.join(number.to_string()))?;

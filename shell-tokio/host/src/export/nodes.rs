@@ -129,7 +129,8 @@ impl DatabasePaths {
     fn find(given: &Path) -> Self {
         // An error shows when the database is opened.
         let given = fs::canonicalize(given).unwrap_or_else(|_| given.to_owned());
-        let file = if given.is_file() { given } else { given.join(plan::DATABASE) };
+        let is_file = fs::metadata(&given).is_ok_and(|found| found.is_file());
+        let file = if is_file { given } else { given.join(plan::DATABASE) };
         let dir = parent_dir(&file);
         let snapshot_time =
             dir.file_name().and_then(|name| plan::find_snapshot_time(name.to_str()?));
@@ -193,7 +194,7 @@ impl StoppedNodes {
             }
         }
         for (given, paths) in databases {
-            if paths.home.join(plan::OWNER_FILE).exists() {
+            if mews_local::may_exist(paths.home.join(plan::OWNER_FILE)) {
                 check_target_outside(Path::new(&args.target), &paths.home)?;
             }
             if needs_locks {

@@ -37,23 +37,34 @@ pub enum ConfigError {
 
 /// Reads a configuration file, with the environment and the files that it refers to. Reports all mistakes at once.
 pub fn read(path: &str) -> Result<ValidConfig, ConfigError> {
-    read_with_base(path, recall_base(path).as_ref())
+    let base = match recall_base(path) {
+        // A complete file needs nothing from its directory.
+        Err(_) if !folder::is_partial_config(Path::new(path)) => None,
+        base => base.map_err(ConfigError::File)?,
+    };
+    read_with_base(path, base.as_ref())
 }
 
 /// The setup of the node in whose directory this file is.
-fn recall_base(path: &str) -> Option<Setup> {
-    let path = Some(Path::new(path)).filter(|path| path.ends_with(plan::CONFIG_FILE))?;
-    let dir = path.parent()?.to_str().map(|dir| if dir.is_empty() { "." } else { dir })?;
+fn recall_base(path: &str) -> Result<Option<Setup>, StartupError> {
+    let path = Path::new(path);
+    let dir = match path.parent().and_then(Path::to_str) {
+        _ if !path.ends_with(plan::CONFIG_FILE) => return Ok(None),
+        None | Some("") => ".",
+        Some(dir) => dir,
+    };
     let args = StartArgs { dir: dir.to_owned(), ..StartArgs::default() };
-    let base = folder::read_facts(dir).recall_setup(&args, |_| None).ok()?;
-    (folder::has_store(&base) == Ok(true)).then_some(base)
+    match folder::read_facts(dir)?.recall_setup(&args, |_| None) {
+        Ok(base) if folder::has_store(&base)? => Ok(Some(base)),
+        Ok(_) | Err(_) => Ok(None),
+    }
 }
 
 /// See [`config::parse_folder_config`].
 pub(super) fn read_with_base(path: &str, base: Option<&Setup>) -> Result<ValidConfig, ConfigError> {
     let SecretFile { text, mode } = read_file_with_mode(path)
         .map_err(|error| ConfigError::File(StartupError::from_file_error(path, &error)))?;
-    let variables = folder::list_variables();
+    let variables = folder::list_variables().map_err(ConfigError::File)?;
     let env = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.clone());
     let secret = |path: &str| read_file_with_mode(path).map_err(|error| error.to_string());
     let source = ConfigSource { path, text: &text, mode, read_env: &env, read_file: &secret };
@@ -68,11 +79,11 @@ pub(super) fn read_with_base(path: &str, base: Option<&Setup>) -> Result<ValidCo
 
 /// Whether the configuration file on this process's command line, if any, allows another start.
 pub(super) fn is_still_valid() -> bool {
-    find_own_path().is_none_or(|path| read(&path).is_ok())
+    find_own_path().is_ok_and(|path| path.is_none_or(|path| read(&path).is_ok()))
 }
 
 /// The configuration file of this process, if it has one.
-pub(super) fn find_own_path() -> Option<String> {
+pub(super) fn find_own_path() -> Result<Option<String>, StartupError> {
     let invocation = folder::parse_invocation();
     if let Invocation::Start(args) = &invocation {
         return folder::find_config(&args.dir);
@@ -81,12 +92,12 @@ pub(super) fn find_own_path() -> Option<String> {
         let is_join = matches!(invocation, Invocation::Join(..));
         return folder::find_command_config(&args.dir, is_join);
     }
-    if let Invocation::Serve { config, .. } = invocation { Some(config) } else { None }
+    if let Invocation::Serve { config, .. } = invocation { Ok(Some(config)) } else { Ok(None) }
 }
 
 /// Adds the environment to the setup of `quickstart`. Fails with all errors.
 pub fn apply_environment(setup: &mut Setup) -> Result<(), Vec<String>> {
-    let variables = folder::list_variables();
+    let variables = folder::list_variables().map_err(|error| vec![error.to_string()])?;
     let read_file = |path: &str| read_file_with_mode(path).map_err(|error| error.to_string());
     config::apply_environment(setup, &variables, &read_file)
 }
@@ -108,7 +119,12 @@ pub fn check_paths(setup: &Setup, notes: &mut Vec<String>) -> std::io::Result<Ve
         check_access(path, true).err().map(|it| format!("{key}: {}", it.explain(path)))
     };
     let mut problems = Vec::from_iter(explain("metadata_dir", &setup.metadata_dir));
-    let policy = probe::read_policy(setup);
+    let policy = probe::read_policy(setup).unwrap_or_else(|error| {
+        if problems.is_empty() {
+            problems.push(format!("metadata_dir: {error}"));
+        }
+        DirPolicy { has_database: false, has_other_copies: false }
+    });
     let mut lacks_disk = false;
     let results = probe::visit_data_dirs(setup, policy, check_data_dir)?;
     for (DataDir { path, read_only, .. }, result) in setup.data_dirs.iter().zip(results) {

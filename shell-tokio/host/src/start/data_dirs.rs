@@ -60,7 +60,7 @@ impl ClaimError {
 impl DataDirs {
     /// Locks the directories whose disks are in place.
     pub(super) fn open(setup: &Setup) -> Result<Self, StartupError> {
-        let policy = probe::read_policy(setup);
+        let policy = probe::read_policy(setup)?;
         let (facts, left_out, locks) = Default::default();
         let mut all = Self { policy, facts, left_out, locks };
         let results = probe::visit_data_dirs(setup, policy, open_dir).map_err(system_error)?;
@@ -183,10 +183,15 @@ fn open_dir(
             log::error!("cannot list {path}, which may have blocks: {error}");
             true
         });
+    let owner = match read_owner(path) {
+        // As for the lock: the disk of another user may be read, and loses no block.
+        Err(error) if lock.is_none() && error.kind() == io::ErrorKind::PermissionDenied => None,
+        read => read.map_err(failed)?,
+    };
     let facts = DataDirFacts {
         path: path.clone(),
         real_path: probe::resolve_path(Path::new(path)),
-        owner: read_owner(path),
+        owner,
         ban_mark: disk::ban_marks::read_mark(Path::new(path)),
         has_blocks,
         lacks_marker: chosen == DirUse::Postpone,
@@ -210,15 +215,20 @@ fn claim_dir(dir: &DataDir) -> Result<Option<DirLock>, ClaimError> {
     }
 }
 
-/// `None` for an unreadable file, because it is only a safeguard.
-pub(crate) fn read_owner(dir: &str) -> Option<DataDirOwner> {
-    DataDirOwner::parse(&fs::read_to_string(Path::new(dir).join(plan::OWNER_FILE)).ok()?)
+/// `None` for a missing or torn file. An unreadable one is an error: the node would take another node's blocks for orphans.
+pub(crate) fn read_owner(dir: &str) -> io::Result<Option<DataDirOwner>> {
+    let path = Path::new(dir).join(plan::OWNER_FILE);
+    let add_name =
+        |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", plan::OWNER_FILE));
+    let bytes = disk::if_found(fs::read(path)).map_err(add_name)?;
+    Ok(bytes.and_then(|bytes| DataDirOwner::parse(str::from_utf8(&bytes).ok()?)))
 }
 
 /// Fails if a data directory belongs to another node or database than the metadata directory `meta`.
 pub(super) fn check_owner(meta: &str, dir: &str) -> Result<(), String> {
-    let Some(owner) = read_owner(dir) else { return Ok(()) };
-    let own = read_owner(meta).and_then(|it| Some((it.node, it.database?)));
+    let read = |dir| read_owner(dir).map_err(|error| format!("cannot use {dir}: {error}"));
+    let Some(owner) = read(dir)? else { return Ok(()) };
+    let own = read(meta)?.and_then(|it| Some((it.node, it.database?)));
     let (node, database) = own.ok_or("its owner cannot be checked. Restart the daemon")?;
     owner.check(dir, node, database).map_err(|error| error.to_string())
 }

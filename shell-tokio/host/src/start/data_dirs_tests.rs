@@ -18,14 +18,16 @@ use super::{
     late_disks::is_ready,
     new_disk::{DiskInitializer, is_beside_metadata},
     store_dir::OpenedNode,
-    store_dir_tests::{TestHome, leave_block_in_journal, open_node, store_a_block},
+    store_dir_tests::{
+        TestHome, leave_block_in_journal, make_unreadable, open_node, store_a_block,
+    },
 };
 use crate::disk::monitor::stat_file_system;
 
 fn keep_two_copies(home: &TestHome) {
     let mut history = Lineage::default();
     let now = Timestamp(1000);
-    for node in [read_owner(&home.setup().metadata_dir).unwrap().node, NodeId([9; 32])] {
+    for node in [read_owner(&home.setup().metadata_dir).unwrap().unwrap().node, NodeId([9; 32])] {
         history.stage_role(node, Some(layouts::default_role(1 << 30)), now).unwrap();
     }
     history.stage_parameters(Parameters { replication: 2, ..Parameters::default() }, now).unwrap();
@@ -287,4 +289,15 @@ fn directory_that_is_wiped_in_use_is_noticed_and_restarts_the_node_without_error
         assert_eq!(list_missing(&node), [false]);
         store_a_block(&node);
     }
+}
+
+#[test]
+fn disk_whose_owner_is_unreadable_is_not_claimed() {
+    let home = TestHome::new("unreadable-owner");
+    home.open_ok();
+    make_unreadable(&home.0.join(plan::DATA_DIR).join(plan::OWNER_FILE));
+    let error = home.open().map(drop).unwrap_err();
+    assert!(error.contains(plan::OWNER_FILE), "{error}");
+    keep_two_copies(&home);
+    assert_eq!(list_missing(&home.open_ok()), [true]);
 }

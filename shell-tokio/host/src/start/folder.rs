@@ -10,28 +10,39 @@ use mews_core::daemon::{
     setup::Setup,
     startup::StartupError,
 };
+use mews_core::trust::KeyringFile;
 
 use super::{
     config::read_text,
-    store_dir::{startup_error, write_if_changed},
+    store_dir::{is_present, startup_error, write_if_changed},
 };
-use crate::disk::state_files::StateFiles;
 
-/// An unreadable file counts as missing here. The start reports those that it needs.
-pub(super) fn read_facts(dir: &str) -> FolderFacts {
+/// Fails for an unreadable file, because the node would start without its options.
+pub(super) fn read_facts(dir: &str) -> Result<FolderFacts, StartupError> {
     let meta = Path::new(dir).join(plan::META_DIR);
-    let keyring = StateFiles { meta: meta.clone() }.load_keyring().unwrap_or_default();
-    let read = |name| fs::read_to_string(meta.join(name)).ok();
-    FolderFacts {
-        last_start: read(plan::LAST_START_FILE).and_then(|text| LastStart::parse(&text)),
-        admin_url: read(plan::ADMIN_URL),
+    let has = |name| is_present(&meta.join(name));
+    let read = |name| {
+        let path = meta.join(name);
+        match fs::read(&path) {
+            Err(error) if mews_local::is_absence(&error) => Ok(None),
+            read => read.map(Some).map_err(startup_error(&path)),
+        }
+    };
+    let to_text = |bytes| String::from_utf8(bytes).ok();
+    let last_start = read(plan::LAST_START_FILE)?.and_then(to_text);
+    // A start reports a damaged keyring later. A restore or an export goes on without it.
+    let keyring = read(plan::KEYRING_FILE)?.and_then(|bytes| KeyringFile::decode(&bytes).ok());
+    let keyring = keyring.unwrap_or_default();
+    Ok(FolderFacts {
+        last_start: last_start.and_then(|text| LastStart::parse(&text)),
+        admin_url: read(plan::ADMIN_URL)?.and_then(to_text),
         public_address: keyring.public_address,
-        has_inviter: keyring.inviter.is_some() || meta.join(plan::JOINED_FILE).exists(),
-        is_joining: meta.join(plan::JOINING_FILE).exists(),
-        has_layout: meta.join(plan::LAYOUT_FILE).exists(),
-        has_peers: meta.join(plan::PEERS_FILE).exists(),
-        has_admin_token: Path::new(dir).join(plan::ADMIN_TOKEN).exists(),
-    }
+        has_inviter: keyring.inviter.is_some() || has(plan::JOINED_FILE)?,
+        is_joining: has(plan::JOINING_FILE)?,
+        has_layout: has(plan::LAYOUT_FILE)?,
+        has_peers: has(plan::PEERS_FILE)?,
+        has_admin_token: is_present(&Path::new(dir).join(plan::ADMIN_TOKEN))?,
+    })
 }
 
 /// Whether a node has run in these directories, or is about to. Its metadata may be lost.
@@ -47,24 +58,27 @@ pub(super) fn has_store(setup: &Setup) -> Result<bool, StartupError> {
     Ok(false)
 }
 
-/// The [`plan::CONFIG_FILE`] in a node's directory, if it exists.
+/// The [`plan::CONFIG_FILE`] in a node's directory, unless it certainly does not exist.
 pub(super) fn find_own_config(dir: &str) -> Option<String> {
     let path = Path::new(dir).join(plan::CONFIG_FILE);
-    // A dangling link is an error of the start, because the node would lack its options.
-    path.symlink_metadata().is_ok().then(|| path.display().to_string())
+    match path.symlink_metadata() {
+        Err(error) if mews_local::is_absence(&error) => None,
+        // Reading a dangling link or a failing disk refuses the start, because the node would lack its options.
+        Ok(_) | Err(_) => Some(path.display().to_string()),
+    }
 }
 
 /// The configuration file for a start without a command.
-pub(super) fn find_config(dir: &str) -> Option<String> {
+pub(super) fn find_config(dir: &str) -> Result<Option<String>, StartupError> {
     if let Some(path) = find_own_config(dir) {
-        return Some(path);
+        return Ok(Some(path));
     }
-    match read_facts(dir).last_start {
+    Ok(match read_facts(dir)?.last_start {
         Some(last) => last.config,
         // The node of a package has lost its metadata, or keeps it elsewhere.
         None if is_package_dir(dir) => Some(plan::SYSTEM_CONFIG.to_owned()),
         None => None,
-    }
+    })
 }
 
 pub(super) fn is_package_dir(dir: &str) -> bool {
@@ -72,11 +86,16 @@ pub(super) fn is_package_dir(dir: &str) -> bool {
 }
 
 /// The configuration file for `quickstart` or `join`.
-pub(super) fn find_command_config(dir: &str, is_join: bool) -> Option<String> {
-    let path = find_own_config(dir)?;
-    let is_complete = read_text(&path).is_ok_and(|text| is_complete(&text) == Some(true));
-    let is_ignored = is_complete && read_facts(dir).ignores_complete_file(is_join);
-    (!is_ignored).then_some(path)
+pub(super) fn find_command_config(
+    dir: &str,
+    is_join: bool,
+) -> Result<Option<String>, StartupError> {
+    let Some(path) = find_own_config(dir) else { return Ok(None) };
+    let text = read_text(&path).map_err(startup_error(Path::new(&path)))?;
+    if is_complete(&text) == Some(true) && read_facts(dir)?.ignores_complete_file(is_join) {
+        return Ok(None);
+    }
+    Ok(Some(path))
 }
 
 /// Users of containers expect that the file of a package is read there, too.
@@ -109,22 +128,23 @@ pub(super) fn parse_words(program: &str, words: &[String]) -> Invocation {
 }
 
 /// The environment of this process. Without a command, it includes variables of the last start.
-pub(super) fn list_variables() -> Vec<(String, String)> {
+pub(super) fn list_variables() -> Result<Vec<(String, String)>, StartupError> {
     let to_text = |word: std::ffi::OsString| word.to_string_lossy().into_owned();
     let mut variables: Vec<_> =
         std::env::vars_os().map(|(name, value)| (to_text(name), to_text(value))).collect();
     if let Invocation::Start(args) = parse_invocation()
-        && let Some(last) = read_facts(&args.dir).last_start
+        && let Some(last) = read_facts(&args.dir)?.last_start
     {
         last.restore_variables(&mut variables);
     }
-    variables
+    Ok(variables)
 }
 
 /// Only warns of a failure, because a node with a full disk must start.
 pub(super) fn record_start(setup: &Setup) {
     let path = Path::new(&setup.metadata_dir).join(plan::LAST_START_FILE);
-    if let Err(error) = write_if_changed(&path, &setup.last_start.to_text(&list_variables())) {
+    let text = list_variables().map(|variables| setup.last_start.to_text(&variables));
+    if let Err(error) = text.and_then(|text| write_if_changed(&path, &text)) {
         log::warn!("{error} A start without a command will lack the options of this one");
     }
 }

@@ -11,8 +11,9 @@ use mews_core::daemon::{
 };
 
 use super::{
+    folder::{find_config, find_own_config},
     process::{build_setup, check_join_config},
-    store_dir_tests::{TestHome, open_node, store_a_block},
+    store_dir_tests::{TestHome, make_unreadable, open_node, store_a_block},
 };
 
 fn write_config(home: &TestHome, text: &str) -> String {
@@ -112,4 +113,34 @@ fn first_start_uses_an_empty_disk_that_is_mounted_in_its_folder() {
     fs::remove_file(data.join("notes.txt")).unwrap();
     super::data_dirs::init_disk(data.to_str().unwrap(), true).unwrap();
     store_a_block(&open_node(&home.setup()).unwrap().1);
+}
+
+#[test]
+fn configuration_that_cannot_be_examined_is_not_taken_for_absent() {
+    let home = TestHome::new("unreadable-config");
+    make_unreadable(&home.0);
+    assert!(find_own_config(home.0.to_str().unwrap()).is_some());
+    read_setup(&home, "quickstart").map(drop).expect_err("the node would lack its options");
+}
+
+#[test]
+fn unreadable_record_of_the_last_start_refuses_a_start() {
+    let home = TestHome::new("unreadable-last-start");
+    home.open_ok();
+    make_unreadable(&home.meta(plan::LAST_START_FILE));
+    let error = find_config(home.0.to_str().unwrap()).unwrap_err().to_string();
+    assert!(error.contains(plan::LAST_START_FILE), "{error}");
+}
+
+#[test]
+fn start_names_each_unreadable_file_of_the_metadata() {
+    for name in [plan::DATABASE, plan::JOURNAL, plan::SALVAGE_MARKER, plan::OWNER_FILE] {
+        let home = TestHome::new("unreadable-metadata");
+        store_a_block(&home.open_ok());
+        let path = home.meta(name);
+        make_unreadable(&path);
+        let cause = fs::read(&path).unwrap_err().to_string();
+        let error = home.open().map(drop).expect_err(name);
+        assert!(error.contains(name) && error.contains(&cause), "{name}: {error}");
+    }
 }

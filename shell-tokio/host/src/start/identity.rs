@@ -85,7 +85,8 @@ fn find_user(invocation: &Invocation) -> Option<User> {
 }
 
 fn find_user_of_dir(dir: &str) -> Option<User> {
-    find_folder_user(dir).or_else(|| find_user_of_config(&folder::find_config(dir)?))
+    // The command itself reports a file that it cannot read.
+    find_folder_user(dir).or_else(|| find_user_of_config(&folder::find_config(dir).ok()??))
 }
 
 fn find_user_of_config(config: &str) -> Option<User> {
@@ -115,7 +116,7 @@ fn find_user_of_export(args: &ExportArgs) -> Option<User> {
 /// The command itself reports a file that it cannot read.
 fn read_dirs(config: &str) -> Vec<String> {
     // A pipe cannot be read twice.
-    if !Path::new(config).is_file() {
+    if fs::metadata(config).is_ok_and(|found| !found.is_file()) {
         return Vec::new();
     }
     read_text(config).map(|text| list_dirs(&text)).unwrap_or_default()

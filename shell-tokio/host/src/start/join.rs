@@ -38,7 +38,8 @@ use crate::{
         folder,
         machine::{self, random_bytes},
         store_dir::{
-            StoreDir, add_key_lines, read_or_create_random, startup_error, write_if_changed,
+            StoreDir, add_key_lines, is_present, read_or_create_random, startup_error,
+            write_if_changed,
         },
     },
 };
@@ -85,7 +86,7 @@ pub(super) async fn begin_join<'a, R: Runtime>(
 ) -> Result<Option<PendingJoin<'a>>, StartupError> {
     let meta = Path::new(&setup.metadata_dir);
     let joined = read_text(&meta.join(plan::JOINED_FILE))?;
-    let has_layout = meta.join(plan::LAYOUT_FILE).exists();
+    let has_layout = is_present(&meta.join(plan::LAYOUT_FILE))?;
     let is_open = |join: &JoinProgress| join.token.id() != joined;
     let mut saved = read_progress(meta)?;
     // With `quickstart`, the operator has decided against that join.
@@ -145,7 +146,7 @@ async fn fetch_secrets<R: Runtime>(
 ) -> Result<(), StartupError> {
     let token = progress.token.clone();
     let meta = Path::new(&setup.metadata_dir);
-    if !meta.join(plan::DATABASE).exists() {
+    if !is_present(&meta.join(plan::DATABASE))? {
         folder::record_start(setup);
     }
     // Before the request, which uses the token up.
@@ -155,7 +156,7 @@ async fn fetch_secrets<R: Runtime>(
     let files = StateFiles { meta: meta.to_owned() };
     let mut keyring = files.load_keyring()?;
     let key_file = meta.join(plan::NODE_KEY);
-    let is_key_new = !key_file.exists();
+    let is_key_new = !is_present(&key_file)?;
     let key = NodeKey::from_text(&read_or_create_random(&key_file)?);
     let key = key.ok_or_else(|| StartupError::NodeKey { path: key_file.display().to_string() })?;
     let history = files.load()?.layout.map(|bytes| Lineage::decode(&bytes)).transpose();

@@ -61,7 +61,7 @@ pub(super) fn spawn_watcher(
 
 /// Whether the disk has appeared. Fails if a start might be refused, which would end a node that works.
 pub(super) fn is_ready(setup: &Setup, dir: &DataDir) -> Result<bool, String> {
-    let policy = probe::read_policy(setup);
+    let policy = probe::read_policy(setup).map_err(|error| error.to_string())?;
     let is_in_place = |dir: &DataDir| {
         probe::read_contents(&dir.path) == Ok(DirContents::Marked)
             && config::check_data_dir(dir, policy).is_ok()

@@ -19,23 +19,28 @@ use mews_core::{
             dirs::{DirContents, DirPolicy, DirProblem},
             mounts::{self, Mount},
         },
+        startup::StartupError,
     },
     node::layouts,
 };
 
+use super::store_dir::startup_error;
 use crate::disk::if_found;
 
+pub(super) fn has_database(meta: &Path) -> Result<bool, StartupError> {
+    let path = meta.join(plan::DATABASE);
+    let file = mews_local::examine(&path).map_err(startup_error(&path))?;
+    Ok(file.is_some_and(|file| file.len() > 0))
+}
+
 /// An unreadable key or layout allows nothing here. A later step of the start reports it.
-pub(super) fn read_policy(setup: &Setup) -> DirPolicy {
+pub(super) fn read_policy(setup: &Setup) -> Result<DirPolicy, StartupError> {
     let meta = Path::new(&setup.metadata_dir);
     let key = super::config::read_text(meta.join(plan::NODE_KEY)).ok();
     let node = key.and_then(|text| NodeKey::from_text(&text)).map(|key| key.id());
     let layout = fs::read(meta.join(plan::LAYOUT_FILE)).ok();
     let copies = node.map_or(0, |node| layouts::count_copies_of(node, layout.as_deref()));
-    DirPolicy {
-        has_database: fs::metadata(meta.join(plan::DATABASE)).is_ok_and(|file| file.len() > 0),
-        has_other_copies: copies > 1,
-    }
+    Ok(DirPolicy { has_database: has_database(meta)?, has_other_copies: copies > 1 })
 }
 
 /// Runs `work` for all data directories at once. `None` for one that hangs, if the node may start without it.

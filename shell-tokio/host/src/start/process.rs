@@ -12,7 +12,7 @@ use mews_core::daemon::{
     bounds::ResourceLimits,
     config::ValidConfig,
     export::moment::describe_no_node,
-    folder::{ADDRESSES_UNKNOWN, StartArgs, describe_no_store},
+    folder::{ADDRESSES_UNKNOWN, FolderFacts, StartArgs, describe_no_store},
     identity::parse_encryption_keys,
     join::{JoinOptions, PACKAGE_JOINS_BY_SETUP},
     log::LogConfig,
@@ -110,8 +110,9 @@ fn run_command(
             Setup { adopt_data, join: join.map(|options| *options), quickstart: None, ..setup }
         }
         Invocation::Check { mut config } => {
-            if !has_option("--config") && !Path::new(&config).exists() {
-                config = folder::find_config(*folder::DEFAULT_DIR).unwrap_or(config);
+            if !has_option("--config") && !mews_local::may_exist(&config) {
+                config =
+                    folder::find_config(*folder::DEFAULT_DIR).map_err(failed)?.unwrap_or(config);
             }
             return check_config(name, &config);
         }
@@ -193,10 +194,12 @@ pub(super) fn build_setup(
     args: Quickstart,
     join: Option<JoinOptions>,
 ) -> Result<Setup, Exit> {
+    let failed = |error| Exit::from_startup_error(name, &error);
     let given = StartArgs::from_command(&args);
     let prefers_config = args.prefer_config;
-    let base = folder::read_facts(&given.dir).build_setup(args, join.clone());
-    let Some(path) = folder::find_command_config(&given.dir, join.is_some()) else {
+    let base = folder::read_facts(&given.dir).map_err(failed)?.build_setup(args, join.clone());
+    let Some(path) = folder::find_command_config(&given.dir, join.is_some()).map_err(failed)?
+    else {
         if let Some(path) = folder::find_own_config(&given.dir) {
             log::warn!(
                 "ignoring {path}, which has a metadata_dir; `mewsd serve --config` reads it"
@@ -237,9 +240,10 @@ pub(super) fn check_join_config(name: &str, path: &str) -> Result<(), Exit> {
 fn recall_setup(name: &str, args: &StartArgs) -> Result<Setup, Exit> {
     let usage = |reason: String| Exit::Usage(format!("{name}: {reason}\n"));
     let refuse = |reason: String| Exit::from_startup_error(name, &StartupError::explained(reason));
-    let facts = folder::read_facts(&args.dir);
+    let failed = |error| Exit::from_startup_error(name, &error);
+    let facts = folder::read_facts(&args.dir).map_err(failed)?;
     let base = facts.recall_setup(args, |name| std::env::var(name).ok()).map_err(usage)?;
-    let setup = match folder::find_config(&args.dir) {
+    let setup = match folder::find_config(&args.dir).map_err(failed)? {
         None => add_environment(name, base)?,
         Some(path) => {
             let setup = read_folder_config(name, &path, &base)?;
@@ -261,7 +265,7 @@ fn recall_setup(name: &str, args: &StartArgs) -> Result<Setup, Exit> {
             setup
         }
     };
-    if !folder::has_store(&setup).map_err(|error| Exit::from_startup_error(name, &error))? {
+    if !folder::has_store(&setup).map_err(failed)? {
         return Err(usage(describe_no_store(&args.dir)));
     }
     facts.check_setup(args, &setup).map_err(refuse)?;
@@ -276,9 +280,13 @@ fn find_exported_setup(name: &str, dir: String) -> Result<Setup, Exit> {
     let args = StartArgs { dir, ..StartArgs::default() };
     recall_setup(name, &args).or_else(|exit| {
         // It would not start here: it may be the disk of another machine, or lack its secrets.
-        let usual = folder::read_facts(&args.dir).recall_setup(&args, |_| None).ok();
+        let facts = folder::read_facts(&args.dir).unwrap_or_else(|error| {
+            log::warn!("{error} The export looks for snapshots only in the usual places");
+            FolderFacts::default()
+        });
+        let usual = facts.recall_setup(&args, |_| None).ok();
         let has_store = usual.as_ref().and_then(|setup| folder::has_store(setup).ok());
-        if has_store == Some(false) && folder::find_config(&args.dir).is_none() {
+        if has_store == Some(false) && folder::find_config(&args.dir) == Ok(None) {
             return Err(Exit::Usage(format!("{name}: {}\n", describe_no_node(&args.dir))));
         }
         usual.filter(|_| has_store == Some(true)).ok_or(exit)
@@ -325,7 +333,7 @@ fn read_config_for_start(name: &str, path: &str) -> Result<ValidConfig, Exit> {
 /// Refuses [`ValidConfig::mistakes`] for a new store, and logs them for an existing one.
 fn check_mistakes(config: &ValidConfig) -> Result<(), Exit> {
     if let Some(mistakes) = &config.mistakes {
-        if !Path::new(&config.setup.metadata_dir).join(plan::DATABASE).exists() {
+        if !mews_local::may_exist(Path::new(&config.setup.metadata_dir).join(plan::DATABASE)) {
             return Err(Exit::Failed(format!("{mistakes}\n")));
         }
         mistakes.to_string().lines().for_each(|line| log::warn!("{line}"));
@@ -355,18 +363,19 @@ pub(super) fn print_text(text: &str) {
 }
 
 fn read_target(name: &str, store: RestoreTarget) -> Result<Setup, Exit> {
+    let failed = |error| Exit::from_startup_error(name, &error);
     Ok(match store {
         RestoreTarget::Quickstart(quickstart) => {
             let path = folder::find_own_config(&quickstart.dir);
             // Not for any other directory: that may be a copy, whose last start names the file of the original.
             if path.is_none()
                 && mews_local::is_system_dir(&quickstart.dir)
-                && let Some(config) = folder::find_config(&quickstart.dir)
+                && let Some(config) = folder::find_config(&quickstart.dir).map_err(failed)?
             {
                 let database = Path::new(&quickstart.dir).join(plan::META_DIR).join(plan::DATABASE);
                 match read_config(name, &config) {
                     // The file may name secrets that only the running service has.
-                    Err(_) if database.exists() => {
+                    Err(_) if store_dir::is_present(&database).map_err(failed)? => {
                         log::warn!("ignoring {config}; see `mewsd check` for its errors");
                     }
                     read => return Ok(read?.setup),

@@ -22,11 +22,17 @@ pub(super) async fn reload_on_hangup<R: Runtime>(
     loop {
         hangup.notified().await;
         certificate.iter().for_each(|certificate| certificate.reload.notify_one());
-        let Some(path) = config::find_own_path() else {
-            log::info!("SIGHUP: this node has no configuration file; other options need a restart");
-            continue;
+        let reloaded = match config::find_own_path() {
+            Ok(Some(path)) => reload_file(&host, &started, &path).await,
+            Ok(None) => {
+                log::info!(
+                    "SIGHUP: this node has no configuration file; other options need a restart"
+                );
+                continue;
+            }
+            Err(error) => Err(error.to_string()),
         };
-        if let Err(reason) = reload_file(&host, &started, &path).await {
+        if let Err(reason) = reloaded {
             log::error!("cannot reload, so the previous configuration stays: {reason}");
         }
     }

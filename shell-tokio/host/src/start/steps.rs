@@ -31,7 +31,8 @@ use crate::{
     start::{
         data_dirs, join,
         machine::random_bytes,
-        store_dir::{StoreDir, open_private_file, startup_error, working_dir_disk},
+        probe,
+        store_dir::{StoreDir, is_present, open_private_file, startup_error, working_dir_disk},
     },
     system,
 };
@@ -93,7 +94,7 @@ impl<'a> Starter<'a> {
             Some(data) if self.setup.quickstart.is_some() => {
                 // A directory that is missing or left out has no size.
                 let is_usable = !self.dir.restrict_setup(self.setup).data_dirs.is_empty()
-                    && fs::metadata(&data.path).is_ok();
+                    && mews_local::may_exist(&data.path);
                 let path = if is_usable { &data.path } else { &self.setup.metadata_dir };
                 let space = working_dir_disk().space(path);
                 Purpose::Quickstart { capacity: space.map_err(StartupError::explained)?.total }
@@ -146,8 +147,7 @@ impl<'a> Starter<'a> {
 
     fn gather_facts(&self, purpose: Purpose, now: Timestamp) -> Result<Facts, StartupError> {
         let setup = self.setup;
-        let database = self.path(plan::DATABASE);
-        let has_database = fs::metadata(&database).is_ok_and(|file| file.len() > 0);
+        let has_database = probe::has_database(&self.dir.meta)?;
         let SavedState { layout, peers, .. } = self.state_files().load()?;
         let dirs = self.dir.data.lock().facts.clone();
         let is_successor = |former| start::is_successor(self.key.id(), former, &dirs);
@@ -161,10 +161,11 @@ impl<'a> Starter<'a> {
             fresh_database: DatabaseId(random_bytes()?),
             fresh_cluster: ClusterId(random_bytes()?),
             meta_dir: setup.metadata_dir.clone(),
-            meta_owner: data_dirs::read_owner(&setup.metadata_dir),
+            meta_owner: data_dirs::read_owner(&setup.metadata_dir)
+                .map_err(startup_error(&self.dir.meta))?,
             has_database,
-            has_journal: self.path(plan::JOURNAL).exists(),
-            is_salvage_due: self.path(plan::SALVAGE_MARKER).exists(),
+            has_journal: is_present(&self.path(plan::JOURNAL))?,
+            is_salvage_due: is_present(&self.path(plan::SALVAGE_MARKER))?,
             layout,
             peers,
             data_dirs: dirs,
@@ -321,7 +322,7 @@ fn explain_open_error(dir: &StoreDir, error: OpenError) -> StartupError {
     match error {
         OpenError::Damaged(reason) => StartupError::DamagedDatabase { reason },
         // A node has run in this directory, so the file is not that of another program.
-        OpenError::Foreign(reason) if dir.meta.join(plan::OWNER_FILE).exists() => {
+        OpenError::Foreign(reason) if is_present(&dir.meta.join(plan::OWNER_FILE)) == Ok(true) => {
             StartupError::DamagedDatabase { reason }
         }
         // The texts of these errors say what to do. A restore would not help.

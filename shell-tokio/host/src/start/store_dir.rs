@@ -98,6 +98,11 @@ pub(crate) fn startup_error(path: &Path) -> impl Fn(std::io::Error) -> StartupEr
     move |error| StartupError::from_file_error(&path, &error)
 }
 
+/// Whether a path exists. Any other error than its absence refuses the start.
+pub(crate) fn is_present(path: &Path) -> Result<bool, StartupError> {
+    Ok(mews_local::examine(path).map_err(startup_error(path))?.is_some())
+}
+
 pub(super) fn write_if_changed(path: &Path, text: &str) -> Result<(), StartupError> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());
@@ -119,7 +124,7 @@ impl StoreDir {
             StartupError::explained(diagnose(&setup.metadata_dir, &error).explain(name))
         })?;
         let ballast = Arc::new(Ballast::new(&meta));
-        if meta.join(plan::BALLAST_DIR).exists() {
+        if mews_local::may_exist(meta.join(plan::BALLAST_DIR)) {
             ballast.adjust();
         }
         let lock = try_lock_file(&setup.metadata_dir, plan::LOCK_FILE)
@@ -309,7 +314,7 @@ impl StoreDir {
         let path = self.meta.join(plan::ENCRYPTION_KEY);
         let may_create =
             self.home.is_some() && !has_joined && keys.is_empty() && list_missing(keys).is_empty();
-        if may_create || path.try_exists().map_err(startup_error(&path))? {
+        if may_create || is_present(&path)? {
             let text = read_or_create_random(&path)?;
             let mut found = identity::parse_encryption_keys(&text).ok_or_else(|| {
                 let reason =
@@ -339,7 +344,8 @@ pub(super) fn add_key_lines(meta: &Path, keys: &str) -> Result<(), StartupError>
 
 /// Refuses a home directory with foreign contents.
 fn check_home_dir(home: &Path) -> Result<(), StartupError> {
-    if home.join(plan::DATA_DIR).join(plan::OWNER_FILE).exists()
+    // A later step reports an unreadable data directory, or starts without it.
+    if mews_local::may_exist(home.join(plan::DATA_DIR).join(plan::OWNER_FILE))
         || folder::is_partial_config(&home.join(plan::CONFIG_FILE))
     {
         // A Mews directory, even if its metadata is missing.
@@ -349,7 +355,8 @@ fn check_home_dir(home: &Path) -> Result<(), StartupError> {
     // The mount point of a new disk, which `init-disk` may have marked.
     let data = home.join(plan::DATA_DIR);
     let is_blank = |name: &String| name == MARKER_FILE || plan::is_system_entry(name);
-    if data.is_dir() && list_names(&data)?.iter().all(is_blank) {
+    let found = mews_local::examine(&data).map_err(startup_error(&data))?;
+    if found.is_some_and(|found| found.is_dir()) && list_names(&data)?.iter().all(is_blank) {
         names.retain(|name| name != plan::DATA_DIR);
     }
     plan::inspect_dir(&home.display().to_string(), &names).map(drop)

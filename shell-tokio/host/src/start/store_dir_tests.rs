@@ -72,6 +72,12 @@ pub(super) fn open_node(setup: &Setup) -> Result<(StoreDir, OpenedNode), String>
     Ok((store_dir, opened))
 }
 
+/// Replaces a file by a link to itself. Each access then fails, even for root, and not with "not found".
+pub(super) fn make_unreadable(path: &std::path::Path) {
+    crate::disk::if_found(fs::remove_file(path)).unwrap();
+    std::os::unix::fs::symlink(path, path).unwrap();
+}
+
 /// Whether the node knows that its database lacks rows.
 fn is_recovering(opened: &OpenedNode) -> bool {
     opened.node.status(opened.clock.now()).nodes.iter().any(|node| node.recovering)

@@ -85,7 +85,7 @@ impl FileCertificate {
             Certificate::SelfSigned => {
                 let meta = Path::new(&setup.metadata_dir);
                 let files = [plan::TLS_CERTIFICATE, plan::TLS_KEY].map(|file| meta.join(file));
-                if !files[0].exists() {
+                if !mews_local::may_exist(&files[0]) {
                     create_self_signed(setup, &files)
                         .map_err(|error| file_error(&files[0], error))?;
                 }
@@ -296,7 +296,10 @@ fn create_self_signed(setup: &Setup, [certificate, key]: &[PathBuf; 2]) -> Resul
     params.not_after = date_time_ymd(2125, 1, 1);
     let pair = match crate::start::config::read_text(key) {
         Ok(text) => KeyPair::from_pem(&text),
-        Err(_) => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
+        Err(error) if mews_local::is_absence(&error) => {
+            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+        }
+        Err(error) => return Err(format!("cannot read {}: {error}", key.display())),
     };
     let pair = pair.map_err(|error| text(&error))?;
     let signed = params.self_signed(&pair).map_err(|error| text(&error))?;
