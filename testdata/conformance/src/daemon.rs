@@ -184,11 +184,14 @@ impl Daemon {
         self.child.id()
     }
 
+    /// Starts a killed daemon with the same directory, and does not wait until it serves. Its output is piped.
+    pub fn spawn_again(&self) -> Child {
+        build_command(&self.binary, &self.args).spawn().expect("the daemon's binary runs")
+    }
+
     /// Starts a killed daemon with the same directory, and kills it again after this time, ready or not.
     pub fn kill_during_start(&self, after: Duration) {
-        let mut command = build_command(&self.binary, &self.args);
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        let mut child = command.spawn().expect("the daemon's binary runs");
+        let mut child = self.spawn_again();
         thread::sleep(after);
         child.kill().expect("the child is ours");
         child.wait().expect("the child can be waited for");

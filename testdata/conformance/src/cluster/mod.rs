@@ -116,7 +116,7 @@ fn write_secret(path: &Path, text: &str) {
 }
 
 /// Three nodes with both daemons, each in its own zone.
-fn mixed_nodes() -> [(PathBuf, &'static str); 3] {
+pub fn mixed_nodes() -> [(PathBuf, &'static str); 3] {
     [(programs::mewsd(), "a"), (programs::mewsd_smol(), "b"), (programs::mewsd(), "c")]
 }
 
@@ -246,6 +246,17 @@ impl Cluster {
             let healed = fetched && due.is_some_and(|secs| secs > 60);
             healed.then_some(()).ok_or(workers)
         });
+    }
+
+    /// Waits until each of the first three nodes reports all copies.
+    pub fn wait_until_healthy(&self) {
+        for node in 0..3 {
+            self.wait_until(|| {
+                let health = self.call_admin(node, "GetClusterHealth");
+                let is_whole = health["partitionsAllOk"] == health["partitions"];
+                is_whole.then_some(()).ok_or_else(|| health.to_string())
+            });
+        }
     }
 
     fn wait_until(&self, ready: impl Fn() -> Result<(), String>) {

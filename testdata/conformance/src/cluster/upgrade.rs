@@ -47,17 +47,6 @@ impl Cluster {
         self.start_again(node);
     }
 
-    /// Waits as the documentation says before the next node is stopped.
-    fn wait_until_healthy(&self) {
-        for node in 0..3 {
-            self.wait_until(|| {
-                let health = self.call_admin(node, "GetClusterHealth");
-                let is_whole = health["partitionsAllOk"] == health["partitions"];
-                is_whole.then_some(()).ok_or_else(|| health.to_string())
-            });
-        }
-    }
-
     fn run_commands(&self, mews: &Path, node: usize) {
         let admin = format!("http://{}", self.nodes[node].admin());
         for line in COMMANDS {

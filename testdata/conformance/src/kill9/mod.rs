@@ -2,6 +2,10 @@
 //! unchanged. Unanswered writes may have taken effect or not, but never partially.
 
 mod model;
+#[cfg(target_os = "linux")]
+mod power_cuts;
+#[cfg(target_os = "linux")]
+mod volatile_disk;
 mod writer;
 
 use std::{
@@ -51,17 +55,25 @@ fn smol_loses_no_acknowledged_write_in_twenty_five_kills() {
     kill_under_load(&programs::mewsd_smol(), 25);
 }
 
+fn read_seed() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is past 1970");
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// The keys of each writer.
+fn create_writers(count: usize) -> Vec<Vec<KeyModel>> {
+    let create_keys = |writer| {
+        (0..KEYS_PER_WRITER).map(|key| KeyModel::new(format!("w{writer:02}/k{key}"))).collect()
+    };
+    (0..count).map(create_keys).collect()
+}
+
 /// Kills `binary` this many times; panics if an acknowledged write is lost.
 fn kill_under_load(binary: &Path, rounds: usize) {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is past 1970");
-    let seed = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
+    let seed = read_seed();
     let mut random = XorShift::new(seed);
     let mut daemon = Daemon::start(binary);
-    let mut writers: Vec<Vec<KeyModel>> = (0..WRITERS)
-        .map(|writer| {
-            (0..KEYS_PER_WRITER).map(|key| KeyModel::new(format!("w{writer:02}/k{key}"))).collect()
-        })
-        .collect();
+    let mut writers = create_writers(WRITERS);
     let counts = WriteCounts::default();
     // A slow machine needs more rounds for enough writes. With too few, the test would prove nothing.
     let mut round = 0;
