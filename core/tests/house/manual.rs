@@ -7,10 +7,13 @@ use std::{
 
 use crate::{list_sources, read_code};
 
-/// The pages and sections that messages and `mewsd config-reference` of 0.2.0 to 0.5.0 name, and the changelog of 0.5.0.
-const LINKS_OF_EARLIER_RELEASES: [&str; 15] = [
+/// The pages and sections that messages and `mewsd config-reference` of 0.2.0 to 0.6.0 name, and the changelogs of 0.5.0 and 0.6.0.
+const LINKS_OF_EARLIER_RELEASES: [&str; 25] = [
     "architecture/backups.md#access",
+    "docs/advanced.md#erase-something-for-good",
     "docs/alerts.md#mail",
+    "docs/alerts.md#what-safe-means",
+    "docs/backup-rules.md#access",
     "docs/backup.md#when-nothing-expires",
     "docs/cluster.md#a-node-that-was-cut-off",
     "docs/cluster.md#change-the-number-of-copies",
@@ -18,12 +21,19 @@ const LINKS_OF_EARLIER_RELEASES: [&str; 15] = [
     "docs/cluster.md#options-of-the-store",
     "docs/cluster.md#remove-a-node",
     "docs/cluster.md#replace-a-node",
+    "docs/compatibility.md#copies-and-long-requests",
+    "docs/consistency.md#a-crash-and-a-damaged-journal",
     "docs/disasters.md#a-bucket-was-deleted-by-mistake",
     "docs/disasters.md#a-damaged-database",
     "docs/disasters.md#all-metadata-is-lost",
     "docs/disasters.md#lost-objects",
+    "docs/disk-care.md#size-and-writes-of-the-metadata",
+    "docs/install.md#a-cluster-of-containers",
     "docs/ports.md#one-public-port",
+    "docs/ports.md#reverse-proxies",
+    "docs/ports.md#when-a-clients-node-is-down",
     "docs/upgrades.md",
+    "docs/upgrades.md#go-back",
 ];
 
 fn list_pages(folder: &str) -> Vec<PathBuf> {

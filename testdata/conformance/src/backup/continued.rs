@@ -28,15 +28,24 @@ fn backup_of_0_4_0_is_restored_searched_and_continued() {
 
 #[test]
 fn backup_of_0_5_0_is_restored_searched_and_continued_with_its_open_question() {
+    check_sample_with_open_question("0.5.0");
+}
+
+#[test]
+fn backup_of_0_6_0_is_restored_searched_and_continued_with_its_open_question() {
+    check_sample_with_open_question("0.6.0");
+}
+
+fn check_sample_with_open_question(release: &str) {
     let site = Site::start();
-    let backup = copy_sample(&site, "0.5.0");
+    let backup = copy_sample(&site, release);
     site.expect(&["backup", "verify", &backup], 0, "Read 8 files");
     site.run_ok(&[
         "restore", &backup, "--bucket", "photos", "--bucket", "plain", "--keys", "--yes",
     ]);
     check_and_continue_sample(&site, backup.clone());
 
-    // Release 0.5.0 has asked about this bucket in its second run.
+    // The release has asked about this bucket in its second run.
     assert_eq!(site.json(&["backup", &backup])["deletions"][0]["bucket"], "emptied");
     site.expect(
         &["restore", &backup, "--bucket", "emptied", "--at", "1", "--diff"],

@@ -57,8 +57,8 @@ impl Cluster {
         }
     }
 
-    /// Until all nodes are upgraded, `mews undo` fails with this text, and names the export.
-    fn expect_refused_undo(&self, node: usize, reason: &str) {
+    /// Below the level of the undo, `mews undo` fails, and names the export.
+    fn expect_refused_undo(&self, node: usize) {
         let admin = format!("http://{}", self.nodes[node].admin());
         let mut command = Command::new(programs::mews());
         command.args(["--admin", &admin, "--token", ADMIN_TOKEN]);
@@ -66,7 +66,7 @@ impl Cluster {
         let output = output.expect("mews runs");
         let text = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{text}");
-        assert!(text.contains(reason) && text.contains("mewsd export DIR --at"), "{text}");
+        assert!(text.contains("(501)") && text.contains("mewsd export DIR --at"), "{text}");
     }
 
     fn read_level(&self, node: usize) -> Value {
@@ -142,8 +142,6 @@ fn a_rolling_upgrade_fails_no_request() {
     cluster.run_commands(&programs::mews(), 1);
     cluster.run_commands(&built.join("mews"), 0);
     assert_eq!(cluster.read_level(0)["current"], old_level.0);
-    cluster.expect_refused_undo(0, "(501)");
-    cluster.expect_refused_undo(1, "upgrade it");
     let status = cluster.run_cli(0, &["status", "--verbose"]);
     let waits =
         format!("({:.16}) runs {}; upgrade it first", cluster.id(1), PREVIOUS_RELEASE.version());
@@ -210,6 +208,9 @@ fn a_rolling_upgrade_from_a_lower_level_fails_no_request() {
                 cluster.store_features(node, &format!("at-{node}"), level);
             }
             cluster.wait_for_level(level);
+            if level < Level(6) {
+                cluster.expect_refused_undo(0);
+            }
             gateway.set_binary(&programs::mewsd());
             cluster.nodes.push(gateway);
             cluster.start_again(3);

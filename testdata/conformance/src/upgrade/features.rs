@@ -26,6 +26,8 @@ pub struct Feature {
 }
 
 const FEATURES: [Feature; 16] = [
+    // First, because its snapshot empties the journal. A stored sample should have the other writes in its journal.
+    Feature { name: "undo", level: Level(6), store: store_undone, verify: verify_undone },
     Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
     Feature { name: "uploads", level: Level(1), store: store_uploads, verify: verify_uploads },
     Feature { name: "website", level: Level(1), store: store_website, verify: verify_website },
@@ -56,7 +58,6 @@ const FEATURES: [Feature; 16] = [
     Feature { name: "key-quota", level: Level(4), store: store_quota, verify: verify_quota },
     Feature { name: "backups", level: Level(4), store: store_report, verify: verify_report },
     Feature { name: "absence", level: Level(6), store: store_absence, verify: verify_absence },
-    Feature { name: "undo", level: Level(6), store: store_undone, verify: verify_undone },
 ];
 
 /// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for the Admin API.

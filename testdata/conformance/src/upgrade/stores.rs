@@ -14,8 +14,8 @@ use mews_core::{daemon::plan, level::Level, release::VERSION, store::redb::Forma
 use tempfile::TempDir;
 
 use super::{
-    FIRST_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE, Release, SECOND_RELEASE, THIRD_RELEASE,
-    features, find_repository,
+    FIFTH_RELEASE, FIRST_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE, Release, SECOND_RELEASE,
+    THIRD_RELEASE, features, find_repository,
 };
 use crate::{
     admin,
@@ -31,6 +31,7 @@ test_both_daemons! {
     store_of_the_second_release_upgrades_without_data_loss,
     store_of_the_third_release_upgrades_without_data_loss,
     store_of_the_fourth_release_upgrades_without_data_loss,
+    store_of_the_fifth_release_upgrades_without_data_loss,
     store_of_the_previous_release_upgrades_without_data_loss,
     migration_does_not_start_if_its_snapshot_fails,
 }
@@ -165,6 +166,10 @@ fn store_of_the_third_release_upgrades_without_data_loss(binary: &Path) {
 
 fn store_of_the_fourth_release_upgrades_without_data_loss(binary: &Path) {
     check_store_upgrade(binary, FOURTH_RELEASE);
+}
+
+fn store_of_the_fifth_release_upgrades_without_data_loss(binary: &Path) {
+    check_store_upgrade(binary, FIFTH_RELEASE);
 }
 
 fn store_of_the_previous_release_upgrades_without_data_loss(binary: &Path) {
