@@ -194,7 +194,6 @@ impl View {
         [self.node].into_iter().chain(others.map(|(node, _)| *node))
     }
 
-    /// The rates of the slow line to a peer. The own node has none.
     /// Whether the absence of a row on this node proves that it never existed. The reader knows that all storage nodes
     /// of layout `version` have vouched for its data.
     ///
@@ -377,7 +376,7 @@ impl Ring {
         self.forced_version
     }
 
-    /// The ring of a cluster that continues without permanently lost nodes. `is_block_lost` tells whether a node no longer
+    /// The ring of a cluster that continues without permanently lost nodes. `is_lost` tells whether a node no longer
     /// counts in a version; `members` are the nodes that still have a role.
     #[must_use]
     pub fn without_lost(
