@@ -10,7 +10,7 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_store::{
-    Table,
+    Stored, Table,
     table::{
         self,
         access::{AccessKeyRow, Lww},
@@ -52,7 +52,7 @@ pub async fn report_expiries(cx: &Cx) {
 }
 
 /// The name and the expiry of a live credential. The status reports damaged rows by themselves.
-fn decode_credential(table: Table, value: &[u8]) -> Option<(String, Lww<Option<Timestamp>>)> {
+fn decode_credential(table: Table, value: &Stored) -> Option<(String, Lww<Option<Timestamp>>)> {
     if table == Table::AccessKey {
         let row = table::decode::<AccessKeyRow>(table, value).ok().filter(|row| !row.deleted)?;
         return Some((row.name.value, row.expiration));

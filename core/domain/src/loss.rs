@@ -3,7 +3,7 @@
 use mews_base::{date, time::Timestamp};
 use mews_cluster::view::View;
 use mews_store::{
-    SYNCED_LAYOUT_KEY, Table,
+    SYNCED_LAYOUT_KEY, Stored, Table,
     table::{self, names::MetaKey},
 };
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ pub struct Witness {
 mews_store::impl_decode!(Witness);
 
 impl Witness {
-    pub fn decode(value: Option<&Vec<u8>>) -> Option<Self> {
+    pub fn decode(value: Option<&Stored>) -> Option<Self> {
         value.and_then(|value| table::decode(Table::Meta, value).ok())
     }
 

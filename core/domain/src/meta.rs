@@ -6,7 +6,7 @@ use std::{borrow::Cow, marker::PhantomData};
 use mews_base::id::NodeId;
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, StoreError, Table,
+    Batch, Encoded, Guard, Op, Outcome, Read, StoreError, Stored, Table,
     block::presence::CheckRow,
     digest::FullRow,
     kept::{KeepSwitch, KeptObject},
@@ -31,6 +31,7 @@ pub const LOSS: MetaRow<Loss> = MetaRow::new(MetaKey::Loss);
 pub const NEW_DAMAGE: MetaRow<u64> = MetaRow::new(MetaKey::NewDamage);
 pub const ORIGIN: MetaRow<OriginRow> = MetaRow::new(MetaKey::Origin);
 pub const OWN_SNAPSHOTS: MetaRow<Vec<OwnSnapshot>> = MetaRow::new(MetaKey::OwnSnapshots);
+pub const RECOUNT_DUE: MetaRow<()> = MetaRow::new(MetaKey::RecountDue);
 pub const SALVAGED: MetaRow<SalvageRow> = MetaRow::new(MetaKey::Salvaged);
 pub const WITHHELD: MetaRow<bool> = MetaRow::new(MetaKey::Withheld);
 pub const SNAPSHOT_EPOCH: MetaRow<u64> = MetaRow::new(MetaKey::SnapshotEpoch);
@@ -61,7 +62,7 @@ impl<T> MetaRow<T> {
     }
 
     /// The stored bytes on this node.
-    pub async fn read_encoded(&self, cx: &Cx) -> Result<Option<Vec<u8>>, PeerError> {
+    pub async fn read_encoded(&self, cx: &Cx) -> Result<Option<Stored>, PeerError> {
         read_value(cx, self.key.to_vec()).await
     }
 
@@ -75,7 +76,7 @@ impl<T> MetaRow<T> {
     }
 
     /// Holds while the row has these bytes, or stays absent.
-    pub fn guard_encoded(&self, value: Option<Vec<u8>>) -> Guard {
+    pub fn guard_encoded(&self, value: Option<Stored>) -> Guard {
         let table = Table::Meta;
         let key = self.key.to_vec();
         match value {
@@ -86,7 +87,7 @@ impl<T> MetaRow<T> {
 }
 
 impl<T: Decode> MetaRow<T> {
-    pub fn decode(&self, value: &[u8]) -> Result<T, StoreError> {
+    pub fn decode(&self, value: impl Encoded) -> Result<T, StoreError> {
         table::decode(Table::Meta, value)
     }
 
@@ -101,9 +102,15 @@ impl<T: Decode> MetaRow<T> {
         Ok(table::decode_optional(Table::Meta, answer.into_values().pop().flatten())?)
     }
 
-    /// The row of this node, if it exists. A damaged one is `Some(None)`.
-    pub async fn read(&self, cx: &Cx) -> Result<Option<Option<T>>, PeerError> {
-        Ok(self.read_encoded(cx).await?.map(|value| self.decode(&value).ok()))
+    /// The row of this node, if it exists. One that does not decode counts as damaged.
+    pub async fn read(&self, cx: &Cx) -> Result<Option<Stored<T>>, PeerError> {
+        let value = self.read_encoded(cx).await?;
+        Ok(value.map(|value| self.decode(value).map_or(Stored::Damaged, Stored::Sound)))
+    }
+
+    /// The row of this node, unless it is missing or damaged.
+    pub async fn read_sound(&self, cx: &Cx) -> Result<Option<T>, PeerError> {
+        Ok(self.read(cx).await?.and_then(Stored::sound))
     }
 }
 
@@ -120,7 +127,7 @@ impl<T: Serialize> MetaRow<T> {
 
     /// Holds while the row has this value.
     pub fn guard(&self, value: &T) -> Guard {
-        self.guard_encoded(Some(table::encode(value)))
+        self.guard_encoded(Some(Stored::Sound(table::encode(value))))
     }
 }
 
@@ -147,12 +154,12 @@ impl<T> MetaRows<T> {
 }
 
 impl<T: Decode> MetaRows<T> {
-    pub fn decode(&self, value: &[u8]) -> Result<T, StoreError> {
+    pub fn decode(&self, value: impl Encoded) -> Result<T, StoreError> {
         table::decode(Table::Meta, value)
     }
 }
 
-async fn read_value(cx: &Cx, key: Vec<u8>) -> Result<Option<Vec<u8>>, PeerError> {
+async fn read_value(cx: &Cx, key: Vec<u8>) -> Result<Option<Stored>, PeerError> {
     Ok(quorum::get_local(cx, vec![(Table::Meta, key)]).await?.pop().flatten())
 }
 

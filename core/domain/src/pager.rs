@@ -6,7 +6,7 @@ use mews_base::{
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
-    Read, Rows, Table,
+    Read, Rows, Stored, Table,
     table::key::{self, RowRange},
 };
 
@@ -64,7 +64,7 @@ pub struct Pager<'a> {
     /// When the read of the latest page began.
     pub began: Instant,
     /// The rest of the page that [`Self::next_row`] has read.
-    unread: std::vec::IntoIter<(Vec<u8>, Vec<u8>)>,
+    unread: std::vec::IntoIter<(Vec<u8>, Stored)>,
 }
 
 impl<'a> Pager<'a> {
@@ -125,7 +125,7 @@ impl<'a> Pager<'a> {
     }
 
     /// The next row, for callers that do nothing between pages. Do not mix it with [`Self::next_page`].
-    pub async fn next_row(&mut self) -> Result<Option<(Vec<u8>, Vec<u8>)>, PeerError> {
+    pub async fn next_row(&mut self) -> Result<Option<(Vec<u8>, Stored)>, PeerError> {
         while self.unread.len() == 0 {
             let Some(rows) = self.next_page().await? else { break };
             self.unread = rows.into_iter();

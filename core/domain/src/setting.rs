@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use mews_base::{id::BucketId, time::Timestamp};
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
-    StoreError, Table,
+    StoreError, Stored, Table,
     table::{self, access::SettingRow, key, names::SettingPrefix},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -80,7 +80,7 @@ impl<T: Serialize + DeserializeOwned> ClusterSetting<T> {
     }
 
     /// The document in an encoded row, for callers without a [`Cx`].
-    pub fn decode(&self, value: Option<&[u8]>) -> Result<Option<T>, PeerError> {
+    pub fn decode(&self, value: Option<&Stored>) -> Result<Option<T>, PeerError> {
         self.parse(&table::decode_optional(Table::Setting, value)?.unwrap_or_default())
     }
 

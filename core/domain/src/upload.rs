@@ -9,7 +9,7 @@ use mews_base::{
 };
 use mews_cluster::{effect::PeerError, flow, quorum, task::Cx, view::View};
 use mews_store::{
-    Batch, Guard, ListEntry, ListQuery, ListStart, Op, Outcome, Read, Table,
+    Batch, Guard, ListEntry, ListQuery, ListStart, Op, Outcome, Read, Stored, Table,
     table::{
         self,
         access::BucketRow,
@@ -77,7 +77,7 @@ impl Upload {
         cx: &Cx,
         first: u16,
         limit: usize,
-    ) -> Result<Vec<(u16, PartRow, Vec<u8>)>, PeerError> {
+    ) -> Result<Vec<(u16, PartRow, Stored)>, PeerError> {
         let from = self.part_ref(first).key;
         let until = Some(self.part_ref(u16::MAX).key);
         let read = Read::Scan { table: Table::Part, from, until, limit };

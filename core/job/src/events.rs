@@ -25,9 +25,8 @@ use mews_domain::{
     pager::Pager,
 };
 use mews_store::{
-    Op, Read, Rows, Table,
+    Op, Read, Rows, Stored, Table,
     events::{QueueRow, queue_key},
-    is_damaged,
     table::{
         self,
         event::{DeliveredRow, EventRow},
@@ -96,7 +95,7 @@ pub async fn read_state(cx: &Cx, webhook: &str) -> Result<(QueueRow, StateRow), 
     let keys =
         [queue_key(webhook), state_row(webhook).key().to_vec()].map(|key| (Table::Meta, key));
     let mut rows = quorum::get_local(cx, keys.to_vec()).await?.into_iter();
-    let mut next = || rows.next().flatten().filter(|value| !is_damaged(Table::Meta, value));
+    let mut next = || rows.next().flatten().and_then(Stored::sound);
     let queue = table::decode_optional(Table::Meta, next())?.unwrap_or_default();
     Ok((queue, table::decode_optional(Table::Meta, next())?.unwrap_or_default()))
 }
@@ -139,7 +138,7 @@ async fn list_queued_webhooks(cx: &Cx) -> Result<Vec<String>, PeerError> {
 /// ones is the last.
 async fn prune_delivered(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.now().wall;
-    let is_old = |value: &[u8]| match table::decode::<DeliveredRow>(Table::Delivered, value) {
+    let is_old = |value: &Stored| match table::decode::<DeliveredRow>(Table::Delivered, value) {
         Ok(row) => row.at.after(DELIVERY_RETENTION) < now || now.after(DELIVERY_RETENTION) < row.at,
         Err(_) => true,
     };
@@ -275,7 +274,7 @@ impl WebhookQueue<'_> {
                 expired += 1;
                 ops.push(remove_op(Table::Event, row_key));
             } else if !cx.view().ring.holds(cx.view().node, position) {
-                let event = merge_op(Table::Event, row_key.clone(), value);
+                let event = merge_op(Table::Event, row_key.clone(), value.require(Table::Event)?);
                 match commit_quorum(cx, position, vec![event]).await {
                     Ok(()) => ops.push(remove_op(Table::Event, row_key)),
                     Err(error) => log::debug!("an event waits for its new holders: {error}"),

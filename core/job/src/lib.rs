@@ -45,7 +45,10 @@ use mews_cluster::{
     view::View,
 };
 use mews_domain::pager::PAGE_ROWS;
-use mews_store::table::names::{MetaKey, MetaPrefix};
+use mews_store::{
+    Stored,
+    table::names::{MetaKey, MetaPrefix},
+};
 use pacing::{
     TimeSlice, order_for_turn, page_limit, rest_after_page, run_concurrently, yield_to_requests,
 };
@@ -144,7 +147,7 @@ const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the 
 
 /// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
 /// fails: the job then reports that itself.
-async fn read_progress(cx: &Cx, job: Job) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+async fn read_progress(cx: &Cx, job: Job) -> Option<Vec<(Vec<u8>, Stored)>> {
     let prefixes =
         [(Job::Lifecycle, MetaKey::Lifecycle.bytes()), (Job::Repair, MetaPrefix::Repair.bytes())];
     let (_, prefix) = prefixes.into_iter().find(|(each, _)| *each == job)?;

@@ -7,7 +7,7 @@ use mews_domain::{
     pager::{Pager, RowPage},
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, StoreError, Table, is_damaged,
+    Batch, Guard, Op, Outcome, Read, StoreError, Stored, Table,
     table::{self, block::BlockCountRow, key},
 };
 
@@ -21,7 +21,7 @@ pub(crate) async fn get_value(
     cx: &Cx,
     table: Table,
     row_key: &[u8],
-) -> Result<Option<Vec<u8>>, PeerError> {
+) -> Result<Option<Stored>, PeerError> {
     Ok(quorum::get_local(cx, vec![(table, row_key.to_vec())]).await?.pop().flatten())
 }
 
@@ -73,8 +73,7 @@ pub(crate) async fn commit_quorum(
 pub(crate) async fn is_referenced(cx: &Cx, block: Hash) -> Result<bool, PeerError> {
     let value = get_value(cx, Table::BlockCount, &key::block_count(block)).await?;
     let Some(value) = value else { return Ok(false) };
-    Ok(is_damaged(Table::BlockCount, &value)
-        || table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0)
+    Ok(value.is_damaged() || table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0)
 }
 
 /// Reads a row with its payload, so that damage to either is noticed.

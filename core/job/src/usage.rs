@@ -9,7 +9,7 @@ use mews_base::{
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Table,
+    Stored, Table,
     table::{
         self, CounterRow,
         access::BucketRow,
@@ -202,7 +202,7 @@ impl Measurement<'_> {
 }
 
 /// The bytes that a row of a block list, a part or a page of a manifest stands for.
-fn decode_size(table: Table, value: &[u8]) -> Result<u64, PeerError> {
+fn decode_size(table: Table, value: &Stored) -> Result<u64, PeerError> {
     Ok(if table == Table::BlockList {
         table::decode::<BlockListRow>(table, value)?.len.into()
     } else if table == Table::Part {

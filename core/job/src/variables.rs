@@ -200,7 +200,7 @@ async fn store_value(
         let row = before.as_ref().map(|value| VARIABLES_ROW.decode(value));
         let mut row = row.transpose()?.unwrap_or_default();
         row.insert(variable.name().to_owned(), value.to_owned());
-        let mut stamps = STAMPS_ROW.read(cx).await?.flatten().unwrap_or_default();
+        let mut stamps = STAMPS_ROW.read_sound(cx).await?.unwrap_or_default();
         let stamp = stamps.entry(variable.name().to_owned()).or_default();
         let Some(chosen) = choose_stamp(*stamp) else { return Ok(None) };
         *stamp = chosen;

@@ -129,7 +129,7 @@ impl<'a> QuotaCheck<'a> {
             && signer.is_none_or(|signer| signer.id != *id)
         {
             let row = RowSource::Local.get(cx, Table::AccessKey, id.clone().into()).await?;
-            quotas.extend(decode_live_key(row.as_deref())?.and_then(|key| Quota::of_key(id, &key)));
+            quotas.extend(decode_live_key(row.as_ref())?.and_then(|key| Quota::of_key(id, &key)));
         }
         quotas.retain(|quota| quota.key.iter().all(|key| key.permissions(bucket.id).owner));
         let limits = bucket.row.quotas.value;

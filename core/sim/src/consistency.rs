@@ -85,7 +85,7 @@ impl ConsistencyCheck<'_> {
         let mut cursor = self.snapshot.cursor(table, &[], None)?;
         let mut rows = Vec::new();
         while cursor.advance()? {
-            rows.push(row(cursor.key(), cursor.value())?);
+            rows.push(row(cursor.key(), cursor.value().as_wire())?);
         }
         Ok(rows)
     }

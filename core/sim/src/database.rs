@@ -226,7 +226,7 @@ impl DatabaseDisk {
                 let mut rows = self.lock_tables();
                 let before =
                     rows.store.get(Table::Meta, BOOT_COUNT_KEY).map_err(StartupError::explained)?;
-                let before = before.and_then(|bytes| bytes.try_into().ok());
+                let before = before.and_then(|bytes| bytes.sound()?.try_into().ok());
                 let boot = before.map_or(0, u64::from_be_bytes) + 1;
                 let put = rows.store.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes());
                 put.map_err(StartupError::explained)?;

@@ -113,7 +113,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
 fn hide_foreign_rows(op: &mut Op) {
     if let Op::Merge { table: Table::Meta, key, value, .. } = op
         && key == ORIGIN_KEY
-        && let Ok(origin) = table::decode::<OriginRow>(Table::Meta, value)
+        && let Ok(origin) = table::decode::<OriginRow>(Table::Meta, &*value)
     {
         *value = table::encode(&OriginRow { foreign_since: None, ..origin });
     }
@@ -217,7 +217,7 @@ pub fn forge_peer_reply(
 
 fn unfreeze_keys(op: &mut Op) {
     let Op::Merge { table: Table::Bucket, value, .. } = op else { return };
-    let Ok(mut row) = table::decode::<BucketRow>(Table::Bucket, value) else { return };
+    let Ok(mut row) = table::decode::<BucketRow>(Table::Bucket, &*value) else { return };
     if let Some(reshard) = &mut row.reshard {
         reshard.frozen = reshard.moved.clone();
     }
@@ -300,7 +300,7 @@ fn forget_claims(batch: &mut Batch) {
 /// Orders a copy of an object onto itself like an ordinary write.
 fn forget_base(op: &mut Op) {
     if let Op::Merge { table: Table::Object, value, .. } = op
-        && let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
+        && let Ok(row) = table::decode::<ObjectRow>(Table::Object, &*value)
     {
         *value = table::encode(&ObjectRow { copy_source: None, ..row });
     }
@@ -309,7 +309,7 @@ fn forget_base(op: &mut Op) {
 /// Makes the tags of a copy of an object onto itself later than concurrently set tags.
 fn postdate_tags(op: &mut Op) {
     if let Op::Merge { table: Table::Object, value, .. } = op
-        && let Ok(mut row) = table::decode::<ObjectRow>(Table::Object, value)
+        && let Ok(mut row) = table::decode::<ObjectRow>(Table::Object, &*value)
         && row.copy_source.is_some()
     {
         let later = row.version.stamp().wall().after(Duration::from_secs(1));
@@ -324,7 +324,7 @@ fn is_version(op: &Op) -> bool {
 
 fn forget_lock(op: &mut Op) {
     if let Op::Merge { table: Table::Object, value, .. } = op
-        && let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
+        && let Ok(row) = table::decode::<ObjectRow>(Table::Object, &*value)
         && let Some(lock) = row.lock
     {
         let lock = Some(Lock { ballot: lock.ballot, ..Lock::default() });
@@ -336,7 +336,7 @@ fn forget_versions(batch: &mut Batch) {
     batch.ops.retain(|op| !is_version(op));
     for op in &mut batch.ops {
         if let Op::Merge { table: Table::Object, value, .. } = op
-            && let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
+            && let Ok(row) = table::decode::<ObjectRow>(Table::Object, &*value)
         {
             *value = table::encode(&ObjectRow { slot: None, ..row });
         }
@@ -416,11 +416,11 @@ pub fn hash_completion(completion: &Completion) -> u64 {
     #[allow(clippy::wildcard_enum_match_arm, reason = "small answers show in what comes of them")]
     match completion {
         Completion::Read(Ok(Answer::Rows(rows))) => {
-            hash_rows(rows.iter().map(|(key, value)| (&key[..], &value[..])))
+            hash_rows(rows.iter().map(|(key, value)| (&key[..], value.as_wire())))
         }
-        Completion::Read(Ok(Answer::Values(values))) => {
-            hash_rows(values.iter().map(|value| (value.as_deref().unwrap_or_default(), &[][..])))
-        }
+        Completion::Read(Ok(Answer::Values(values))) => hash_rows(
+            values.iter().map(|value| (value.as_ref().map_or(&[][..], |it| it.as_wire()), &[][..])),
+        ),
         Completion::Read(Ok(Answer::Object(object))) => {
             let rows = object.iter();
             hash_rows(
@@ -476,7 +476,7 @@ pub fn describe_effect(effect: &Effect) -> String {
 pub fn describe_completion(completion: &Completion) -> String {
     match completion {
         Completion::Read(Ok(Answer::Rows(rows))) => {
-            let digest = digest_rows(rows.iter().map(|(key, value)| (&key[..], &value[..])));
+            let digest = digest_rows(rows.iter().map(|(key, value)| (&key[..], value.as_wire())));
             format!("→ {} rows {digest}", rows.len())
         }
         other @ (Completion::Read(_)

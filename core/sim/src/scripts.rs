@@ -284,7 +284,7 @@ fn find_object_row(db: &Database) -> Result<Option<RawRow>, String> {
         let mut cursor = rows.cursor(Table::Object, &[], None)?;
         while cursor.advance()? {
             if key::parse_object_key(cursor.key()) == KEY.as_bytes() {
-                return Ok(Some((cursor.key().to_vec(), cursor.value().to_vec())));
+                return Ok(Some((cursor.key().to_vec(), cursor.value().as_wire().to_vec())));
             }
         }
         Ok(None)

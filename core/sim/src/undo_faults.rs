@@ -52,7 +52,7 @@ fn reads_only_buckets(read: &Read) -> bool {
 fn postdate_object(op: &mut Op) {
     if let Op::Merge { table: Table::Object, key: row_key, value, .. } = op
         && !key::is_version(row_key)
-        && let Ok(mut row) = table::decode::<ObjectRow>(Table::Object, value)
+        && let Ok(mut row) = table::decode::<ObjectRow>(Table::Object, &*value)
     {
         let later = row.write_order().stamp().wall().after(Duration::from_secs(1));
         row.copy_source = Some(VersionId::new(Stamp::from_wall(later), [0; 8]));

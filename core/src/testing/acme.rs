@@ -96,6 +96,6 @@ impl Host {
     /// The state of an order in this node's database.
     pub fn order_state(&self, name: &str) -> OrderState {
         let row = self.store.get(Table::Setting, &ORDERS.key(name)).expect("a map");
-        ORDERS.decode(row.as_deref()).expect("an order").unwrap_or_default()
+        ORDERS.decode(row.as_ref()).expect("an order").unwrap_or_default()
     }
 }

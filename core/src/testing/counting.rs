@@ -5,7 +5,7 @@ use std::{cell::Cell, collections::BTreeSet};
 use super::Host;
 use crate::{
     id::Position,
-    store::{Answer, Cursor, Read, Snapshot, StoreError, Table, map::MapStore, read},
+    store::{Answer, Cursor, Read, Snapshot, StoreError, Stored, Table, map::MapStore, read},
 };
 
 impl Host {
@@ -13,6 +13,7 @@ impl Host {
         let snapshot = CountingSnapshot { store: &self.store, rows: Cell::new(0) };
         let answer = read::answer_read(plan, &snapshot);
         self.rows_read += snapshot.rows.get();
+        self.store.record_damage(&self.delays())?;
         answer
     }
 }
@@ -23,7 +24,7 @@ struct CountingSnapshot<'a> {
 }
 
 impl Snapshot for CountingSnapshot<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>, StoreError> {
         self.rows.set(self.rows.get() + 1);
         self.store.get(table, key)
     }
@@ -40,6 +41,10 @@ impl Snapshot for CountingSnapshot<'_> {
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
         self.store.count(table)
+    }
+
+    fn report_missing(&self, table: Table, key: &[u8]) {
+        self.store.report_missing(table, key);
     }
 
     fn list_recent_keys(
@@ -68,7 +73,7 @@ impl Cursor for CountingCursor<'_> {
         self.cursor.key()
     }
 
-    fn value(&self) -> &[u8] {
+    fn value(&self) -> Stored<&[u8]> {
         self.cursor.value()
     }
 }

@@ -5,7 +5,7 @@ use mews_base::id::{BucketId, Hash, Position, VersionId};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::{Table, digest, recount, serial};
+use super::{Stored, Table, digest, recount, serial};
 
 /// A read of one node's database, answered from one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,7 +226,7 @@ impl Witness {
 }
 
 /// Rows as stored: keys, and encoded values.
-pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+pub type Rows = Vec<(Vec<u8>, Stored)>;
 
 /// One replica's object row, with its payload or first blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -253,7 +253,7 @@ pub(super) fn digest_object(found: Option<&ObjectReply>) -> Hash {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    Values(#[serde(with = "serial::values")] Vec<Option<Vec<u8>>>),
+    Values(Vec<Option<Stored>>),
     Object(Option<ObjectReply>),
     /// Keys and encoded rows.
     Rows(#[serde(with = "serial::rows")] Rows),
@@ -282,7 +282,7 @@ impl Answer {
     }
 
     /// The answer to a [`Read::Get`]. Panics on any other, as do the methods below: it would be a bug.
-    pub fn into_values(self) -> Vec<Option<Vec<u8>>> {
+    pub fn into_values(self) -> Vec<Option<Stored>> {
         let Self::Values(values) = self else { self.panic_wrong_answer("a Get") };
         values
     }

@@ -2,23 +2,20 @@
 
 use std::time::Duration;
 
-use mews_base::{
-    id::{BucketId, Hash},
-    time::Timestamp,
-};
+use mews_base::{id::Hash, time::Timestamp};
 use serde::Serialize;
 
 use super::{
-    Applied, Batch, Op, Outcome, StoreError, Table, Writer,
+    Applied, Batch, Op, Outcome, StoreError, Stored, Table, Writer,
     block::presence::newest_key,
     claim,
     digest::{self, Fingerprint, RowHash},
-    events, guard, hook, is_damaged, kept, key_use,
+    events, guard, hook, kept, key_use,
     read::{read_count, read_sound},
     recount, reshard, versions,
 };
 use crate::table::{
-    self, CounterRow,
+    self,
     access::{AccessKeyRow, AliasRow, BucketRow, SettingRow},
     ballot::BallotRow,
     block::{BlockCountRow, BlockListRow, BlockRefRow, FetchRow},
@@ -57,7 +54,12 @@ pub fn apply_batch(
     for (index, op) in batch.ops.iter().enumerate() {
         applier.op_index = index;
         applier.apply_op(op)?;
+        debug_assert!(!applier.replaces_damaged, "the next change would not be counted");
     }
+    debug_assert!(
+        applier.applied.superseded.is_sorted_by_key(|row| row.op),
+        "`find_superseded` searches by the index of the change"
+    );
     if let Some(block) = batch.stored {
         applier.writer.put(Table::Meta, &newest_key(block), &table::encode(&block))?;
     }
@@ -95,7 +97,7 @@ pub(super) struct BatchApplier<'a> {
     pub(super) delays: DeletionDelays,
     pub(super) applied: Applied,
     /// Whether the row being merged replaces a damaged one, which all counts and the fingerprint include already.
-    /// Usually it is the same row. If not, the counts are wrong until the next repair of tables.
+    /// Usually it is the same row. If not, the counts are wrong until the recount that the merge requests.
     pub(super) replaces_damaged: bool,
 }
 
@@ -252,6 +254,10 @@ impl<'a> BatchApplier<'a> {
         before: Option<&[u8]>,
         after: Option<&[u8]>,
     ) -> Result<(), StoreError> {
+        debug_assert!(
+            !self.replaces_damaged || after.is_some(),
+            "only a merge replaces a damaged row"
+        );
         match after {
             Some(value) => self.writer.put(table, row_key, value)?,
             None => self.writer.delete(table, row_key)?,
@@ -289,7 +295,9 @@ impl<'a> BatchApplier<'a> {
     pub(super) fn delete_row(&mut self, table: Table, row_key: &[u8]) -> Result<(), StoreError> {
         let before = self.writer.get(table, row_key)?;
         match before {
-            Some(before) => self.replace_row(table, row_key, Some(&before), None),
+            Some(Stored::Sound(before)) => self.replace_row(table, row_key, Some(&before), None),
+            // Its hash is unknown, so the repair of tables corrects the fingerprint.
+            Some(Stored::Damaged) => self.writer.delete(table, row_key),
             None => Ok(()),
         }
     }
@@ -341,7 +349,7 @@ impl<'a> BatchApplier<'a> {
             return Ok(());
         }
         row.buckets.retain(|bucket, _| !deleted.contains(bucket));
-        let stored = self.writer.get(Table::AccessKey, key)?;
+        let stored = self.writer.get(Table::AccessKey, key)?.and_then(Stored::sound);
         self.replace_row(Table::AccessKey, key, stored.as_deref(), Some(&table::encode(&row)))
     }
 
@@ -351,8 +359,11 @@ impl<'a> BatchApplier<'a> {
         value: &[u8],
     ) -> Result<merge::Merged<R>, StoreError> {
         let stored = self.writer.get(R::TABLE, key)?;
-        self.replaces_damaged = stored.as_ref().is_some_and(|stored| is_damaged(R::TABLE, stored));
-        let stored = stored.filter(|_| !self.replaces_damaged);
+        self.replaces_damaged = stored == Some(Stored::Damaged);
+        if self.replaces_damaged {
+            self.request_recount()?;
+        }
+        let stored = stored.and_then(Stored::sound);
         let merged = merge::merge_with_stored::<R>(stored.as_deref(), value)?;
         if let Some(bytes) = &merged.bytes_to_write {
             self.replace_row(R::TABLE, key, stored.as_deref(), Some(bytes))?;
@@ -414,13 +425,14 @@ impl<'a> BatchApplier<'a> {
         if !digest::is_tombstone(table, value)? {
             return Err(invalid_row_error(table, "only tombstones are collected"));
         }
-        if self.writer.get(table, key)?.as_deref() == Some(value)
+        if self.writer.get(table, key)?.is_some_and(|stored| stored.equals(value))
             && digest::is_tombstone_obsolete(&*self.writer, table, key, value)?
             && !digest::is_recent_tombstone(table, value, self.at, self.delays.tombstone)?
         {
             self.replace_row(table, key, Some(value), None)?;
             let count = self.writer.get(Table::Meta, super::COLLECTED_COUNT_KEY)?;
-            let count = count.and_then(|count| Some(u64::from_be_bytes(count.try_into().ok()?)));
+            let count =
+                count.and_then(|count| Some(u64::from_be_bytes(count.sound()?.try_into().ok()?)));
             let count = count.unwrap_or(0) + 1;
             self.writer.put(Table::Meta, super::COLLECTED_COUNT_KEY, &count.to_be_bytes())?;
         }
@@ -466,7 +478,16 @@ impl<'a> BatchApplier<'a> {
         let key = key::block_count(block);
         // If the row is damaged, there may be references to the block.
         let row = read_sound::<BlockCountRow>(self.writer, Table::BlockCount, &key)?;
-        if row.is_some_and(|row| row.refs == 0) && !kept::defer_reap(self.writer, block)? {
+        if row.is_none_or(|row| row.refs > 0) {
+            return Ok(());
+        }
+        let uncounted = recount::count_references(self.writer, block)?;
+        if uncounted > 0 {
+            // A wrong count must not cost a block.
+            hook::change_refcount(self, block, recount::signed_difference(uncounted, 0), None)?;
+            return self.request_recount();
+        }
+        if !kept::defer_reap(self.writer, block)? {
             for table in [Table::BlockCount, Table::Fetch, Table::BlockError] {
                 self.writer.delete(table, &key)?;
             }
@@ -474,81 +495,6 @@ impl<'a> BatchApplier<'a> {
             self.applied.reaped.push(block);
         }
         Ok(())
-    }
-
-    /// Changes a bucket's counters by these differences. Deletes the row if all are zero.
-    pub(super) fn add_to_counters(
-        &mut self,
-        bucket: BucketId,
-        objects: i64,
-        bytes: i128,
-        uploads: i64,
-        metadata: i64,
-    ) -> Result<(), StoreError> {
-        if (objects, bytes, uploads, metadata) == (0, 0, 0, 0) || self.replaces_damaged {
-            return Ok(());
-        }
-        self.change_counter(bucket, |row| {
-            let before = *row;
-            // Saturates, because the journal of an earlier format is replayed before its rows are weighed.
-            row.metadata = row.metadata.saturating_add_signed(metadata);
-            let changed = (|| {
-                row.objects = row.objects.checked_add_signed(objects)?;
-                row.bytes = u64::try_from(i128::from(row.bytes).checked_add(bytes)?).ok()?;
-                row.uploads = row.uploads.checked_add_signed(uploads)?;
-                Some(())
-            })();
-            changed.ok_or_else(|| StoreError::Damaged {
-                table: Table::Counter,
-                reason: format!(
-                    "bucket {bucket}: {before:?} cannot change by {objects} objects, {bytes} \
-                     bytes, {uploads} uploads"
-                ),
-            })
-        })
-    }
-
-    /// Changes the bytes and the weight counted for parts of a bucket's open uploads.
-    pub(super) fn add_part_bytes(
-        &mut self,
-        bucket: BucketId,
-        delta: i128,
-        metadata: i64,
-    ) -> Result<(), StoreError> {
-        if (delta, metadata) == (0, 0) {
-            return Ok(());
-        }
-        self.change_counter(bucket, |row| {
-            // Clamped at zero, a wrong count is right again once the open uploads end.
-            let parts = (i128::from(row.parts) + delta).max(0);
-            row.parts = u64::try_from(parts).unwrap_or(u64::MAX);
-            row.metadata = row.metadata.saturating_add_signed(metadata);
-            Ok(())
-        })
-    }
-    pub(super) fn add_versions(&mut self, bucket: BucketId, delta: i64) -> Result<(), StoreError> {
-        if delta == 0 || self.replaces_damaged {
-            return Ok(());
-        }
-        self.change_counter(bucket, |row| {
-            row.versions = row.versions.checked_add_signed(delta).ok_or_else(|| {
-                invalid_row_error(Table::Counter, "a bucket cannot have less than no versions")
-            })?;
-            Ok(())
-        })
-    }
-
-    fn change_counter(
-        &mut self,
-        bucket: BucketId,
-        change: impl FnOnce(&mut CounterRow) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        // A damaged row is unchanged until the repair of counters rebuilds it.
-        let Some(mut row) = read_count(self.writer, Table::Counter, &bucket.0)? else {
-            return Ok(());
-        };
-        change(&mut row)?;
-        self.write_count(Table::Counter, &bucket.0, &row)
     }
 }
 

@@ -30,6 +30,7 @@ fn access_key_permanently_drops_permissions_of_deleted_buckets() {
     // The other replica has not written the key since. Both are equal once each has received the other's row.
     let value = store.get(Table::AccessKey, b"key").expect("it reads").expect("a row");
     apply_ops(&mut store, vec![allowed(&[live, gone])]);
+    let value = value.sound().expect("sound");
     let theirs = Op::Merge { table: Table::AccessKey, key: b"key".to_vec(), value, inline: None };
     apply_ops(&mut other, vec![theirs]);
     assert_eq!(listed(&store), [live]);
@@ -75,4 +76,18 @@ fn deleting_a_bucket_permanently_removes_its_settings() {
     let mut without = without;
     apply_ops(&mut without, vec![merge_op(gone.0.to_vec(), &deleted)]);
     assert!(store.rows(Table::Fingerprint).eq(without.rows(Table::Fingerprint)));
+}
+
+#[test]
+fn damaged_count_of_events_is_recounted() {
+    let mut store = MapStore::default();
+    let event_key = |webhook, at| key::event(webhook, version_at(at), &object_key());
+    for (webhook, at) in [("a", 1), ("a", 2), ("a", 3), ("b", 4)] {
+        store.put(Table::Event, &event_key(webhook, at), b"event").expect("a map");
+    }
+    let count_key = events::queue_key("a");
+    store.put(Table::Meta, &count_key, b"").expect("a map");
+    apply_ops(&mut store, vec![Op::Remove { table: Table::Event, key: event_key("a", 1) }]);
+    let count = read_sound(&store, Table::Meta, &count_key);
+    assert_eq!(count, Ok(Some(events::QueueRow { waiting: 2, dropped: 0 })));
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mews_base::{
-    id::{NodeId, Position, VersionId},
+    id::{BucketId, NodeId, Position, VersionId},
     time::Stamp,
 };
 use proptest::{collection::vec, prelude::*};
@@ -13,9 +13,10 @@ use proptest::{collection::vec, prelude::*};
 use super::*;
 use crate::{
     Guard, Snapshot, Superseded,
-    guard::read_counter,
     map::MapStore,
+    read::read_count,
     table::{
+        CounterRow,
         access::{AccessKeyRow, BucketRow, Lww, Permissions, SettingRow},
         encode,
         object::{BlockListRef, Content, ManifestRef, Meta},
@@ -87,7 +88,7 @@ fn queued_jobs(store: &MapStore) -> Vec<(Timestamp, QueueItem)> {
 }
 
 fn read_counters(store: &MapStore) -> CounterRow {
-    read_counter(BUCKET, store).expect("the row decodes").unwrap_or_default()
+    read_count(store, Table::Counter, &BUCKET.0).expect("the row decodes").expect("it is sound")
 }
 
 fn read_refcount(store: &MapStore, block: Hash) -> Option<u64> {
@@ -261,7 +262,7 @@ fn later_upload_of_the_same_part_wins() {
         let mut store = MapStore::default();
         apply_ops(&mut store, order.map(|data| merge_op(key.clone(), &part(data))).into());
         apply_ops(&mut store, vec![merge_op(key.clone(), &part(6))]);
-        assert_eq!(store.get(Table::Part, &key), Ok(Some(encode(&part(6)))));
+        assert_eq!(store.get(Table::Part, &key), Ok(Some(Stored::Sound(encode(&part(6))))));
         let dropped = QueueItem::DropPart {
             position: shard_position(),
             upload: version_at(1),

@@ -9,7 +9,7 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClaimReply, DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, ObjectReply, Table,
+    ClaimReply, DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, ObjectReply, Stored, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     recount,
     table::{encode, key, merge::Row},
@@ -181,13 +181,12 @@ pub enum Guard {
     /// The batch does not arrive before this time, by the same clock. It keeps one wrong clock from ending an object
     /// lock's retention early.
     After { time: Timestamp },
-    /// The stored row equals this value, byte for byte.
+    /// The stored row equals this value, byte for byte, or both are damaged.
     Unchanged {
         table: Table,
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
-        #[serde(with = "serde_bytes")]
-        value: Vec<u8>,
+        value: Stored,
     },
     /// The bucket has no objects and no versions on this node.
     Empty { bucket: BucketId },

@@ -13,7 +13,7 @@ use mews_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{CLAIM_SUSPENSION_KEY, ObjectReply, Op, StoreError, Table, Writer, is_damaged, read};
+use super::{CLAIM_SUSPENSION_KEY, ObjectReply, Op, StoreError, Stored, Table, Writer, read};
 use crate::table::{
     self,
     names::MetaKey,
@@ -93,7 +93,7 @@ pub(super) fn apply_claim(
         return Ok(ClaimReply::Unable);
     }
     let stored = writer.get(Table::Claim, key)?;
-    if stored.as_ref().is_some_and(|stored| is_damaged(Table::Claim, stored)) {
+    if stored == Some(Stored::Damaged) {
         // The job that deletes old promises suspends this replica.
         return Ok(ClaimReply::Unable);
     }
@@ -132,6 +132,12 @@ pub(super) fn apply_claim(
             latest = place;
         }
     }
+    debug_assert!(promised <= Some(claim.promised), "a promise is never taken back");
+    debug_assert_eq!(
+        claim.accepted.is_some(),
+        latest > current,
+        "a claim keeps only a proposal that is later than the row"
+    );
     writer.put(Table::Claim, key, &table::encode(&claim))?;
     let reported = claim.accepted.filter(|_| proposal.is_none());
     let abandoned =
@@ -202,8 +208,8 @@ pub fn suspend_claims(at: Timestamp) -> Op {
 }
 
 /// The ballot that is stored under [`FORGOTTEN_BALLOT_KEY`], unless it is far ahead of this time.
-pub fn decode_forgotten_ballot(value: Option<Vec<u8>>, at: Timestamp) -> Option<VersionId> {
-    VersionId::from_slice(&value?).filter(|ballot| is_within_skew(*ballot, at))
+pub fn decode_forgotten_ballot(value: Option<Stored>, at: Timestamp) -> Option<VersionId> {
+    VersionId::from_slice(&value?.sound()?).filter(|ballot| is_within_skew(*ballot, at))
 }
 
 /// Raises `forgotten` to the ballot of a deleted promise. Returns the change that stores it, if any.
@@ -223,13 +229,13 @@ fn is_within_skew(ballot: VersionId, at: Timestamp) -> bool {
 }
 
 /// The end of the suspension that is stored under [`CLAIM_SUSPENSION_KEY`].
-fn decode_suspension(value: Option<Vec<u8>>) -> Option<Timestamp> {
-    value?.try_into().ok().map(u64::from_be_bytes).map(Timestamp)
+fn decode_suspension(value: Option<Stored>) -> Option<Timestamp> {
+    value?.sound()?.try_into().ok().map(u64::from_be_bytes).map(Timestamp)
 }
 
 /// The change that begins a suspension anew if the clock has gone back since. It would otherwise last for as long as the
 /// clock was ahead. `value` is that of [`CLAIM_SUSPENSION_KEY`].
-pub fn shorten_suspension(value: Option<Vec<u8>>, at: Timestamp) -> Option<Op> {
+pub fn shorten_suspension(value: Option<Stored>, at: Timestamp) -> Option<Op> {
     (decode_suspension(value)? > at.after(WRITE_DURATION_MAX * 2)).then(|| suspend_claims(at))
 }
 

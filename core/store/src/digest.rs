@@ -17,7 +17,7 @@ use mews_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Snapshot, StoreError, Table, is_damaged, read, versions};
+use super::{Encoded, Snapshot, StoreError, Stored, Table, read, versions};
 use crate::table::{
     self,
     block::BlockRefRow,
@@ -42,11 +42,11 @@ pub struct Fingerprint {
 pub struct RowHash(#[serde(with = "serde_bytes")] [u8; 16]);
 
 impl RowHash {
-    pub fn of(row_key: &[u8], value: &[u8]) -> Self {
+    pub fn of(row_key: &[u8], value: impl Encoded) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&(row_key.len() as u64).to_le_bytes());
         hasher.update(row_key);
-        hasher.update(value);
+        hasher.update(value.as_stored().as_wire());
         let mut hash = [0; 16];
         hash.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
         Self(hash)
@@ -239,7 +239,7 @@ pub enum CompareResult {
     Flags(Vec<bool>),
     Changes(Changes),
     /// Keys and values. Empty only if the range is.
-    Objects(Vec<(RowKey, RowKey)>),
+    Objects(Vec<(RowKey, Stored)>),
     /// One for each version, in order. `None` if it is missing or damaged.
     Payloads(Vec<Option<serde_bytes::ByteBuf>>),
 }
@@ -249,7 +249,7 @@ impl CompareResult {
         if let Self::Changes(changes) = self { Some(changes) } else { None }
     }
 
-    pub fn into_objects(self) -> Option<Vec<(RowKey, RowKey)>> {
+    pub fn into_objects(self) -> Option<Vec<(RowKey, Stored)>> {
         if let Self::Objects(rows) = self { Some(rows) } else { None }
     }
 
@@ -370,13 +370,13 @@ fn read_objects(
     (from, until): &KeyRange,
     limit: usize,
     bytes: usize,
-) -> Result<Vec<(RowKey, RowKey)>, StoreError> {
+) -> Result<Vec<(RowKey, Stored)>, StoreError> {
     let mut rows = Vec::new();
     let mut size = 0;
     let mut cursor = snapshot.cursor(Table::Object, from, until.as_ref().map(|key| &key[..]))?;
     while (rows.is_empty() || (rows.len() < limit && size < bytes)) && cursor.advance()? {
-        size += cursor.key().len() + cursor.value().len();
-        rows.push((RowKey::from(cursor.key()), RowKey::from(cursor.value())));
+        size += cursor.key().len() + cursor.value().as_wire().len();
+        rows.push((RowKey::from(cursor.key()), cursor.value().cloned()));
     }
     Ok(rows)
 }
@@ -392,7 +392,7 @@ fn sum_fingerprints(
     let mut cursor = snapshot.cursor(Table::Fingerprint, &from, Some(&until))?;
     while cursor.advance()? {
         // Without the damaged one the sums differ, so replicas compare the rows themselves.
-        if !is_damaged(Table::Fingerprint, cursor.value()) {
+        if !cursor.value().is_damaged() {
             sum = sum.plus(table::decode(Table::Fingerprint, cursor.value())?);
         }
     }
@@ -465,6 +465,7 @@ fn read_full_rows(
         }
         rows.push(row);
     }
+    debug_assert_eq!(rows.is_empty(), keys.is_empty(), "each answer advances the sync");
     Ok(rows)
 }
 
@@ -473,7 +474,7 @@ fn read_full_row(
     table: Table,
     row_key: &[u8],
 ) -> Result<Option<FullRow>, StoreError> {
-    let value = snapshot.get(table, row_key)?.filter(|value| !is_damaged(table, value));
+    let value = snapshot.get(table, row_key)?.and_then(Stored::sound);
     let Some(value) = value else { return Ok(None) };
     if table != Table::Object {
         return Ok(Some((RowKey::from(value), None)));
@@ -504,7 +505,7 @@ fn is_collectable(
     hash: RowHash,
 ) -> Result<bool, StoreError> {
     match snapshot.get(table, row_key)? {
-        Some(value) if RowHash::of(row_key, &value) == hash => {
+        Some(Stored::Sound(value)) if RowHash::of(row_key, &value) == hash => {
             is_tombstone_obsolete(snapshot, table, row_key, &value)
         }
         Some(_) | None => Ok(false),
@@ -515,7 +516,7 @@ fn is_collectable(
 ///
 /// # Errors
 /// [`StoreError::Damaged`] for a row that does not decode.
-pub fn is_tombstone(table: Table, value: &[u8]) -> Result<bool, StoreError> {
+pub fn is_tombstone(table: Table, value: impl Encoded) -> Result<bool, StoreError> {
     #[allow(clippy::wildcard_enum_match_arm, reason = "others have no tombstones")]
     match table {
         Table::Object => object::is_live(value).map(|live| !live),

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{StoreError, Table, apply::BatchApplier, read::read_sound};
+use super::{Snapshot, StoreError, Table, apply::BatchApplier, read::read_count};
 use crate::table::{
     self,
     event::{DeliveredRow, EventRow},
@@ -43,11 +43,24 @@ fn update_queue_counts(
         reason: format!("malformed key {}", hex::encode(event_key)),
     })?;
     let row_key = queue_key(webhook);
-    // A damaged count restarts at zero.
-    let mut row: QueueRow = read_sound(applier.writer, Table::Meta, &row_key)?.unwrap_or_default();
+    let mut row = match read_count(applier.writer, Table::Meta, &row_key)? {
+        Some(row) => row,
+        None => QueueRow { waiting: count_events(applier.writer, webhook)?, dropped: 0 },
+    };
     let accepted = change(&mut row);
     applier.writer.put(Table::Meta, &row_key, &table::encode(&row))?;
     Ok(accepted)
+}
+
+/// Replaces a damaged count.
+fn count_events(snapshot: &dyn Snapshot, webhook: &str) -> Result<u64, StoreError> {
+    let (from, until) = key::webhook_range(webhook);
+    let mut count = 0;
+    let mut cursor = snapshot.cursor(Table::Event, &from, until.as_deref())?;
+    while cursor.advance()? {
+        count += 1;
+    }
+    Ok(count)
 }
 
 /// Queues an event, unless it is queued or delivered already.

@@ -1,11 +1,13 @@
 //! Checks the guards of a batch against the state before it.
 
-use mews_base::id::BucketId;
+use mews_base::id::{BucketId, Position};
 
 use super::{
-    Batch, Guard, StoreError, Table, Writer,
+    Batch, Guard, StoreError, Stored, Table, Writer,
     apply::{is_voided_by, read_intent},
-    hook, is_damaged,
+    hook,
+    read::read_count,
+    recount,
     reshard::writes_frozen_key,
 };
 use crate::table::{
@@ -69,8 +71,7 @@ fn evaluate_guard(
             Ok(snapshot.get(*table, key)?.as_ref() == Some(value))
         }
         Guard::Empty { bucket } => {
-            let counter = read_counter(*bucket, snapshot)?;
-            Ok(counter.is_none_or(|counter| (counter.objects, counter.versions) == (0, 0)))
+            is_bucket_empty(*bucket, buckets.get(&bucket.0, snapshot)?, snapshot)
         }
         Guard::Unsealed { bucket } => {
             Ok(buckets.get(&bucket.0, snapshot)?.is_none_or(|row| !row.is_sealed()))
@@ -85,8 +86,8 @@ fn evaluate_guard(
             Ok(reshard.is_none_or(|reshard| !reshard.copied.covers(key)))
         }
         Guard::Newest { key, version } => match snapshot.get(Table::Object, key)? {
-            Some(value) if is_damaged(Table::Object, &value) => Ok(true),
-            Some(value) => {
+            Some(Stored::Damaged) => Ok(true),
+            Some(Stored::Sound(value)) => {
                 let row: ObjectRow = table::decode(Table::Object, &value)?;
                 Ok(row.write_order() < WriteOrder::of(*version))
             }
@@ -125,9 +126,28 @@ fn is_row_live(table: Table, key: &[u8], snapshot: &dyn Writer) -> Result<bool, 
     }
 }
 
-pub(super) fn read_counter(
+/// Goes by the bucket's counter. While that may be wrong, the rows decide, which means reading all tombstones.
+fn is_bucket_empty(
     bucket: BucketId,
+    row: Option<&BucketRow>,
     snapshot: &dyn Writer,
-) -> Result<Option<CounterRow>, StoreError> {
-    table::decode_optional(Table::Counter, snapshot.get(Table::Counter, &bucket.0)?)
+) -> Result<bool, StoreError> {
+    if !recount::is_pending(snapshot)?
+        && let Some(counter) = read_count::<CounterRow>(snapshot, Table::Counter, &bucket.0)?
+    {
+        return Ok((counter.objects, counter.versions) == (0, 0));
+    }
+    let Some(row) = row else { return Ok(false) };
+    for shard in
+        row.all_shards().into_iter().flat_map(|shard| [shard, shard | Position::VERSIONS_FLAG])
+    {
+        let (from, until) = key::prefix_range(key::shard_prefix(bucket, shard));
+        let mut cursor = snapshot.cursor(Table::Object, &from, until.as_deref())?;
+        while cursor.advance()? {
+            if cursor.value().is_damaged() || object::is_live(cursor.value())? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
 }

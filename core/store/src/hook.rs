@@ -5,10 +5,11 @@ use std::cmp::Ordering;
 use mews_base::id::{BucketId, Hash, Position, VersionId};
 
 use super::{
-    Snapshot, StoreError, Superseded, Table,
+    Snapshot, StoreError, Stored, Superseded, Table,
     apply::BatchApplier,
-    digest::SHARDED_TABLES,
-    is_damaged, kept,
+    counters::CounterChange,
+    digest::{SHARDED_TABLES, is_tombstone},
+    kept,
     read::{parse_position, read_count, read_payload, read_sound},
     snapshots::read_epoch,
     versions::{
@@ -54,13 +55,21 @@ pub(super) fn count_object(
     before: Option<&ObjectRow>,
     after: Option<&ObjectRow>,
 ) -> Result<(), StoreError> {
+    if applier.replaces_damaged {
+        return Ok(());
+    }
     let (objects_before, bytes_before, versions_before) = counter_contribution(row_key, before);
     let (objects, bytes, versions) = counter_contribution(row_key, after);
     let bucket = parse_bucket_id(Table::Object, row_key)?;
     let weigh = |row: Option<&ObjectRow>| row.map_or(0, |row| weigh_object(row_key, row));
-    let metadata = weigh(after) - weigh(before);
-    applier.add_to_counters(bucket, objects - objects_before, bytes - bytes_before, 0, metadata)?;
-    applier.add_versions(bucket, versions - versions_before)
+    let change = CounterChange {
+        objects: objects - objects_before,
+        bytes: bytes - bytes_before,
+        versions: versions - versions_before,
+        metadata: weigh(after) - weigh(before),
+        ..CounterChange::default()
+    };
+    applier.change_counters(bucket, change)
 }
 
 pub(super) fn on_object_merged(
@@ -72,6 +81,11 @@ pub(super) fn on_object_merged(
     let Merged { before, incoming, after, bytes_to_write } = merged;
     let position = parse_position(Table::Object, row_key)?;
     let is_counted = applier.replaces_damaged;
+    debug_assert!(!is_counted || before.is_none(), "a damaged row takes no part in a merge");
+    debug_assert!(
+        before.iter().chain([incoming]).all(|row| row.write_order() <= after.write_order()),
+        "the latest write wins"
+    );
     let is_current = after.is_same_version(incoming);
     if !is_current || before.as_ref().is_some_and(|before| before.is_same_version(after)) {
         // The incoming row lost, or its hooks ran when it was first stored.
@@ -210,6 +224,10 @@ fn drop_content(
     loser: &ObjectRow,
     winner: Option<&ObjectRow>,
 ) -> Result<(), StoreError> {
+    debug_assert!(
+        winner.is_none_or(|winner| loser.write_order() < winner.write_order()),
+        "only an earlier write loses its data"
+    );
     if winner.is_some_and(|winner| winner.version == loser.version) {
         // A conditional write that was completed under another ballot.
         return Ok(());
@@ -252,6 +270,7 @@ pub(super) fn queue_collection(
     row_key: &[u8],
     tombstone: &[u8],
 ) -> Result<(), StoreError> {
+    debug_assert_eq!(is_tombstone(table, tombstone), Ok(true), "only tombstones are collected");
     let due = applier.at.after(applier.delays.tombstone);
     let key = row_key.to_vec();
     let value = tombstone.to_vec();
@@ -275,6 +294,7 @@ pub(super) fn on_upload_merged(
     }
     let (position, upload) = parse_upload_key(row_key)?;
     if after.is_open() {
+        debug_assert!(before.as_ref().is_none_or(UploadRow::is_open), "an upload never reopens");
         start_counting_parts(applier, row_key)?;
     } else {
         stop_counting_parts(applier, row_key)?;
@@ -297,11 +317,15 @@ pub(super) fn count_upload(
     before: Option<&UploadRow>,
     after: Option<&UploadRow>,
 ) -> Result<(), StoreError> {
+    if applier.replaces_damaged {
+        return Ok(());
+    }
     let count = |row: Option<&UploadRow>| i64::from(row.is_some_and(UploadRow::is_open));
     let weigh = |row: Option<&UploadRow>| row.map_or(0, |row| weigh_upload(row_key, row));
     let uploads = count(after) - count(before);
     let metadata = weigh(after) - weigh(before);
-    applier.add_to_counters(parse_bucket_id(Table::Upload, row_key)?, 0, 0, uploads, metadata)
+    let change = CounterChange { uploads, metadata, ..CounterChange::default() };
+    applier.change_counters(parse_bucket_id(Table::Upload, row_key)?, change)
 }
 
 fn drop_upload_job(row_key: &[u8], position: Position, upload: VersionId) -> QueueItem {
@@ -381,8 +405,8 @@ pub(super) fn measure_parts(
     Ok((size, metadata))
 }
 
-fn part_size(value: &[u8]) -> Result<u64, StoreError> {
-    if is_damaged(Table::Part, value) {
+fn part_size(value: Stored<&[u8]>) -> Result<u64, StoreError> {
+    if value.is_damaged() {
         return Ok(0);
     }
     table::decode::<PartRow>(Table::Part, value).map(|row| row.size)
@@ -405,9 +429,9 @@ fn count_part_bytes(
 pub(super) fn on_part_removed(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
-    value: &[u8],
+    value: &Stored,
 ) -> Result<(), StoreError> {
-    let size = part_size(value)?;
+    let size = part_size(value.as_slice())?;
     count_part_bytes(applier, row_key, -i128::from(size), -1)
 }
 
@@ -442,6 +466,10 @@ pub(super) fn on_intent_merged(
     merged: &Merged<IntentRow>,
 ) -> Result<(), StoreError> {
     let Some(written) = &merged.bytes_to_write else { return Ok(()) };
+    debug_assert!(
+        merged.before != Some(IntentRow::Dropped) || merged.after == IntentRow::Dropped,
+        "dropped data stays dropped"
+    );
     match merged.after {
         IntentRow::Writing { .. } | IntentRow::Abandoned => Ok(()),
         IntentRow::Done => queue_collection(applier, Table::Intent, row_key, written),
@@ -466,6 +494,7 @@ pub(super) fn on_block_ref_changed(
         key::parse_block_ref(row_key).ok_or_else(|| short_key_error(Table::BlockRef, row_key))?;
     let live = |row: Option<BlockRefRow>| i64::from(row.is_some_and(BlockRefRow::is_live));
     let change = live(after) - live(before);
+    debug_assert!(change <= 0 || before.is_none(), "a dropped reference never revives");
     if change == 0 || applier.replaces_damaged {
         return Ok(());
     }
@@ -487,13 +516,12 @@ pub(super) fn change_refcount(
 ) -> Result<u64, StoreError> {
     let key = key::block_count(block);
     let stored = read_count::<BlockCountRow>(applier.writer, Table::BlockCount, &key)?;
-    // A damaged count is unknown until the repair of counters: the block is kept.
-    let Some(stored) = stored else { return Ok(u64::MAX) };
-    let counted = stored.refs;
-    let refs = counted.checked_add_signed(delta).ok_or_else(|| StoreError::Damaged {
-        table: Table::BlockCount,
-        reason: format!("block {block}: {counted} references cannot change by {delta}"),
-    })?;
+    let Some(stored) = stored else {
+        // The count is unknown until the repair of counters: the block is kept.
+        applier.request_recount()?;
+        return Ok(u64::MAX);
+    };
+    let refs = applier.add_to_count(stored.refs, delta.into())?;
     let unreferenced_at = (refs == 0).then_some(applier.at);
     let is_new = stored == BlockCountRow::default();
     let first_epoch = if is_new { read_epoch(&*applier.writer)? } else { stored.first_epoch };
@@ -523,9 +551,9 @@ pub(super) fn forget_row(
     row_key: &[u8],
 ) -> Result<(), StoreError> {
     let Some(value) = applier.writer.get(table, row_key)? else { return Ok(()) };
-    if is_damaged(table, &value) {
-        // Other nodes hold it now. What it added to the counters is unknown: they are wrong until the next repair of
-        // tables.
+    if value.is_damaged() {
+        // Other nodes hold it now. What it added to the counters is unknown.
+        applier.request_recount()?;
         return applier.writer.delete(table, row_key);
     }
     if !SHARDED_TABLES.contains(&table) {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::{
-    StoreError, Table, Writer, is_damaged,
+    StoreError, Stored, Table, Writer,
     read::{read_payload, read_sound},
 };
 use crate::table::{
@@ -152,7 +152,7 @@ pub(super) fn keep_row(
     row_key: &[u8],
 ) -> Result<(), StoreError> {
     let Some(KeepSwitch { generation, .. }) = read_switch(writer)? else { return Ok(()) };
-    let value = writer.get(table, row_key)?.filter(|value| !is_damaged(table, value));
+    let value = writer.get(table, row_key)?.and_then(Stored::sound);
     let Some(value) = value else { return Ok(()) };
     let kept = table::encode(&KeptRow { generation, value });
     writer.put(Table::Meta, &[prefix, row_key].concat(), &kept)

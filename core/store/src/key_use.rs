@@ -37,7 +37,7 @@ pub(super) fn record_use(writer: &mut dyn Writer, sse: Option<Sse>) -> Result<()
     let Some(id) = find_cluster_key(sse) else { return Ok(()) };
     let row_key = row_key(id);
     let used = table::encode(&true);
-    if writer.get(Table::Meta, &row_key)?.as_ref() == Some(&used) {
+    if writer.get(Table::Meta, &row_key)?.is_some_and(|stored| stored.equals(&used)) {
         return Ok(());
     }
     writer.put(Table::Meta, &row_key, &used)

@@ -15,7 +15,9 @@ mod batch;
 pub mod block;
 pub mod claim;
 pub mod copy;
+mod counters;
 mod counts;
+mod damaged_rows;
 pub mod digest;
 pub mod events;
 pub mod group;
@@ -35,6 +37,7 @@ pub mod reserve;
 mod reshard;
 mod serial;
 pub mod snapshots;
+mod stored;
 pub mod table;
 mod versions;
 pub mod weight;
@@ -52,6 +55,7 @@ pub use claim::ClaimReply;
 pub use counts::{count_commit, count_read};
 pub use list::placeholder_row;
 pub use replaced::ReplacedVersions;
+pub use stored::{Encoded, Stored};
 use table::names::MetaKey;
 pub use versions::find_kept_version;
 
@@ -97,6 +101,12 @@ pub const WITHHELD_KEY: &[u8] = MetaKey::Withheld.bytes();
 /// Key in [`Table::Meta`] of the progress of a running repair of tables.
 pub const TABLE_REPAIR_KEY: &[u8] = b"repair/tables";
 
+/// Key in [`Table::Meta`] that exists if a count may have become wrong since the last repair of counters began.
+pub const RECOUNT_DUE_KEY: &[u8] = MetaKey::RecountDue.bytes();
+
+/// Key in [`Table::Meta`] of the progress of a running repair of counters.
+pub const COUNTER_REPAIR_KEY: &[u8] = b"repair/counters";
+
 /// Key in [`Table::Meta`] of the number of [held rows](table::key::held_row). Missing if there are none.
 pub const HELD_COUNT_KEY: &[u8] = MetaKey::DoubtfulCount.bytes();
 
@@ -108,16 +118,9 @@ pub const JOURNAL_KEY: &[u8] = MetaKey::Journal.bytes();
 /// Value of [`JOURNAL_KEY`] in a copy, which does not need the journal of the original.
 const NO_JOURNAL: [u8; 24] = [0; 24];
 
-/// Whether a value is that of a row that is damaged on disk. Such a row keeps its key, so that scans go on. Its value
-/// reads as empty, which no encoded row is. Payloads may be empty; the object's row has their length.
-pub fn is_damaged(table: Table, value: &[u8]) -> bool {
-    value.is_empty() && table != Table::Inline
-}
-
 /// A consistent view of the database.
 pub trait Snapshot {
-    /// See [`is_damaged`] for values.
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>, StoreError>;
 
     /// A cursor over the rows with `from <= key < until` (to the table's end if `until` is `None`), before the first
     /// row.
@@ -130,6 +133,9 @@ pub trait Snapshot {
 
     /// The number of rows in a table, in constant time.
     fn count(&self, table: Table) -> Result<u64, StoreError>;
+
+    /// Records damage that no checksum shows: another row requires this one, which is missing.
+    fn report_missing(&self, _table: Table, _key: &[u8]) {}
 
     /// At most `limit` keys of [recently changed](recent) rows. They are hints, and no part of the consistent view.
     fn list_recent_keys(
@@ -148,8 +154,8 @@ pub trait Cursor {
     fn advance(&mut self) -> Result<bool, StoreError>;
     /// The current row's key. Only after `advance` has returned true.
     fn key(&self) -> &[u8];
-    /// The current row's value. Only after `advance` has returned true. See [`is_damaged`].
-    fn value(&self) -> &[u8];
+    /// The current row's value. Only after `advance` has returned true.
+    fn value(&self) -> Stored<&[u8]>;
 }
 
 /// The write transaction. Reads see its own writes.

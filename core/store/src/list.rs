@@ -12,7 +12,7 @@ use mews_base::id::VersionId;
 
 use super::{
     Cursor, ListEntry, ListFilter, ListQuery, ListStart, Listing, Snapshot, StoreError, Table,
-    Witness, is_damaged,
+    Witness,
 };
 use crate::table::{
     self, key,
@@ -71,6 +71,7 @@ pub(super) fn list_page(plan: &ListQuery, snapshot: &dyn Snapshot) -> Result<Lis
             skipped += 1;
         }
     }
+    debug_assert!(listing.entries.len() <= plan.limit, "a page keeps to its limit");
     Ok(listing)
 }
 
@@ -185,7 +186,7 @@ impl<'a> ShardMerger<'a> {
         while cursor.advance()? {
             let row_key = cursor.key();
             let value = cursor.value();
-            let is_damaged = is_damaged(table, value);
+            let is_damaged = value.is_damaged();
             let is_live = if table == Table::Upload {
                 !is_damaged && table::decode::<UploadRow>(table, value)?.is_open()
             } else {
@@ -204,7 +205,7 @@ impl<'a> ShardMerger<'a> {
                 (key::parse_object_key(row_key).to_vec(), None)
             };
             if is_live || lists_tombstone(&key) {
-                let value = if is_damaged { placeholder_row() } else { value.to_vec() };
+                let value = value.sound().map_or_else(placeholder_row, <[u8]>::to_vec);
                 return Ok(Some(ShardHead { key, upload, shard, value, is_live }));
             }
         }

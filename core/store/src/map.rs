@@ -1,4 +1,6 @@
 //! The tables in memory: the simplest [`Writer`], for tests.
+//!
+//! Values have no checksums, and are kept [as on the wire](Stored::as_wire). So a test damages a row by emptying it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map},
@@ -8,8 +10,9 @@ use std::{
 use mews_base::id::Position;
 
 use super::{
-    Batch, Cursor, Outcome, ReplacedVersions, Snapshot, StoreError, Table, Writer,
+    Batch, Cursor, Outcome, ReplacedVersions, Snapshot, StoreError, Stored, Table, Writer,
     apply::{DeletionDelays, apply_batch},
+    damaged_rows::DamagedRows,
     recent::RecentChanges,
 };
 
@@ -18,6 +21,7 @@ pub struct MapStore {
     tables: BTreeMap<Table, BTreeMap<Vec<u8>, Vec<u8>>>,
     replaced: ReplacedVersions,
     recent: RecentChanges,
+    damaged: DamagedRows,
 }
 
 impl PartialEq for MapStore {
@@ -40,12 +44,35 @@ impl MapStore {
         self.recent = recent;
     }
 
+    /// Records the damaged rows that were met, as each commit of a real database does.
+    pub fn record_damage(&mut self, delays: &DeletionDelays) -> Result<(), StoreError> {
+        for batch in self.damaged.take_record().into_iter().flatten() {
+            apply_batch(&batch, self, delays)?;
+        }
+        Ok(())
+    }
+
+    fn verify<'v>(&self, table: Table, key: &[u8], value: &'v [u8]) -> Stored<&'v [u8]> {
+        // A payload may be empty. Its readers compare its length with the object's size.
+        let value =
+            if table == Table::Inline { Stored::Sound(value) } else { Stored::from_wire(value) };
+        if value.is_damaged() {
+            self.damaged.add(table, key);
+        }
+        value
+    }
+
+    fn get_unverified(&self, table: Table, key: &[u8]) -> Option<&Vec<u8>> {
+        self.tables.get(&table)?.get(key)
+    }
+
     /// Applies a batch in a transaction of its own. A batch that fails changes no row.
     pub fn apply_atomically(
         &mut self,
         batch: &Batch,
         delays: &DeletionDelays,
     ) -> Result<(Outcome, UndoLog), StoreError> {
+        self.record_damage(delays)?;
         let mut writer = UndoableWriter { store: self, undo: Vec::new() };
         let result = apply_batch(batch, &mut writer, delays);
         let undo = writer.undo;
@@ -70,8 +97,8 @@ impl MapStore {
 }
 
 impl Snapshot for MapStore {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.tables.get(&table).and_then(|rows| rows.get(key)).cloned())
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>, StoreError> {
+        Ok(self.get_unverified(table, key).map(|value| self.verify(table, key, value).cloned()))
     }
 
     fn cursor<'a>(
@@ -83,11 +110,15 @@ impl Snapshot for MapStore {
         let range = (Bound::Included(from), until.map_or(Bound::Unbounded, Bound::Excluded));
         let rows = self.tables.get(&table).filter(|_| until.is_none_or(|until| from < until));
         let rows = rows.map(|rows| rows.range::<[u8], _>(range));
-        Ok(Box::new(MapCursor { rows, row: (&[], &[]) }))
+        Ok(Box::new(MapCursor { store: self, table, rows, row: (&[], Stored::Sound(&[])) }))
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
         Ok(self.tables.get(&table).map_or(0, |rows| rows.len() as u64))
+    }
+
+    fn report_missing(&self, table: Table, key: &[u8]) {
+        self.damaged.add(table, key);
     }
 
     fn list_recent_keys(
@@ -103,12 +134,14 @@ impl Snapshot for MapStore {
 impl Writer for MapStore {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.recent.record(table, key);
+        self.damaged.forget(table, key);
         self.tables.entry(table).or_default().insert(key.to_vec(), value.to_vec());
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
         self.recent.record(table, key);
+        self.damaged.forget(table, key);
         if let Some(rows) = self.tables.get_mut(&table) {
             rows.remove(key);
         }
@@ -127,7 +160,7 @@ struct UndoableWriter<'a> {
 }
 
 impl Snapshot for UndoableWriter<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>, StoreError> {
         self.store.get(table, key)
     }
 
@@ -147,12 +180,12 @@ impl Snapshot for UndoableWriter<'_> {
 
 impl Writer for UndoableWriter<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.undo.push((table, key.to_vec(), self.store.get(table, key)?));
+        self.undo.push((table, key.to_vec(), self.store.get_unverified(table, key).cloned()));
         self.store.put(table, key, value)
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        if let Some(before) = self.store.get(table, key)? {
+        if let Some(before) = self.store.get_unverified(table, key).cloned() {
             self.undo.push((table, key.to_vec(), Some(before)));
             self.store.delete(table, key)?;
         }
@@ -165,16 +198,18 @@ impl Writer for UndoableWriter<'_> {
 }
 
 struct MapCursor<'a> {
+    store: &'a MapStore,
+    table: Table,
     /// `None` if the range is empty.
     rows: Option<btree_map::Range<'a, Vec<u8>, Vec<u8>>>,
-    row: (&'a [u8], &'a [u8]),
+    row: (&'a [u8], Stored<&'a [u8]>),
 }
 
 impl Cursor for MapCursor<'_> {
     fn advance(&mut self) -> Result<bool, StoreError> {
         let next = self.rows.as_mut().and_then(Iterator::next);
         if let Some((key, value)) = next {
-            self.row = (key, value);
+            self.row = (key, self.store.verify(self.table, key, value));
         }
         Ok(next.is_some())
     }
@@ -183,7 +218,7 @@ impl Cursor for MapCursor<'_> {
         self.row.0
     }
 
-    fn value(&self) -> &[u8] {
+    fn value(&self) -> Stored<&[u8]> {
         self.row.1
     }
 }

@@ -3,10 +3,10 @@
 use mews_base::id::{Hash, Position, VersionId};
 
 use super::{
-    Answer, ObjectReply, Read, Rows, Snapshot, StoreError, Table,
+    Answer, ObjectReply, Read, Rows, Snapshot, StoreError, Stored, Table,
     answer::digest_object,
     digest::{self, FULL_COPY_TABLES, SHARDED_TABLES},
-    is_damaged, list, recount,
+    list, recount,
 };
 use crate::table::{
     self,
@@ -27,7 +27,7 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
                 let replicated = SHARDED_TABLES.contains(table)
                     || FULL_COPY_TABLES.contains(table)
                     || *table == Table::Ballot;
-                if replicated && value.as_ref().is_some_and(|value| is_damaged(*table, value)) {
+                if replicated && value.as_ref().is_some_and(Stored::is_damaged) {
                     return Err(checksum_error(*table, key));
                 }
                 Ok(value)
@@ -42,7 +42,7 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
             let mut rows = Vec::new();
             let mut cursor = snapshot.cursor(*table, from, until.as_deref())?;
             while rows.len() < *limit && cursor.advance()? {
-                rows.push((cursor.key().to_vec(), cursor.value().to_vec()));
+                rows.push((cursor.key().to_vec(), cursor.value().cloned()));
             }
             Ok(Answer::Rows(rows))
         }
@@ -82,9 +82,7 @@ pub(super) fn read_object(
     snapshot: &dyn Snapshot,
 ) -> Result<Option<ObjectReply>, StoreError> {
     let Some(row) = snapshot.get(Table::Object, row_key)? else { return Ok(None) };
-    if is_damaged(Table::Object, &row) {
-        return Err(checksum_error(Table::Object, row_key));
-    }
+    let Stored::Sound(row) = row else { return Err(checksum_error(Table::Object, row_key)) };
     let mut found = ObjectReply { row, inline: None, blocks: Vec::new() };
     if !with_payload {
         return Ok(Some(found));
@@ -93,7 +91,11 @@ pub(super) fn read_object(
     match ObjectSummary::decode(&found.row)? {
         None => {}
         Some(ObjectSummary { is_inline: true, version, size, .. }) => {
-            found.inline = Some(read_payload(snapshot, position, version, size)?.into());
+            let payload = read_payload(snapshot, position, version, size);
+            if let Err(StoreError::Damaged { .. }) = payload {
+                snapshot.report_missing(Table::Inline, &key::inline(position, version));
+            }
+            found.inline = Some(payload?.into());
         }
         Some(_) => {
             let row: ObjectRow = table::decode(Table::Object, &found.row)?;
@@ -113,7 +115,11 @@ pub(super) fn read_payload(
     size: u64,
 ) -> Result<Vec<u8>, StoreError> {
     let payload = snapshot.get(Table::Inline, &key::inline(position, version))?;
-    let intact = payload.filter(|payload| payload.len() as u64 == size || size == 0);
+    let intact = match payload {
+        Some(Stored::Sound(payload)) if payload.len() as u64 == size || size == 0 => Some(payload),
+        Some(Stored::Damaged) if size == 0 => Some(Vec::new()),
+        Some(Stored::Sound(_) | Stored::Damaged) | None => None,
+    };
     intact.ok_or_else(|| StoreError::Damaged {
         table: Table::Inline,
         reason: format!("the payload of object version {version} is missing or damaged"),
@@ -134,10 +140,10 @@ fn read_first_blocks(
     let mut rows = Vec::new();
     let mut cursor = snapshot.cursor(Table::BlockList, &first, until.as_deref())?;
     while rows.len() < ObjectReply::BLOCK_ROWS_MAX && cursor.advance()? {
-        if is_damaged(Table::BlockList, cursor.value()) {
+        if cursor.value().is_damaged() {
             return Err(checksum_error(Table::BlockList, cursor.key()));
         }
-        rows.push((cursor.key().to_vec(), cursor.value().to_vec()));
+        rows.push((cursor.key().to_vec(), cursor.value().cloned()));
     }
     Ok(rows)
 }
@@ -146,9 +152,7 @@ fn read_first_blocks(
 /// [`SYNCED_LAYOUT_KEY`](super::SYNCED_LAYOUT_KEY).
 pub fn read_synced_layout(snapshot: &dyn Snapshot) -> Result<u64, StoreError> {
     let Some(value) = snapshot.get(Table::Meta, super::SYNCED_LAYOUT_KEY)? else { return Ok(0) };
-    if is_damaged(Table::Meta, &value) {
-        return Ok(super::ROWS_LOST);
-    }
+    let Stored::Sound(value) = value else { return Ok(super::ROWS_LOST) };
     let version = value.try_into().map(u64::from_be_bytes);
     version.map_err(|value: Vec<u8>| StoreError::Damaged {
         table: Table::Meta,
@@ -174,7 +178,7 @@ pub(super) fn read_sound<R: table::Decode>(
     row_key: &[u8],
 ) -> Result<Option<R>, StoreError> {
     let value = snapshot.get(table, row_key)?;
-    table::decode_optional(table, value.filter(|value| !is_damaged(table, value)))
+    table::decode_optional(table, value.and_then(Stored::sound))
 }
 
 /// A count; the default if there is no row. `None` if the row is damaged, and a repair has to rebuild it.
@@ -184,8 +188,8 @@ pub(super) fn read_count<R: table::Decode + Default>(
     row_key: &[u8],
 ) -> Result<Option<R>, StoreError> {
     match snapshot.get(table, row_key)? {
-        Some(value) if is_damaged(table, &value) => Ok(None),
-        Some(value) => table::decode(table, &value).map(Some),
+        Some(Stored::Damaged) => Ok(None),
+        Some(Stored::Sound(value)) => table::decode(table, &value).map(Some),
         None => Ok(Some(R::default())),
     }
 }

@@ -12,14 +12,14 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Batch, Op, Snapshot, StoreError, Table, Writer,
+    Batch, COUNTER_REPAIR_KEY, Op, RECOUNT_DUE_KEY, Snapshot, StoreError, Stored, Table, Writer,
     apply::{BatchApplier, DeletionDelays, apply_batch},
+    counters::CounterChange,
     digest::{
         FULL_COPY_TABLES, Fingerprint, RowHash, SHARDED_TABLES, fingerprint_key,
         fingerprint_position,
     },
     hook::{self, change_refcount},
-    is_damaged,
     read::{read_count, read_sound},
     weight::{weigh_object, weigh_upload},
 };
@@ -101,7 +101,26 @@ pub fn run_recount(
     }
 }
 
-fn signed_difference(actual: u64, stored: u64) -> i64 {
+/// Whether a repair of counters is due or running, so that counts may be wrong.
+pub(super) fn is_pending(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
+    Ok(snapshot.get(Table::Meta, RECOUNT_DUE_KEY)?.is_some()
+        || snapshot.get(Table::Meta, COUNTER_REPAIR_KEY)?.is_some())
+}
+
+/// The live references of a block. A damaged reference may be live.
+pub(super) fn count_references(snapshot: &dyn Snapshot, block: Hash) -> Result<u64, StoreError> {
+    let mut refs = 0;
+    let until = key::after_prefix(&block.0);
+    let mut cursor = snapshot.cursor(Table::BlockRef, &block.0, until.as_deref())?;
+    while cursor.advance()? {
+        let is_live = cursor.value().is_damaged()
+            || table::decode::<BlockRefRow>(Table::BlockRef, cursor.value())?.is_live();
+        refs += u64::from(is_live);
+    }
+    Ok(refs)
+}
+
+pub(super) fn signed_difference(actual: u64, stored: u64) -> i64 {
     // Both count rows of one disk.
     i64::try_from(i128::from(actual) - i128::from(stored)).expect("less than 2 to the 63rd rows")
 }
@@ -144,15 +163,7 @@ fn recount_blocks(
         result.next = key::after_prefix(&last.0);
     }
     for block in actual.into_keys() {
-        let mut refs = 0;
-        let until = key::after_prefix(&block.0);
-        let mut cursor = snapshot.cursor(Table::BlockRef, &block.0, until.as_deref())?;
-        while cursor.advance()? {
-            // A damaged reference may be live.
-            let live = is_damaged(Table::BlockRef, cursor.value())
-                || table::decode::<BlockRefRow>(Table::BlockRef, cursor.value())?.is_live();
-            refs += u64::from(live);
-        }
+        let refs = count_references(snapshot, block)?;
         let stored: Option<BlockCountRow> =
             read_count(snapshot, Table::BlockCount, &key::block_count(block))?;
         let stored = stored.map(|row| row.refs);
@@ -178,7 +189,7 @@ fn recount_bucket(
         let until = key::after_prefix(&prefix);
         let mut cursor = snapshot.cursor(Table::Object, &prefix, until.as_deref())?;
         while cursor.advance()? {
-            if is_damaged(Table::Object, cursor.value()) {
+            if cursor.value().is_damaged() {
                 // It may be live: the bucket must not look empty.
                 actual.objects += 1;
                 continue;
@@ -192,7 +203,7 @@ fn recount_bucket(
         }
         let mut cursor = snapshot.cursor(Table::Upload, &prefix, until.as_deref())?;
         while cursor.advance()? {
-            if is_damaged(Table::Upload, cursor.value()) {
+            if cursor.value().is_damaged() {
                 actual.uploads += 1;
             } else if let row @ UploadRow::Open(_) = table::decode(Table::Upload, cursor.value())? {
                 actual.metadata += weigh_upload(cursor.key(), &row).unsigned_abs();
@@ -233,7 +244,7 @@ pub(super) fn count_open_uploads(
     let mut open = Vec::new();
     let mut cursor = writer.cursor(Table::Upload, &[], None)?;
     while cursor.advance()? {
-        if !is_damaged(Table::Upload, cursor.value())
+        if !cursor.value().is_damaged()
             && table::decode::<UploadRow>(Table::Upload, cursor.value())?.is_open()
         {
             open.push(Op::Correct(Correction::Upload { key: cursor.key().to_vec() }));
@@ -285,7 +296,7 @@ fn recount_fingerprints(
         let mut damaged = false;
         let mut cursor = snapshot.cursor(table, from, until)?;
         while cursor.advance()? {
-            damaged |= is_damaged(table, cursor.value());
+            damaged |= cursor.value().is_damaged();
             actual.add(RowHash::of(cursor.key(), cursor.value()));
         }
         if damaged {
@@ -297,6 +308,11 @@ fn recount_fingerprints(
         result.counts += 1;
         if stored != Some(actual) {
             let by = actual.minus(stored.unwrap_or_default());
+            debug_assert_eq!(
+                stored.unwrap_or_default().plus(by),
+                actual,
+                "one correction suffices"
+            );
             result.corrections.push(Correction::Fingerprint { table, position: at, by });
         }
     }
@@ -337,8 +353,8 @@ fn discard_damaged(
     row_key: &[u8],
 ) -> Result<(), StoreError> {
     match applier.writer.get(table, row_key)? {
-        Some(value) if is_damaged(table, &value) => applier.writer.delete(table, row_key),
-        Some(_) | None => Ok(()),
+        Some(Stored::Damaged) => applier.writer.delete(table, row_key),
+        Some(Stored::Sound(_)) | None => Ok(()),
     }
 }
 
@@ -347,11 +363,10 @@ pub(super) fn apply_correction(
     correction: &Correction,
 ) -> Result<(), StoreError> {
     match correction {
-        Correction::Bucket { bucket, objects, bytes, uploads, parts, versions, metadata } => {
+        &Correction::Bucket { bucket, objects, bytes, uploads, parts, versions, metadata } => {
             discard_damaged(applier, Table::Counter, &bucket.0)?;
-            applier.add_to_counters(*bucket, *objects, *bytes, *uploads, *metadata)?;
-            applier.add_versions(*bucket, *versions)?;
-            applier.add_part_bytes(*bucket, *parts, 0)
+            let change = CounterChange { objects, bytes, uploads, parts, versions, metadata };
+            applier.change_counters(bucket, change)
         }
         Correction::Upload { key } => {
             // The upload may have been closed since.

@@ -248,10 +248,19 @@ impl Db {
         blocks: &[DeferredBlock],
     ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
         let mut journal = self.lock_journal();
-        self.apply_and_commit(batches, !blocks.is_empty(), |transaction, outcomes| {
-            let applied = applied_batches(batches, outcomes);
-            self.prepare_commit(journal.as_mut(), &applied, blocks, transaction)
-        })
+        let mut commit = |batches: &[Batch], blocks: &[DeferredBlock]| {
+            self.apply_and_commit(batches, !blocks.is_empty(), |transaction, outcomes| {
+                debug_assert_eq!(batches.len(), outcomes.len(), "each batch has its outcome");
+                let applied = applied_batches(batches, outcomes);
+                self.prepare_commit(journal.as_mut(), &applied, blocks, transaction)
+            })
+        };
+        // The record comes first, so that the last batch of a repair sees all damage met until now. Only a damaged page
+        // can fail a batch of the record, and such a page is reported anyway.
+        if let Some(record) = self.damage.rows.take_record() {
+            commit(&record, &[])?;
+        }
+        commit(batches, blocks)
     }
 
     /// Applies the batches in one transaction, and commits it if that has changed anything, or `is_forced`. `prepare` is
@@ -292,7 +301,8 @@ impl Db {
                     {
                         log::error!("cannot apply a batch: {error}");
                         self.damage.guard_write(|| transaction.abort())?;
-                        damaged.insert(at, error);
+                        let earlier = damaged.insert(at, error);
+                        debug_assert!(earlier.is_none(), "each attempt leaves out one more batch");
                     }
                     Err((_, error)) => return Err(error),
                 }

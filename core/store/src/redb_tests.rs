@@ -25,7 +25,7 @@ use mews_base::{
 
 use super::*;
 use crate::{
-    Answer, FORMAT_KEY, Guard, Op, Read, Snapshot,
+    Answer, FORMAT_KEY, Guard, Op, Read, Snapshot, Stored,
     read::answer_read,
     table::{
         encode, key,
@@ -363,11 +363,11 @@ fn bit_flip_in_a_row_is_detected_and_affects_no_other_row() {
     // The object's own row.
     let row = db.snapshot().unwrap().get(Table::Object, &named_key("rotten")).unwrap().unwrap();
     drop(db);
-    flip_bits(&disk, &row);
+    flip_bits(&disk, &row.sound().unwrap());
     let db = open_db(&disk);
     let rows = Read::Scan { table: Table::Object, from: vec![], until: None, limit: 9 };
     let rows = answer_read(&rows, &db.snapshot().unwrap()).expect("a scan").into_rows();
-    let damaged = |(_, value): &(Vec<u8>, Vec<u8>)| crate::is_damaged(Table::Object, value);
+    let damaged = |(_, value): &(Vec<u8>, Stored)| value.is_damaged();
     assert_eq!(rows.iter().map(damaged).collect::<Vec<_>>(), [false, true, false]);
     db.commit(&names.map(|name| sized(name, 8))).expect("committed");
     assert_eq!(names.map(|name| read_text(&db, name)), names.map(|name| Some(format!("{name} 8"))));
@@ -384,7 +384,7 @@ fn a_row_with_damage_in_any_byte_of_its_checksum_can_be_replaced() {
         });
         assert_eq!(
             db.snapshot().unwrap().get(Table::Object, &named_key("a")),
-            Ok(Some(Vec::new()))
+            Ok(Some(Stored::Damaged))
         );
         db.commit(&[put_batch("a", 2)]).expect("committed");
         assert_eq!(read_text(&db, "a").as_deref(), Some("a 2"));

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer, Serializer};
 use serde_bytes::{ByteBuf, Bytes as Slice};
 
-use super::{Rows, Table};
+use super::{Rows, Stored, Table};
 
 pub(super) mod keys {
     use super::*;
@@ -20,30 +20,15 @@ pub(super) mod keys {
     }
 }
 
-pub(super) mod values {
-    use super::*;
-
-    pub fn serialize<S: Serializer>(values: &[Option<Vec<u8>>], to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(values.iter().map(|value| value.as_deref().map(Slice::new)))
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(
-        from: D,
-    ) -> Result<Vec<Option<Vec<u8>>>, D::Error> {
-        let values = Vec::<Option<ByteBuf>>::deserialize(from)?;
-        Ok(values.into_iter().map(|value| value.map(ByteBuf::into_vec)).collect())
-    }
-}
-
 pub(super) mod rows {
     use super::*;
 
-    pub fn serialize<S: Serializer>(rows: &[(Vec<u8>, Vec<u8>)], to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(rows.iter().map(|(key, value)| (Slice::new(key), Slice::new(value))))
+    pub fn serialize<S: Serializer>(rows: &[(Vec<u8>, Stored)], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(rows.iter().map(|(key, value)| (Slice::new(key), value)))
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Rows, D::Error> {
-        let rows = Vec::<(ByteBuf, ByteBuf)>::deserialize(from)?;
-        Ok(rows.into_iter().map(|(key, value)| (key.into_vec(), value.into_vec())).collect())
+        let rows = Vec::<(ByteBuf, Stored)>::deserialize(from)?;
+        Ok(rows.into_iter().map(|(key, value)| (key.into_vec(), value)).collect())
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_base::id::BucketId;
 
 use super::{
-    Snapshot, StoreError, Table, apply::BatchApplier, hook::short_key_error, is_damaged,
+    Snapshot, StoreError, Stored, Table, apply::BatchApplier, hook::short_key_error,
     read::read_sound,
 };
 use crate::table::{
@@ -149,7 +149,7 @@ pub(super) fn promote_remaining_null(
         return Ok(());
     }
     match applier.writer.get(Table::Object, &key::version(row_key, None))? {
-        Some(value) if is_damaged(Table::Object, &value) || object::is_live(&value)? => {
+        Some(value) if value.is_damaged() || object::is_live(&value)? => {
             let job = QueueItem::Promote { key: row_key.to_vec() };
             applier.enqueue(applier.at.after(PROMOTION_DELAY), &job)
         }
@@ -164,8 +164,8 @@ fn row_matches(
     test: impl FnOnce(ObjectRow) -> bool,
 ) -> Result<bool, StoreError> {
     match snapshot.get(Table::Object, row_key)? {
-        Some(value) if is_damaged(Table::Object, &value) => Ok(true),
-        Some(value) => table::decode(Table::Object, &value).map(test),
+        Some(Stored::Damaged) => Ok(true),
+        Some(Stored::Sound(value)) => table::decode(Table::Object, &value).map(test),
         None => Ok(false),
     }
 }

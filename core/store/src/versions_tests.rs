@@ -66,7 +66,7 @@ fn replica_state(store: &MapStore) -> ReplicaState {
     for table in [Table::Object, Table::Inline, Table::Counter] {
         let mut cursor = store.cursor(table, &[], None).expect("in memory");
         while cursor.advance().expect("in memory") {
-            state.insert((table, cursor.key().to_vec()), cursor.value().to_vec());
+            state.insert((table, cursor.key().to_vec()), cursor.value().as_wire().to_vec());
         }
     }
     state
@@ -133,6 +133,7 @@ fn a_deleted_version_is_readable_while_it_is_current() {
     let row_key = row_key();
     assert_eq!(read_text(&store, &row_key).as_deref(), Some("10"));
     let tombstone = store.get(Table::Object, &version).expect("in memory").expect("a tombstone");
+    let tombstone = tombstone.sound().expect("sound");
     let is_spent = |store: &MapStore| {
         digest::is_tombstone_obsolete(store, Table::Object, &version, &tombstone).expect("sound")
     };
@@ -252,7 +253,7 @@ fn tombstone_is_collected_if_tagging_races_with_expiration() {
         assert_eq!((row.content, row.marks), (Content::Deleted, tagged.marks.clone()));
         let queued = store.rows(Table::Queue).any(|(_, item)| {
             let item: QueueItem = table::decode(Table::Queue, item).expect("sound");
-            matches!(item, QueueItem::Collect { value, .. } if value == stored)
+            matches!(item, QueueItem::Collect { value, .. } if stored.equals(&value))
         });
         assert!(queued, "{:?}", store.rows(Table::Queue).collect::<Vec<_>>());
     }

@@ -18,7 +18,7 @@ use mews_base::{
     time::Stamp,
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Table,
+    Batch, Guard, Op, Outcome, Read, Stored, Table,
     table::{
         self,
         access::{AliasRow, Lww},
@@ -111,6 +111,7 @@ async fn has_rows_locally(cx: &Cx, accepted: &Accepted) -> Result<bool, PeerErro
         let table = row.table().ok_or(PeerError::Malformed)?;
         let local = get_local(cx, vec![(table, row.key.clone())]).await?;
         let Some(local) = local.into_iter().next().flatten() else { return Ok(false) };
+        let local = local.require(table)?;
         let merged = merge::merge_encoded(table, local.clone(), row.value.clone());
         if merged.map_err(PeerError::Store)? != local {
             return Ok(false);
@@ -122,7 +123,7 @@ async fn has_rows_locally(cx: &Cx, accepted: &Accepted) -> Result<bool, PeerErro
 /// The state of an acceptor, as read.
 struct Acceptor {
     /// The encoded row, for the compare-and-swap.
-    value: Option<Vec<u8>>,
+    value: Option<Stored>,
     row: BallotRow,
     alias: Option<AliasRow>,
 }
@@ -170,7 +171,7 @@ impl<'a> Proposer<'a> {
             node: self.cx.view().node,
             random: u64::from_be_bytes(self.cx.random()),
         };
-        let promised: Vec<(NodeId, Option<Vec<u8>>, BallotRow)> = acceptors
+        let promised: Vec<(NodeId, Option<Stored>, BallotRow)> = acceptors
             .iter()
             .map(|(node, acceptor)| {
                 let row = BallotRow { promised: ballot, ..acceptor.row.clone() };
@@ -196,7 +197,11 @@ impl<'a> Proposer<'a> {
         };
         let next = promised.into_iter().map(|(node, row)| {
             let accepted = Some(proposal.clone());
-            (node, Some(table::encode(&row)), BallotRow { promised: ballot, accepted })
+            (
+                node,
+                Some(Stored::Sound(table::encode(&row))),
+                BallotRow { promised: ballot, accepted },
+            )
         });
         if self.compare_and_swap(next.collect()).await?.is_none() {
             return Ok(RoundOutcome::Lost);
@@ -250,7 +255,7 @@ impl<'a> Proposer<'a> {
     /// Swaps the acceptors' rows, if unchanged. Returns the swapped ones if they are a majority.
     async fn compare_and_swap(
         &self,
-        rows: Vec<(NodeId, Option<Vec<u8>>, BallotRow)>,
+        rows: Vec<(NodeId, Option<Stored>, BallotRow)>,
     ) -> Result<Option<Vec<(NodeId, BallotRow)>>, RoundError> {
         let table = Table::Ballot;
         let key = self.key.clone();
@@ -327,13 +332,13 @@ fn is_half_done(accepted: &Accepted, acceptors: &[(NodeId, Acceptor)]) -> bool {
     !accepted.rows.is_empty() && !acceptors.iter().all(|(_, acceptor)| has_alias(acceptor))
 }
 
-fn decode_acceptor(values: Vec<Option<Vec<u8>>>) -> Result<Acceptor, PeerError> {
+fn decode_acceptor(values: Vec<Option<Stored>>) -> Result<Acceptor, PeerError> {
     let mut values = values.into_iter();
     let value = values.next().flatten();
     let alias = values.next().flatten();
-    let row = value.as_deref().map(|value| table::decode(Table::Ballot, value));
+    let row = value.as_ref().map(|value| table::decode(Table::Ballot, value));
     let row = row.transpose().map_err(PeerError::Store)?.unwrap_or_default();
-    let alias = alias.as_deref().map(|value| table::decode(Table::Alias, value));
+    let alias = alias.map(|value| table::decode(Table::Alias, value));
     Ok(Acceptor { value, row, alias: alias.transpose().map_err(PeerError::Store)? })
 }
 

@@ -7,7 +7,7 @@ use mews_base::{
     level::Feature,
 };
 use mews_store::{
-    Answer, Batch, ClaimReply, Guard, ObjectReply, Op, Outcome, Read, Table,
+    Answer, Batch, ClaimReply, Guard, ObjectReply, Op, Outcome, Read, Stored, Table,
     claim::ProcessId,
     table::{self, merge::Row, object::ObjectRow},
 };
@@ -130,7 +130,10 @@ pub async fn claim_key(
                 .is_none_or(|latest| accepted.write_order() > latest.row.write_order())
             {
                 let payload = found.inline;
-                let manifest = found.blocks;
+                let mut manifest = Vec::new();
+                for (key, page) in found.blocks {
+                    manifest.push((key, page.require(Table::Manifest)?));
+                }
                 proposal = Some(Proposal { row: accepted, payload, manifest });
             }
         }
@@ -181,8 +184,8 @@ pub async fn propose_row(
 ) -> ProposalOutcome {
     let view = cx.view();
     let sets = view.ring.write_sets(position);
-    let proposal =
-        ObjectReply { row: table::encode(row), inline: payload.clone(), blocks: manifest.clone() };
+    let blocks = manifest.iter().cloned().map(|(key, page)| (key, Stored::Sound(page))).collect();
+    let proposal = ObjectReply { row: table::encode(row), inline: payload.clone(), blocks };
     let is_understood = view.supports(Feature::ClaimWriters);
     let writer = is_understood.then(|| Box::new(ProcessId { node: view.node, boot: view.boot }));
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };

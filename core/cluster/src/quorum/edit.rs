@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_store::{
-    Batch, Guard, Op,
+    Batch, Guard, Op, Stored,
     table::{self, merge::Row},
 };
 
@@ -33,7 +33,7 @@ pub async fn get_confirmed_row<R: Row>(cx: &Cx, row_key: &[u8]) -> Result<Option
 async fn get_row_with_bytes<R: Row>(
     cx: &Cx,
     row_key: &[u8],
-) -> Result<Option<(R, Vec<u8>)>, PeerError> {
+) -> Result<Option<(R, Stored)>, PeerError> {
     let keys = vec![(R::TABLE, row_key.to_vec())];
     let Some(value) = get_confirmed(cx, keys).await?.pop().flatten() else { return Ok(None) };
     let row = table::decode(R::TABLE, &value).map_err(PeerError::Store)?;

@@ -2,7 +2,7 @@
 
 use mews_base::id::{NodeId, Position};
 use mews_store::{
-    Answer, Batch, Op, Outcome, Read, Rows, StoreError, Table, digest::FULL_COPY_TABLES,
+    Answer, Batch, Op, Outcome, Read, Rows, StoreError, Stored, Table, digest::FULL_COPY_TABLES,
     redb::is_page_damage,
 };
 
@@ -41,7 +41,7 @@ pub async fn read_holder(cx: &Cx, holder: NodeId, read: Read) -> Result<Answer, 
 pub async fn get_local(
     cx: &Cx,
     keys: Vec<(Table, Vec<u8>)>,
-) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+) -> Result<Vec<Option<Stored>>, PeerError> {
     if has_single_full_copy(cx.view()) {
         return Ok(read_local(cx, Read::Get(keys)).await?.into_values());
     }
@@ -66,7 +66,7 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
 pub async fn get_confirmed(
     cx: &Cx,
     keys: Vec<(Table, Vec<u8>)>,
-) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+) -> Result<Vec<Option<Stored>>, PeerError> {
     if has_single_full_copy(cx.view()) {
         return Ok(read_local(cx, Read::Get(keys)).await?.into_values());
     }
@@ -90,7 +90,7 @@ pub async fn get_confirmed(
 async fn get_confirmed_page(
     cx: &Cx,
     keys: Vec<(Table, Vec<u8>)>,
-) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+) -> Result<Vec<Option<Stored>>, PeerError> {
     let read = Read::Get(keys);
     let answers = read_from_quorum(cx, &read).await?;
     let merged = merge_replica_answers(&read, &answers)?;
@@ -140,12 +140,12 @@ async fn read_from_quorum(cx: &Cx, read: &Read) -> Result<Vec<Answer>, PeerError
 
 /// Writes rows of the other nodes to the own one, without waiting. The own node may be a gateway, which does not count
 /// for quorums.
-fn copy_to_gateway(cx: &Cx, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Vec<u8>>]) {
+fn copy_to_gateway(cx: &Cx, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Stored>]) {
     let view = cx.view();
     let rows = keys.into_iter().zip(values);
     let ops: Vec<Op> = rows
         .filter_map(|((table, key), value)| {
-            let value = value.clone()?;
+            let value = value.clone()?.sound()?;
             Some(Op::Merge { table, key, value, inline: None })
         })
         .collect();

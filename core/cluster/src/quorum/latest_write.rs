@@ -12,7 +12,7 @@ use mews_base::{
     time::Stamp,
 };
 use mews_store::{
-    Applied, Batch, Op, Outcome, Read, Refusable, Table,
+    Applied, Batch, Op, Outcome, Read, Refusable, Stored, Table,
     table::{self, object::ObjectRow},
 };
 
@@ -70,7 +70,7 @@ pub async fn read_stamps(
     let read = Read::Get(row_keys.into_iter().map(|key| (Table::Object, key)).collect());
     let needed = count_overlap(cx.view().ring.replicas(position));
     let answer = read_and_repair(cx, position, read, needed, &[]).await?;
-    let decode_stamp = |value: Option<Vec<u8>>| match value {
+    let decode_stamp = |value: Option<Stored>| match value {
         Some(value) => Ok(table::decode::<ObjectRow>(Table::Object, &value)?.stamp()),
         None => Ok(Stamp(0)),
     };

@@ -41,7 +41,7 @@ pub use list::{list_among, list_bucket};
 pub use load::{load_block, load_from_sources, size_load_window};
 pub use read::{read, read_from_write_quorum, read_guarded};
 pub use repair::build_object_ops;
-pub use restore::{record_damage, restore_local_rows};
+pub use restore::restore_local_rows;
 pub use slow_lines::{
     UplinkFull, end_uplink_turn, refresh_line_rates, take_uplink_turn, wait_for_uplink,
 };

@@ -7,7 +7,7 @@ use super::{
     digests::{DigestPlan, expand_digests, find_agreed},
     hedged::hedged_read_of_sets,
     repair::{self, RepairConditions, RepairOutcome},
-    restore::{check_intact, is_damaged_row_error, record_damage, restore_rows},
+    restore::{check_intact, is_damaged_row_error, restore_rows},
 };
 use crate::{effect::PeerError, task::Cx};
 
@@ -83,11 +83,8 @@ pub(super) async fn read_and_repair(
     let sets =
         if repair::is_written_back(&read) { view.ring.write_sets(position) } else { Vec::new() };
     if let ([node], [] | [_]) = (replicas.nodes, &sets[..]) {
-        let answer = cx.read(*node, read.clone()).await;
-        if *node == view.node && answer.as_ref().is_err_and(is_damaged_row_error) {
-            Box::pin(record_damage(cx)).await;
-        }
-        return check_answer(&read, answer?).map(Some);
+        let answer = cx.read(*node, read.clone()).await?;
+        return check_answer(&read, answer).map(Some);
     }
     let mut old = false;
     let mut plan = DigestPlan::new(view, &read, replicas, need);

@@ -7,7 +7,7 @@ use mews_base::{
     time::{Stamp, Timestamp},
 };
 use mews_store::{
-    Answer, Batch, COLLECTED_COUNT_KEY, Guard, ObjectReply, Op, Outcome, Read, Table,
+    Answer, Batch, COLLECTED_COUNT_KEY, Guard, ObjectReply, Op, Outcome, Read, Stored, Table,
     table::{
         self, key,
         object::{Content, ObjectRow},
@@ -49,7 +49,7 @@ pub(super) struct RepairConditions<'a> {
 /// The number of tombstones that each replica had collected before a read began. A replica merges old rows of the read
 /// only if its number is unchanged, because a tombstone collected later may have kept such a row away. Tombstones
 /// collected earlier were on every replica, so the read would have found them instead of the row.
-pub(super) struct CollectedCounts(Vec<(NodeId, Vec<u8>)>);
+pub(super) struct CollectedCounts(Vec<(NodeId, Stored)>);
 
 impl CollectedCounts {
     /// The condition for a node. A node that has not answered must never have collected anything.
@@ -265,7 +265,7 @@ fn collect_differing_rows(
     repaired: impl Fn(Table) -> bool,
 ) -> Vec<Op> {
     let (Read::Get(keys), Answer::Values(merged)) = (read, merged) else { return Vec::new() };
-    let differs = |at: usize, value: &Vec<u8>| {
+    let differs = |at: usize, value: &Stored| {
         answers.iter().any(
             |answer| matches!(answer, Answer::Values(values) if values[at].as_ref() != Some(value)),
         )
@@ -276,7 +276,7 @@ fn collect_differing_rows(
             .as_ref()
             .filter(|value| repaired(*table) && (!has_quorums || differs(at, value)))?;
         let key = key.clone();
-        let value = value.clone();
+        let value = value.clone().sound()?;
         Some(Op::Merge { table: *table, key, value, inline: None })
     })
     .collect()
@@ -378,8 +378,8 @@ fn build_parts_read(position: Position, row_key: &[u8], row: &ObjectRow) -> Opti
 fn answer_to_ops(read: Read, answer: Answer) -> Vec<Op> {
     let Read::Get(keys) = read else { return Vec::new() };
     let rows = keys.into_iter().zip(answer.into_values());
-    let change = |((table, key), value): ((Table, Vec<u8>), Option<Vec<u8>>)| {
-        Some(Op::Merge { table, key, value: value?, inline: None })
+    let change = |((table, key), value): ((Table, Vec<u8>), Option<Stored>)| {
+        Some(Op::Merge { table, key, value: value?.sound()?, inline: None })
     };
     rows.filter_map(change).collect()
 }
@@ -481,7 +481,7 @@ async fn plan_upload_completion(
     let row: UploadRow = table::decode(Table::Upload, value).map_err(PeerError::Store)?;
     let knows = |answer: &Answer| {
         matches!(answer, Answer::Values(values)
-            if values.iter().flatten().any(|has| has == value))
+            if values.iter().flatten().any(|has| has.equals(value)))
     };
     let (Some((object, upload)), UploadRow::Closed { etag: Some(_) }, Some(at)) =
         (key::object_of_upload(key), row, answers.iter().position(knows))

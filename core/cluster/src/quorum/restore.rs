@@ -2,7 +2,7 @@
 
 use mews_base::id::NodeId;
 use mews_store::{
-    Answer, Batch, Op, Read, StoreError, Table, is_damaged,
+    Answer, Batch, Op, Read, StoreError, Stored, Table,
     table::{
         self,
         object::{Content, ObjectRow},
@@ -16,20 +16,10 @@ pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
     matches!(error, PeerError::Store(StoreError::Damaged { .. }))
 }
 
-/// Records that a row is damaged on this node, unless that is known. Damaged rows are rarely alone, so the repair of
-/// tables then verifies all.
-pub async fn record_damage(cx: &Cx) {
-    for batch in Batch::record_damage(cx.now().wall) {
-        if let Err(error) = cx.commit(cx.view().node, batch).await {
-            return log::error!("cannot record a damaged row: {error}");
-        }
-    }
-}
-
 /// The answer to a scan, if all of its rows are sound. A damaged row may be newer than the other replicas' rows.
 pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerError> {
     if let (Read::Scan { table, .. }, Answer::Rows(rows)) = (read, &answer)
-        && let Some((row_key, _)) = rows.iter().find(|(_, value)| is_damaged(*table, value))
+        && let Some((row_key, _)) = rows.iter().find(|(_, value)| value.is_damaged())
     {
         let reason = format!("wrong checksum at {}", hex::encode(row_key));
         return Err(PeerError::Store(StoreError::Damaged { table: *table, reason }));
@@ -41,9 +31,7 @@ pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerEr
 /// ignored, because the next read and the repair of tables try again.
 pub(super) async fn restore_rows(cx: &Cx, nodes: &[NodeId], (read, merged): (&Read, &Answer)) {
     let ops = build_restore_ops(read, merged);
-    if nodes.contains(&cx.view().node) {
-        record_damage(cx).await;
-    }
+
     for node in nodes.iter().filter(|_| !ops.is_empty()) {
         log::warn!("repaired a damaged row of node {node} from other replicas");
         let commit = cx.commit(*node, Batch::new(cx.now().wall, ops.clone()));
@@ -64,11 +52,9 @@ pub async fn restore_local_rows(cx: &Cx, read: &Read, merged: &Answer) {
 }
 
 fn build_restore_ops(read: &Read, merged: &Answer) -> Vec<Op> {
-    let merge = |table: Table, key: &[u8], value: &[u8]| Op::Merge {
-        table,
-        key: key.to_vec(),
-        value: value.to_vec(),
-        inline: None,
+    let merge = |table: Table, key: &[u8], value: &Stored| {
+        let value = value.clone().sound()?;
+        Some(Op::Merge { table, key: key.to_vec(), value, inline: None })
     };
     // An object's row needs its payload, which only `Read::Object` returns.
     let needs_no_payload = |table: Table| table != Table::Object;
@@ -83,17 +69,16 @@ fn build_restore_ops(read: &Read, merged: &Answer) -> Vec<Op> {
             let value = found.row.clone();
             let inline = found.inline.clone().filter(|_| inline);
             let blocks = found.blocks.iter();
-            let blocks = blocks.map(|(key, value)| merge(Table::BlockList, key, value));
+            let blocks = blocks.filter_map(|(key, value)| merge(Table::BlockList, key, value));
             let object = Op::Merge { table: Table::Object, key, value, inline };
             blocks.chain([object]).collect()
         }
         (Read::Get(keys), Answer::Values(values)) => {
             let rows = keys.iter().zip(values).filter(|((table, _), _)| needs_no_payload(*table));
-            rows.filter_map(|((table, key), value)| Some(merge(*table, key, value.as_ref()?)))
-                .collect()
+            rows.filter_map(|((table, key), value)| merge(*table, key, value.as_ref()?)).collect()
         }
         (Read::Scan { table, .. }, Answer::Rows(rows)) if needs_no_payload(*table) => {
-            rows.iter().map(|(key, value)| merge(*table, key, value)).collect()
+            rows.iter().filter_map(|(key, value)| merge(*table, key, value)).collect()
         }
         (_, _) => Vec::new(),
     }

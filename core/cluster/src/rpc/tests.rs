@@ -6,7 +6,7 @@ use mews_base::{
     time::{Stamp, Timestamp},
 };
 use mews_store::{
-    Applied, Guard, Op, StoreError, Superseded, Table,
+    Applied, Guard, Op, StoreError, Stored, Superseded, Table,
     digest::{CompareQuery, RowKey},
 };
 use proptest::prelude::*;
@@ -125,8 +125,11 @@ fn sample_replies() -> BTreeMap<&'static str, Reply> {
     let late = Applied { superseded, ..applied.clone() };
     let damaged = StoreError::Damaged { table: Table::Upload, reason: "cut".to_owned() };
     BTreeMap::from([
-        ("reply values", Reply::Answer(Answer::Values(vec![None, Some(vec![1, 2])]))),
-        ("reply rows", Reply::Answer(Answer::Rows(vec![(vec![1], vec![2])]))),
+        (
+            "reply values",
+            Reply::Answer(Answer::Values(vec![None, Some(Stored::Sound(vec![1, 2]))])),
+        ),
+        ("reply rows", Reply::Answer(Answer::Rows(vec![(vec![1], Stored::Sound(vec![2]))]))),
         ("reply applied", Reply::Outcome(Outcome::Applied(applied))),
         ("reply late", Reply::Outcome(Outcome::Applied(late))),
         ("reply refused", Reply::Outcome(Outcome::Refused { guard: 1 })),

@@ -75,7 +75,7 @@ impl ContentReader<'_> {
             Content::Inline(_) if meta.size > 0 => {
                 let row_key = key::inline(position, row.version);
                 let mut copies =
-                    self.replicas.iter().filter_map(|it| it.get(Table::Inline, &row_key));
+                    self.replicas.iter().filter_map(|it| it.get(Table::Inline, &row_key)?.sound());
                 let payload = copies.find(|payload| payload.len() as u64 == meta.size);
                 let payload = payload
                     .ok_or_else(|| format!("its content is missing or damaged; {ADD_METADATA}"))?;

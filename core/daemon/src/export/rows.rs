@@ -8,7 +8,7 @@ use std::{
 use mews_base::id::{BucketId, Position};
 use mews_domain::data::Version;
 use mews_store::{
-    Cursor, Snapshot, StoreError, Table,
+    Cursor, Snapshot, StoreError, Stored, Table,
     table::{
         self, Decode,
         access::BucketRow,
@@ -54,7 +54,7 @@ impl Replica {
     }
 
     /// `None` if the row is missing or unreadable.
-    pub(super) fn get(&self, table: Table, row_key: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn get(&self, table: Table, row_key: &[u8]) -> Option<Stored> {
         self.rows.get(table, row_key).unwrap_or_else(|error| {
             self.record_unreadable(table, &error);
             None
@@ -66,7 +66,7 @@ impl Replica {
         &self,
         table: Table,
         row_key: &[u8],
-        value: &[u8],
+        value: &Stored,
     ) -> Option<R> {
         let record = |_: &StoreError| {
             let object =
@@ -97,7 +97,7 @@ struct RangeReader<'a> {
 
 impl RangeReader<'_> {
     /// Moves to the next row, and returns its value.
-    fn read_next(&mut self) -> Option<Vec<u8>> {
+    fn read_next(&mut self) -> Option<Stored> {
         loop {
             match self.try_read_next() {
                 Ok(value) => return value,
@@ -131,7 +131,7 @@ impl RangeReader<'_> {
         key::after_prefix(&last)
     }
 
-    fn try_read_next(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+    fn try_read_next(&mut self) -> Result<Option<Stored>, StoreError> {
         let rows = &self.replica.rows;
         let until = self.until.as_deref();
         let cursor = match &mut self.cursor {
@@ -140,7 +140,7 @@ impl RangeReader<'_> {
         };
         Ok(cursor.advance()?.then(|| {
             cursor.key().clone_into(&mut self.position);
-            cursor.value().to_vec()
+            cursor.value().cloned()
         }))
     }
 }
@@ -154,7 +154,7 @@ fn scan_groups<'a, R: Row>(
     ranges: &[RowRange],
     find_group: fn(&[u8]) -> Vec<u8>,
 ) -> impl Iterator<Item = (Vec<u8>, Copies<R>)> + use<'a, R> {
-    type Waiting<'a> = BTreeMap<Vec<u8>, Vec<(RangeReader<'a>, Vec<u8>)>>;
+    type Waiting<'a> = BTreeMap<Vec<u8>, Vec<(RangeReader<'a>, Stored)>>;
     let advance = move |mut reader: RangeReader<'a>, waiting: &mut Waiting<'a>| {
         if let Some(value) = reader.read_next() {
             waiting.entry(find_group(&reader.position)).or_default().push((reader, value));

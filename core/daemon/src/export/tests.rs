@@ -18,7 +18,7 @@ use mews_domain::{
     encryption::{Decryptor, cipher::Secret, decrypt},
 };
 use mews_store::{
-    Cursor, Snapshot, StoreError, Table, Writer,
+    Cursor, Snapshot, StoreError, Stored, Table, Writer,
     map::MapStore,
     table::{
         self,
@@ -142,7 +142,7 @@ struct DamagedPage(MapStore, Range<Vec<u8>>);
 struct FailingCursor<'a>(Box<dyn Cursor + 'a>, &'a Range<Vec<u8>>);
 
 impl Snapshot for DamagedPage {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>, StoreError> {
         self.0.get(table, key)
     }
 
@@ -173,7 +173,7 @@ impl Cursor for FailingCursor<'_> {
         self.0.key()
     }
 
-    fn value(&self) -> &[u8] {
+    fn value(&self) -> Stored<&[u8]> {
         self.0.value()
     }
 }

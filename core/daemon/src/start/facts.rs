@@ -8,7 +8,7 @@ use mews_base::{
 };
 use mews_cluster::effect::PeerError;
 use mews_store::{
-    COPY_MARKER_KEY, DAMAGED_COUNT_KEY, DATABASE_ID_KEY, Snapshot, StoreError, Table,
+    COPY_MARKER_KEY, DAMAGED_COUNT_KEY, DATABASE_ID_KEY, Snapshot, StoreError, Stored, Table,
     block::{Payload, files::BlockStore},
     journal::{self, JournalError},
     read,
@@ -186,6 +186,7 @@ pub struct RowFacts {
 impl RowFacts {
     pub fn read(rows: &dyn Snapshot) -> Result<Self, StoreError> {
         let id = rows.get(Table::Meta, DATABASE_ID_KEY)?.map(|id| {
+            let id = id.require(Table::Meta)?;
             DatabaseId::from_slice(&id).ok_or_else(|| StoreError::Damaged {
                 table: Table::Meta,
                 reason: format!("{} bytes instead of the database's id", id.len()),
@@ -207,7 +208,7 @@ impl RowFacts {
             synced_version: read::read_synced_layout(rows)?,
             has_lost_rows: read::has_lost_rows(rows)?,
             data_dirs: data_dirs.unwrap_or_default(),
-            ban_mark: rows.get(Table::Meta, MetaKey::BanMark.bytes())?,
+            ban_mark: rows.get(Table::Meta, MetaKey::BanMark.bytes())?.and_then(Stored::sound),
         })
     }
 }

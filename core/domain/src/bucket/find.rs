@@ -8,7 +8,7 @@ use mews_base::{
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_store::{
-    Guard, Table,
+    Guard, Stored, Table,
     table::{
         self,
         access::{
@@ -84,8 +84,9 @@ const CACHE_BYTES_MAX: usize = 512 << 10;
 fn decode_cached<R: table::Decode>(
     recent: &'static LocalKey<RowCache<R>>,
     table: Table,
-    value: &[u8],
+    value: &Stored,
 ) -> Result<Arc<R>, PeerError> {
+    let value = value.as_slice().require(table)?;
     if let Some(row) = recent.with_borrow(|rows| rows.get(|known| known == value)) {
         return Ok(row);
     }
@@ -100,7 +101,7 @@ fn decode_cached<R: table::Decode>(
 }
 
 /// Decodes the row of an access key; `None` if the key is deleted.
-pub fn decode_live_key(value: Option<&[u8]>) -> Result<Option<Arc<AccessKeyRow>>, PeerError> {
+pub fn decode_live_key(value: Option<&Stored>) -> Result<Option<Arc<AccessKeyRow>>, PeerError> {
     thread_local! {
         static KEYS: RowCache<AccessKeyRow> = const { RefCell::new(RecentCache::new()) };
     }
@@ -109,7 +110,7 @@ pub fn decode_live_key(value: Option<&[u8]>) -> Result<Option<Arc<AccessKeyRow>>
 }
 
 /// Decodes the row of an alias, and returns its bucket.
-fn decode_alias(value: Option<&[u8]>) -> Result<Option<BucketId>, PeerError> {
+fn decode_alias(value: Option<&Stored>) -> Result<Option<BucketId>, PeerError> {
     thread_local! {
         static ALIASES: RowCache<AliasRow> = const { RefCell::new(RecentCache::new()) };
     }
@@ -131,7 +132,7 @@ impl RowSource {
         cx: &Cx,
         table: Table,
         key: Vec<u8>,
-    ) -> Result<Option<Vec<u8>>, PeerError> {
+    ) -> Result<Option<Stored>, PeerError> {
         Ok(self.get_all(cx, vec![(table, key)]).await?.into_iter().next().flatten())
     }
 
@@ -139,7 +140,7 @@ impl RowSource {
         self,
         cx: &Cx,
         keys: Vec<(Table, Vec<u8>)>,
-    ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+    ) -> Result<Vec<Option<Stored>>, PeerError> {
         match self {
             Self::Local => quorum::get_local(cx, keys).await,
             Self::Quorum => quorum::get_confirmed(cx, keys).await,
@@ -185,7 +186,7 @@ pub async fn resolve_alias(
     cx: &Cx,
     key: Option<&AccessKeyRow>,
     name: &str,
-    alias: Option<&[u8]>,
+    alias: Option<&Stored>,
     source: RowSource,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     if let Some(id) = key.and_then(|key| key.resolve_local_alias(name)) {
@@ -251,5 +252,5 @@ async fn find_by_name(
     source: RowSource,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     let value = source.get(cx, Table::Alias, name.as_bytes().to_vec()).await?;
-    resolve_alias(cx, key, name, value.as_deref(), source).await
+    resolve_alias(cx, key, name, value.as_ref(), source).await
 }

@@ -30,7 +30,7 @@ use mews_cluster::{
 };
 use mews_http::decode::BodySummary;
 use mews_store::{
-    Batch, Guard, Op, Outcome, Table,
+    Batch, Guard, Op, Outcome, Stored, Table,
     block::{Payload, encoding},
     table::{
         self,
@@ -158,7 +158,7 @@ pub async fn drop_data(cx: &Cx, position: Position, data: VersionId, intent: &In
         batch = batch.with_guard(Guard::Unchanged {
             table: Table::Intent,
             key: key::intent(position, data),
-            value: table::encode(intent),
+            value: Stored::Sound(table::encode(intent)),
         });
     }
     if let Err(error) = quorum::write(cx, position, batch).await {

@@ -13,7 +13,8 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_store::{
-    Answer, Applied, Batch, Guard, ObjectReply, Op, Outcome, Read, Refusable, StoreError, Table,
+    Answer, Applied, Batch, Guard, ObjectReply, Op, Outcome, Read, Refusable, StoreError, Stored,
+    Table,
     table::{
         self,
         access::BucketRow,
@@ -47,7 +48,7 @@ pub struct StoredObject {
     /// The inline payload, if requested.
     pub inline: Option<Bytes>,
     /// The beginning of the block list, if requested.
-    pub blocks: Vec<(Vec<u8>, Vec<u8>)>,
+    pub blocks: Vec<(Vec<u8>, Stored)>,
 }
 
 impl StoredObject {
@@ -588,7 +589,7 @@ async fn refresh_rules(cx: &Cx, target: &Target) -> Result<(), PeerError> {
     let read = Read::Get(vec![(Table::Bucket, key.clone())]);
     let known = quorum::read_from_write_quorum(cx, target.position, read).await?;
     let merge = |value| Op::Merge { table: Table::Bucket, key, value, inline: None };
-    let ops = known.into_values().into_iter().flatten().next().map(merge);
+    let ops = known.into_values().into_iter().flatten().find_map(Stored::sound).map(merge);
     let batch = Batch::new(cx.now().wall, ops.into_iter().collect());
     quorum::write_full_copy_to_majority(cx, batch).await.map(drop)
 }

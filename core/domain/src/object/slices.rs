@@ -11,7 +11,7 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_store::{
-    Answer, Read, Table,
+    Answer, Read, Stored, Table,
     block::Payload,
     table::{
         self,
@@ -106,7 +106,7 @@ impl BlockSlices {
         source: &DataSource,
         size: u64,
         range: Range<u64>,
-        known: &[(Vec<u8>, Vec<u8>)],
+        known: &[(Vec<u8>, Stored)],
     ) -> Self {
         let (current, parts) = match source {
             DataSource::Blocks(data, salt) => {
@@ -285,7 +285,7 @@ impl BlockListCursor {
     }
 
     /// Uses rows that are already known, up to the first missing or damaged one. [`BlockListCursor::read_page`] reports that one.
-    fn add_known_rows(&mut self, known: &[(Vec<u8>, Vec<u8>)]) {
+    fn add_known_rows(&mut self, known: &[(Vec<u8>, Stored)]) {
         let mut end = 0;
         for (row_key, value) in known {
             let row = table::decode::<BlockListRow>(Table::BlockList, value);

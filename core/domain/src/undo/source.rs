@@ -168,7 +168,7 @@ impl SourceReader<'_> {
 fn list_values(answers: &[Answer], index: usize) -> impl Iterator<Item = &[u8]> {
     answers.iter().filter_map(move |answer| {
         let Answer::Values(values) = answer else { return None };
-        values.get(index)?.as_deref()
+        values.get(index)?.as_ref()?.as_slice().sound()
     })
 }
 

@@ -25,13 +25,12 @@ use mews_cluster::{
 };
 use mews_domain::{meta::MetaRow, pager::Pager};
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Table,
+    Batch, Guard, Op, Outcome, Read, Stored, Table,
     block::{
         Payload,
         chore::{BlockChore, BlockHealth, ChoreReport},
         encoding,
     },
-    is_damaged,
     table::{self, block::BlockErrorRow, key, names::MetaKey, queue::QueueItem},
 };
 use serde::{Deserialize, Serialize};
@@ -143,7 +142,7 @@ async fn requeue_failed(cx: &Cx) -> Result<(), PeerError> {
             if !inspect::is_held(view, block) {
                 continue;
             }
-            let mut row = if is_damaged(Table::BlockError, &value) {
+            let mut row = if value.is_damaged() {
                 BlockErrorRow {
                     errors: 1,
                     first_failure: now,
@@ -198,7 +197,7 @@ impl FetchRun<'_> {
     async fn process_block(
         &self,
         block: Hash,
-        value: Vec<u8>,
+        value: Stored,
         expected_bytes: u32,
     ) -> Result<FetchOutcome, PeerError> {
         let Self { cx, .. } = *self;
@@ -238,7 +237,7 @@ impl FetchRun<'_> {
     async fn verify_or_fetch(
         &self,
         block: Hash,
-        value: &[u8],
+        value: &Stored,
         expected_bytes: u32,
     ) -> Result<FetchOutcome, PeerError> {
         let Self { cx, .. } = *self;
@@ -277,7 +276,7 @@ impl FetchRun<'_> {
         let len = payload.len();
         // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
         let held = Guard::Held { block };
-        let then = dequeue_batch(cx, block, value.to_vec()).with_guard(held);
+        let then = dequeue_batch(cx, block, value.clone()).with_guard(held);
         match cx.store_block(cx.view().node, compress_if_configured(cx.view(), payload), then).await
         {
             Ok(Outcome::Applied(_)) => {
@@ -299,7 +298,7 @@ impl FetchRun<'_> {
     async fn record_failure(
         &self,
         block: Hash,
-        value: Vec<u8>,
+        value: Stored,
         reason: &FailureReason,
     ) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
@@ -344,7 +343,7 @@ impl FetchRun<'_> {
         let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
         let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key.clone(), value };
         let mut batch = Batch::new(now, ops).with_guard(unchanged);
-        if let Some(value) = count.filter(|value| !is_damaged(Table::BlockCount, value)) {
+        if let Some(value @ Stored::Sound(_)) = count {
             batch.guards.push(Guard::Unchanged { table: Table::BlockCount, key: row_key, value });
         }
         cx.commit(cx.view().node, batch).await?;
@@ -381,7 +380,7 @@ fn record_metrics(view: &View, outcome: &FetchOutcome, took: Duration) {
 }
 
 /// Removes a block from the queue and from the list of errors, unless it has been queued again meanwhile.
-fn dequeue_batch(cx: &Cx, block: Hash, value: Vec<u8>) -> Batch {
+fn dequeue_batch(cx: &Cx, block: Hash, value: Stored) -> Batch {
     let key = key::block_count(block);
     let ops = vec![remove_op(Table::Fetch, key.clone()), remove_op(Table::BlockError, key.clone())];
     let unchanged = Guard::Unchanged { table: Table::Fetch, key, value };

@@ -15,7 +15,7 @@ use mews_domain::{
     pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
-    Rows, StoreError, Table,
+    Rows, StoreError, Stored, Table,
     table::{
         self, key,
         object::{Content, ObjectRow},
@@ -141,7 +141,7 @@ enum Verdict {
 async fn check_row(
     [nearest, best]: [&Cx; 2],
     row_key: &[u8],
-    value: &[u8],
+    value: &Stored,
     failed_nodes: &mut BTreeSet<NodeId>,
 ) -> Result<Verdict, PeerError> {
     let row: ObjectRow = table::decode(Table::Object, value)?;

@@ -19,13 +19,12 @@ use mews_domain::{
     pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
-    Op, Table,
+    Op, Stored, Table,
     block::{
         chore::BlockChore,
         presence::{CheckRow, DirIdentities, FullCheck, NEWEST_PREFIX},
         status::DiskState,
     },
-    is_damaged,
     table::{self, block::BlockCountRow, key, names::MetaKey},
 };
 
@@ -109,7 +108,7 @@ pub(super) async fn run_requested_check(cx: &Cx) -> Result<(), PeerError> {
 
 /// A damaged row proves nothing.
 async fn load_row(cx: &Cx) -> Result<CheckRow, PeerError> {
-    Ok(meta::BLOCK_CHECK.read(cx).await?.flatten().unwrap_or_else(CheckRow::unchecked))
+    Ok(meta::BLOCK_CHECK.read_sound(cx).await?.unwrap_or_else(CheckRow::unchecked))
 }
 
 fn is_current(row: &CheckRow, view: &View) -> bool {
@@ -229,9 +228,9 @@ async fn list_first_blocks(cx: &Cx, count: usize) -> Result<BTreeSet<Hash>, Peer
 }
 
 /// The block in a row of [`Table::BlockCount`], if it has references. A damaged count means yes.
-fn parse_referenced(row_key: &[u8], value: &[u8]) -> Result<Option<Hash>, PeerError> {
-    let is_referenced = is_damaged(Table::BlockCount, value)
-        || table::decode::<BlockCountRow>(Table::BlockCount, value)?.refs > 0;
+fn parse_referenced(row_key: &[u8], value: &Stored) -> Result<Option<Hash>, PeerError> {
+    let is_referenced =
+        value.is_damaged() || table::decode::<BlockCountRow>(Table::BlockCount, value)?.refs > 0;
     is_referenced.then(|| parse_block(Table::BlockCount, row_key)).transpose()
 }
 

@@ -11,7 +11,7 @@ use mews_domain::{
     version,
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Table,
+    Batch, Guard, Op, Outcome, Stored, Table,
     table::{
         self,
         block::BlockRefRow,
@@ -75,7 +75,7 @@ struct References {
 /// The row of an object or open upload that contains lost blocks.
 struct AffectedRow {
     key: Vec<u8>,
-    value: Vec<u8>,
+    value: Stored,
     /// `None` for an upload.
     object: Option<ObjectRow>,
     /// Its data with these blocks.
@@ -302,7 +302,7 @@ async fn delete_version(
     cx: &Cx,
     position: Position,
     row_key: Vec<u8>,
-    value: Vec<u8>,
+    value: Stored,
     row: &ObjectRow,
 ) -> Result<bool, PeerError> {
     let version_of =
@@ -334,7 +334,7 @@ async fn replace_if_unchanged(
     position: Position,
     table: Table,
     key: Vec<u8>,
-    before: Vec<u8>,
+    before: Stored,
     value: Vec<u8>,
 ) -> Result<bool, PeerError> {
     let unchanged = Guard::Unchanged { table, key: key.clone(), value: before };

@@ -20,7 +20,7 @@ use mews_domain::{
     pager::{Pager, Paging},
 };
 use mews_store::{
-    Batch, Read, Table,
+    Batch, Read, Stored, Table,
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -176,7 +176,7 @@ impl DataRef<'_> {
     /// again.
     async fn is_referenced(self, row_key: &[u8]) -> Result<bool, PeerError> {
         let Self { cx, position, id } = self;
-        let is_named = |value: &[u8]| -> Result<bool, PeerError> {
+        let is_named = |value: &Stored| -> Result<bool, PeerError> {
             Ok(table::decode::<ObjectRow>(Table::Object, value)?.content.data_id() == Some(id))
         };
         let current = find_current_key(row_key)?;
@@ -190,7 +190,7 @@ impl DataRef<'_> {
             let read = Read::Object { key, payload: false };
             let found = quorum::read_from_write_quorum(cx, position, read).await?;
             if let Some(found) = found.into_object()
-                && is_named(&found.row)?
+                && is_named(&Stored::Sound(found.row))?
             {
                 return Ok(true);
             }

@@ -7,7 +7,7 @@ use mews_base::{
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Table,
+    Stored, Table,
     table::{
         self, key,
         upload::{IntentRow, RowRef},
@@ -72,7 +72,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 
 /// Whether an intent is another node's, and its age is unknown. The first run after a start often knows too few clocks,
 /// and the next regular run is a day later.
-fn waits_for_agreed_time(view: &View, now: Now, value: &[u8]) -> bool {
+fn waits_for_agreed_time(view: &View, now: Now, value: &Stored) -> bool {
     let Ok(IntentRow::Writing { node, abandoned: false, .. }) = table::decode(Table::Intent, value)
     else {
         return false;
@@ -98,7 +98,7 @@ fn find_stale(
     view: &View,
     now: Now,
     row_key: &[u8],
-    value: &[u8],
+    value: &Stored,
 ) -> Result<Option<StaleIntent>, PeerError> {
     let (position, id) =
         key::parse_intent(row_key).ok_or_else(|| malformed_key(Table::Intent, row_key))?;

@@ -18,9 +18,8 @@ use mews_cluster::{
 };
 use mews_domain::{data::Target, object::register, pager::Pager, version};
 use mews_store::{
-    Batch, Guard, Op, StoreError, Table,
+    Batch, Guard, Op, StoreError, Stored, Table,
     claim::{self, ClaimRow, ClaimState},
-    is_damaged,
     table::{
         self,
         key::{self, RowRange},
@@ -104,11 +103,10 @@ async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
         let mut store_forgotten = None;
         let mut removable = Vec::new();
         for (key, value) in rows {
-            if !is_damaged(Table::Claim, &value) {
-                match check_claim(cx, &key, &value).await {
+            if let Stored::Sound(claim) = &value {
+                match check_claim(cx, &key, claim).await {
                     Err(PeerError::Store(StoreError::Damaged { .. })) => {
                         // The claim stays until the repair of tables has restored the row.
-                        quorum::record_damage(cx).await;
                         continue;
                     }
                     Err(error) => return Err(error),
@@ -142,14 +140,14 @@ async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
 /// `store_forgotten` stores the greatest ballot of all these claims. Each batch has it, so their order does not matter.
 async fn remove_claims(
     cx: &Cx,
-    claims: Vec<(Vec<u8>, Vec<u8>)>,
+    claims: Vec<(Vec<u8>, Stored)>,
     store_forgotten: Option<Op>,
 ) -> Result<(), PeerError> {
     let now = cx.now().wall;
     let mut commits = Vec::new();
     for (key, value) in claims {
         let mut ops = vec![remove_op(Table::Claim, key.clone())];
-        if is_damaged(Table::Claim, &value) {
+        if value.is_damaged() {
             ops.push(claim::suspend_claims(now));
         } else {
             ops.extend(store_forgotten.clone());
@@ -187,6 +185,7 @@ async fn check_claim(cx: &Cx, row_key: &[u8], claim: &[u8]) -> Result<ClaimState
         return Ok(ClaimState::InProgress);
     }
     let row = get_value(cx, Table::Object, row_key).await?;
+    let row = row.map(|row| row.require(Table::Object)).transpose()?;
     Ok(claim.state_at(cx.now().wall, row.as_deref(), cx.view().config.tombstone_delay)?)
 }
 
@@ -221,7 +220,7 @@ async fn process_range(cx: &Cx, range: RowRange) -> Result<JobOutcome, PeerError
                     tombstones.push(Tombstone { table, key, value, waiting_since, queue_key });
                 }
                 Ok(job) => others.push((row_key, job)),
-                Err(error) if is_damaged(Table::Queue, &value) => {
+                Err(error) if value.is_damaged() => {
                     // Its data stays until a repair of versions, uploads or block-refs finds it.
                     log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
                     commit_local(cx, vec![remove_op(Table::Queue, row_key)]).await?;

@@ -11,7 +11,7 @@ use mews_base::id::{NodeId, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Read, Table,
+    Read, Stored, Table,
     claim::ClaimRow,
     find_kept_version,
     table::{
@@ -165,7 +165,7 @@ pub(crate) async fn remove_referenced(
 pub(crate) fn list_referenced_ids(
     table: Table,
     row_key: &[u8],
-    value: &[u8],
+    value: &Stored,
     kind: IdKind,
 ) -> Result<Vec<VersionId>, PeerError> {
     let uploads = kind == IdKind::Uploads;
@@ -177,7 +177,9 @@ pub(crate) fn list_referenced_ids(
             Content::Deleted | Content::Marker | Content::Inline(_) => Vec::new(),
         },
         Table::Claim => match table::decode::<ClaimRow>(table, value)?.accepted {
-            Some((_, found)) => list_referenced_ids(Table::Object, row_key, &found.row, kind)?,
+            Some((_, found)) => {
+                list_referenced_ids(Table::Object, row_key, &Stored::Sound(found.row), kind)?
+            }
             None => Vec::new(),
         },
         Table::Part => vec![table::decode::<PartRow>(table, value)?.data],

@@ -248,7 +248,7 @@ async fn are_removed(
 ) -> Result<Vec<bool>, PeerError> {
     let values = cx.read(node, Read::Get(list_row_keys(tombstones)?)).await?.into_values();
     let pairs = tombstones.iter().zip(values);
-    Ok(pairs.map(|(each, value)| value.is_none_or(|value| value == each.value)).collect())
+    Ok(pairs.map(|(each, value)| value.is_none_or(|value| value.equals(&each.value))).collect())
 }
 
 fn list_row_keys(tombstones: &[Tombstone]) -> Result<Vec<(Table, Vec<u8>)>, PeerError> {
@@ -259,5 +259,5 @@ fn list_row_keys(tombstones: &[Tombstone]) -> Result<Vec<(Table, Vec<u8>)>, Peer
 async fn are_current(cx: &Cx, tombstones: &[Tombstone]) -> Result<Vec<bool>, PeerError> {
     let values = mews_cluster::quorum::get_local(cx, list_row_keys(tombstones)?).await?;
     let pairs = tombstones.iter().zip(values);
-    Ok(pairs.map(|(each, value)| value.as_ref() == Some(&each.value)).collect())
+    Ok(pairs.map(|(each, value)| value.is_some_and(|it| it.equals(&each.value))).collect())
 }

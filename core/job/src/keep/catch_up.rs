@@ -6,7 +6,7 @@
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::meta::MetaRow;
 use mews_store::{
-    Op, Table,
+    Op, Stored, Table,
     table::{self, names::MetaKey},
 };
 use serde::{Deserialize, Serialize};
@@ -40,12 +40,12 @@ pub(super) async fn is_done(cx: &Cx, needs_all: bool) -> Result<bool, PeerError>
 }
 
 /// The row as a job has read it, if a round waits for that job.
-pub(crate) struct Step(Option<(Vec<u8>, CatchUp)>);
+pub(crate) struct Step(Option<(Stored, CatchUp)>);
 
 impl Step {
     async fn read(cx: &Cx, is_fetch: bool) -> Result<Self, PeerError> {
         // After damage, the proof begins again.
-        let decode = |value: Vec<u8>| {
+        let decode = |value: Stored| {
             let row = CATCH_UP_ROW.decode(&value).unwrap_or_default();
             (row.next.is_some() == is_fetch).then_some((value, row))
         };
@@ -102,7 +102,7 @@ impl Step {
         };
         let stored = vec![(CATCH_UP_ROW.key().to_vec(), value)];
         if commit_if_unchanged(cx, stored, Vec::from_iter(op)).await? {
-            self.0 = row.map(|row| (table::encode(&row), row));
+            self.0 = row.map(|row| (Stored::Sound(table::encode(&row)), row));
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use mews_domain::{
     pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
-    Read, Table,
+    Read, Stored, Table,
     kept::{self, KeptRow},
     table::{
         self,
@@ -75,7 +75,7 @@ impl Reader<'_> {
         self,
         node: NodeId,
         keys: Vec<(Table, Vec<u8>)>,
-    ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+    ) -> Result<Vec<Option<Stored>>, PeerError> {
         let count = keys.len();
         let answer = quorum::read_holder(self.cx, node, Read::Get(keys)).await?;
         Some(answer.into_values())
@@ -122,7 +122,9 @@ impl Reader<'_> {
                 let keys = vec![(Table::Manifest, page_key.clone()), (Table::Meta, kept_key)];
                 let mut values = self.get_at(node, keys).await?;
                 let kept = table::decode_optional::<KeptRow>(Table::Meta, values.pop().flatten())?;
-                for value in values.into_iter().flatten().chain(kept.map(|kept| kept.value)) {
+                for value in
+                    values.into_iter().flatten().chain(kept.map(|kept| Stored::Sound(kept.value)))
+                {
                     found.push(table::decode::<ManifestRow>(Table::Manifest, &value)?);
                 }
             }
@@ -179,7 +181,7 @@ impl Reader<'_> {
                         break;
                     }
                     if table == Table::Meta {
-                        value = table::decode::<KeptRow>(table, &value)?.value;
+                        value = Stored::Sound(table::decode::<KeptRow>(table, &value)?.value);
                     }
                     let row: BlockListRow = table::decode(Table::BlockList, &value)?;
                     page.push((list.offset, row));

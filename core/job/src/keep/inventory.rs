@@ -15,7 +15,7 @@ use mews_domain::{
     pager::{Pager, ScanSource},
 };
 use mews_store::{
-    Table,
+    Stored, Table,
     kept::{self, KeptObject},
     key_use::{self, KeyId},
     table::key::{self, RowRange},
@@ -28,7 +28,7 @@ const VERSIONS_PER_PAGE: usize = 64;
 
 pub(super) struct KeptVersion {
     /// Its key and its value in [`Table::Meta`].
-    pub stored: (Vec<u8>, Vec<u8>),
+    pub stored: (Vec<u8>, Stored),
     pub object: KeptObject,
 }
 

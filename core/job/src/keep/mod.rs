@@ -30,7 +30,7 @@ use mews_cluster::{
 };
 use mews_domain::meta::{self, MetaRow};
 use mews_store::{
-    Batch, Guard, Op, Outcome, Rows, Table,
+    Batch, Guard, Op, Outcome, Rows, Stored, Table,
     kept::{self, KeepSwitch},
     key_use::KeyId,
     table::names::MetaKey,
@@ -117,11 +117,11 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
     let site = view.ring.find_site(view.node);
     let state = STATE_ROW.read(cx).await?;
-    let switch = meta::KEEP_SWITCH.read(cx).await?.flatten();
+    let switch = meta::KEEP_SWITCH.read_sound(cx).await?;
     if view.ring.version() == 0 || (state.is_none() && switch.is_none() && !site.may_lag) {
         return Ok(JobOutcome::Done);
     }
-    let saved = state.flatten();
+    let saved = state.and_then(Stored::sound);
     // Beside a switch, the state was lost. The node may not have seen the last loss of nodes then.
     let forced_version = if switch.is_some() { 0 } else { view.ring.forced_version() };
     let first = KeepState { forced_version, ..KeepState::default() };
@@ -268,15 +268,15 @@ impl Keeper<'_> {
         let done = vec![REQUEST_ROW.remove_op()];
         match REQUEST_ROW.read(cx).await? {
             None => Ok(()),
-            Some(None) => {
+            Some(Stored::Damaged) => {
                 log::error!("keep: dropping a damaged request; run the command again");
                 commit_local(cx, done).await
             }
-            Some(Some(KeepRequest::Discard)) => {
+            Some(Stored::Sound(KeepRequest::Discard)) => {
                 self.release_all().await?;
                 commit_local(cx, done).await
             }
-            Some(Some(KeepRequest::Restore(bucket))) => {
+            Some(Stored::Sound(KeepRequest::Restore(bucket))) => {
                 // A zone can lose its disks and keep its roles. Then only the operator knows of the loss.
                 if !inventory::count_objects(cx, view.node).await?.has_offers {
                     self.switch.losses += 1;
@@ -392,7 +392,7 @@ pub async fn is_working(cx: &Cx, node: NodeId, version: u64) -> Result<bool, Pee
 
 /// The encryption keys that the kept objects of this node need.
 pub(super) async fn list_encryption_keys(cx: &Cx) -> Result<Vec<KeyId>, PeerError> {
-    let state = STATE_ROW.read(cx).await?.flatten();
+    let state = STATE_ROW.read_sound(cx).await?;
     Ok(state.map(|state| state.encryption_keys).unwrap_or_default())
 }
 

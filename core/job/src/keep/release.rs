@@ -14,7 +14,7 @@ use mews_domain::{
     pager::{PAGE_ROWS, Pager, ScanSource},
 };
 use mews_store::{
-    Op, Rows, StoreError, Table, is_damaged,
+    Op, Rows, StoreError, Stored, Table,
     kept::{self, KeptBlock, KeptObject, KeptRow},
     table::{
         self,
@@ -64,7 +64,7 @@ impl Pinnable {
     }
 
     /// `None` for a damaged row.
-    fn parse_generation(self, value: &[u8]) -> Option<u64> {
+    fn parse_generation(self, value: &Stored) -> Option<u64> {
         if self.table == Table::BlockCount {
             table::decode::<KeptBlock>(Table::Meta, value).ok().map(|row| row.generation)
         } else {
@@ -92,10 +92,7 @@ impl Keeper<'_> {
                 done => done?,
             }
         }
-        self.release_range(key::prefix_range(kept::OBJECT_PREFIX), |value| {
-            is_damaged(Table::Meta, value)
-        })
-        .await?;
+        self.release_range(key::prefix_range(kept::OBJECT_PREFIX), Stored::is_damaged).await?;
         self.remove_unused_pins().await?;
         let nodes = [&[view.node][..], &peers].concat();
         for kind in PINNABLE {
@@ -198,7 +195,7 @@ impl Keeper<'_> {
         let cx = self.cx;
         let mut pager = Pager::local(cx, Table::Meta, key::prefix_range(PIN_PREFIX));
         while let Some(rows) = pager.next_page().await? {
-            let parse = |(pin, value): (_, Vec<u8>)| {
+            let parse = |(pin, value): (_, Stored)| {
                 let owner = PINS.decode(&value).ok()?;
                 Some((pin, (Table::Meta, owner.into_vec())))
             };
@@ -240,7 +237,7 @@ impl Keeper<'_> {
     pub(super) async fn release_range(
         &self,
         range: RowRange,
-        select: fn(&[u8]) -> bool,
+        select: fn(&Stored) -> bool,
     ) -> Result<(), PeerError> {
         let pager = Pager::local(self.cx, Table::Meta, range);
         // Some rows have payloads, or are pages of manifests.
@@ -256,7 +253,7 @@ impl Keeper<'_> {
     /// Removes kept rows, and queues the blocks whose deletion they have stopped. Rows that a hook has changed stay.
     async fn release_rows(&self, rows: Rows) -> Result<(), PeerError> {
         let cx = self.cx;
-        let list_ops = |(kept_key, value): &(Vec<u8>, Vec<u8>)| {
+        let list_ops = |(kept_key, value): &(Vec<u8>, Stored)| {
             let block = kept_key.strip_prefix(kept::BLOCK_PREFIX).and_then(Hash::from_slice);
             let is_due = |_: &Hash| {
                 table::decode::<KeptBlock>(Table::Meta, value).ok().is_none_or(|it| it.is_due)

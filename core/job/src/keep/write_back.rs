@@ -16,7 +16,7 @@ use mews_domain::{
     version::object_row_ops,
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Table,
+    Batch, Guard, Op, Outcome, Read, Stored, Table,
     table::{
         self,
         block::BlockListRow,
@@ -199,7 +199,7 @@ async fn forget_data(
                 let mut pager = Pager::holder(cx, holder, table, range);
                 while let Some(rows) = pager.next_page().await? {
                     if table == Table::BlockList {
-                        let block = |(_, value): &(_, Vec<u8>)| {
+                        let block = |(_, value): &(_, Stored)| {
                             table::decode(table, value).map(|it: BlockListRow| it.block)
                         };
                         let blocks: Vec<Hash> = rows.iter().map(block).collect::<Result<_, _>>()?;

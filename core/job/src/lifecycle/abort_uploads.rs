@@ -15,7 +15,7 @@ use mews_domain::{
     upload::Upload,
 };
 use mews_store::{
-    Table, is_damaged,
+    Table,
     table::{self, access::BucketRow, key, lifecycle::LifecycleRule, upload::UploadRow},
 };
 
@@ -38,7 +38,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         let mut open: BTreeMap<BucketId, Vec<Upload>> = BTreeMap::new();
         for (row_key, value) in rows {
             // The repair of tables replaces damaged rows.
-            if is_damaged(Table::Upload, &value) {
+            if value.is_damaged() {
                 continue;
             }
             let named = key::object_of_upload(&row_key).and_then(|(object, id)| {

@@ -24,7 +24,7 @@ use mews_domain::{
     pager::{Pager, RowPage},
 };
 use mews_store::{
-    Rows, StoreError, Table, is_damaged,
+    Rows, StoreError, Stored, Table,
     table::{
         self, access::BucketRow, event::EventSource, key, lifecycle::LifecycleRule, names::MetaKey,
         object::ObjectRow,
@@ -131,7 +131,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 async fn load_progress(cx: &Cx) -> Result<LifecycleProgress, PeerError> {
     let row = PROGRESS_ROW.read_encoded(cx).await?;
     // A damaged row costs one more pass.
-    let row = row.filter(|row| !is_damaged(Table::Meta, row));
+    let row = row.and_then(Stored::sound);
     Ok(row.map(|row| PROGRESS_ROW.decode(&row)).transpose()?.unwrap_or_default())
 }
 
@@ -261,7 +261,7 @@ impl LifecyclePass<'_> {
         let mut candidates = Vec::new();
         for (row_key, value) in rows {
             // The repair of tables replaces damaged rows.
-            if is_damaged(Table::Object, &value) {
+            if value.is_damaged() {
                 continue;
             }
             let row: ObjectRow = table::decode(Table::Object, &value)?;

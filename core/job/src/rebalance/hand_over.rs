@@ -30,7 +30,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::Pager;
 use mews_store::{
-    Answer, Batch, Guard, Op, Outcome, Read, Rows, Table,
+    Answer, Batch, Guard, Op, Outcome, Read, Rows, Stored, Table,
     digest::{
         CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
     },
@@ -201,9 +201,8 @@ impl HandOver<'_> {
         if rows.is_empty() {
             return rows;
         }
-        let hash = |(key, value): &(Vec<u8>, Vec<u8>)| {
-            (RowKey::from(key.clone()), RowHash::of(key, value))
-        };
+        let hash =
+            |(key, value): &(Vec<u8>, Stored)| (RowKey::from(key.clone()), RowHash::of(key, value));
         let hashes = rows.iter().map(hash).collect();
         let question = Read::Compare(CompareQuery::Same { table, rows: hashes });
         let same =
@@ -222,7 +221,7 @@ impl HandOver<'_> {
         &self,
         table: Table,
         sets: &[Replicas<'_>],
-        rows: &[(Vec<u8>, Vec<u8>)],
+        rows: &[(Vec<u8>, Stored)],
         progress: &mut HandOverProgress,
     ) -> Result<(), PeerError> {
         let question = Testimony::ask_about(table, rows.iter().map(|(key, _)| key.clone()));
@@ -397,7 +396,7 @@ impl HandOver<'_> {
     async fn load_full_rows(
         &self,
         table: Table,
-        rows: &[(Vec<u8>, Vec<u8>)],
+        rows: &[(Vec<u8>, Stored)],
         progress: &mut HandOverProgress,
     ) -> Result<Vec<Option<PendingRow>>, PeerError> {
         let keys: Vec<RowKey> = rows.iter().map(|(key, _)| RowKey::from(key.clone())).collect();

@@ -6,7 +6,7 @@
 
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
-    Op, Rows, Table,
+    Op, Rows, Stored, Table,
     table::{self, block::BlockRefRow, upload::IntentRow},
 };
 
@@ -25,7 +25,7 @@ pub(super) async fn forget_drops(cx: &Cx, table: Table, rows: Rows) -> Result<Ro
 }
 
 /// The hand-over reports rows that do not decode.
-fn is_drop(table: Table, value: &[u8]) -> bool {
+fn is_drop(table: Table, value: &Stored) -> bool {
     (table == Table::Intent && matches!(table::decode(table, value), Ok(IntentRow::Dropped)))
         || (table == Table::BlockRef
             && matches!(table::decode(table, value), Ok(BlockRefRow::Dropped)))

@@ -7,7 +7,7 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_store::{
-    Guard, Op, Table, digest,
+    Guard, Op, Stored, Table, digest,
     table::{key, merge},
 };
 
@@ -60,7 +60,9 @@ pub(super) fn mark_unreferenced(
     for (at, row) in rows.iter_mut().enumerate() {
         let Some(row) = row.as_mut().filter(|row| row.may_lack_data) else { continue };
         let theirs = answers.values().filter_map(|answer| answer.values.get(at)?.as_ref());
-        let theirs: Vec<_> = theirs.map(|theirs| parse_origin(table, &row.key, theirs)).collect();
+        let theirs: Vec<_> = theirs
+            .map(|theirs| parse_origin(table, &row.key, theirs.as_slice().require(table)?))
+            .collect();
         let is_completed_otherwise = theirs
             .iter()
             .flatten()
@@ -143,11 +145,10 @@ impl PendingRow {
     }
 
     /// Decides about a holder that has `theirs` at the row's key.
-    pub(super) fn decide_send(&self, table: Table, theirs: Option<&Vec<u8>>) -> SendDecision {
+    pub(super) fn decide_send(&self, table: Table, theirs: Option<&Stored>) -> SendDecision {
         let Self { key, value, inline, may_be_deleted, is_complete, .. } = self;
-        let merged =
-            theirs.map(|theirs| merge::merge_encoded(table, theirs.clone(), value.clone()));
-        if let (Some(theirs), Some(Ok(merged))) = (theirs, merged)
+        if let Some(Stored::Sound(theirs)) = theirs
+            && let Ok(merged) = merge::merge_encoded(table, theirs.clone(), value.clone())
             && *theirs == merged
         {
             return SendDecision::AlreadyThere;

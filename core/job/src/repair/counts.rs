@@ -2,20 +2,29 @@
 //! rows.
 
 use mews_base::id::{BucketId, Position};
-use mews_cluster::{effect::PeerError, quorum};
-use mews_domain::pager::Pager;
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_domain::{meta, pager::Pager};
 use mews_store::{
-    Op, Read, Table,
-    recount::{RecountQuery, RecountResult},
+    Op, Read, Stored, Table,
+    recount::{Correction, RecountQuery, RecountResult},
     table::{self, access::BucketRow, key},
 };
 
-use super::{Repair, RepairRun, launch};
+use super::{Repair, RepairRow, RepairRun, is_running};
 use crate::{commit_local, malformed_key};
 
 const BLOCKS_PER_RECOUNT: usize = 64;
 
 const POSITIONS_PER_STEP: usize = 256;
+
+/// Launches the repair of counters if a count may be wrong. A running repair may have passed that count, so a new one follows.
+pub(super) async fn launch_due_recount(cx: &Cx) -> Result<(), PeerError> {
+    if !meta::RECOUNT_DUE.exists(cx).await? || is_running(cx, Repair::Counters).await? {
+        return Ok(());
+    }
+    let begin = Repair::Counters.progress_row().set_op(&RepairRow::new(cx.now().wall));
+    commit_local(cx, vec![begin, meta::RECOUNT_DUE.remove_op()]).await
+}
 
 impl RepairRun<'_> {
     /// Recounts the next bucket. After the last bucket, recounts the next blocks.
@@ -24,7 +33,8 @@ impl RepairRun<'_> {
         if self.row.pass == 0 {
             let pager = Pager::local(cx, Table::Bucket, (self.row.after.clone(), None));
             let page = pager.limit(1).first_page().await?;
-            if let Some((row_key, value)) = page.rows.first() {
+            // The replacement of a damaged bucket row requests another recount.
+            if let Some((row_key, Stored::Sound(value))) = page.rows.first() {
                 let bucket = BucketId::from_slice(row_key);
                 let bucket = bucket.ok_or_else(|| malformed_key(Table::Bucket, row_key))?;
                 let shards = table::decode::<BucketRow>(Table::Bucket, value)?.all_shards();
@@ -56,9 +66,9 @@ impl RepairRun<'_> {
             }
         }
         let more = !self.row.after.is_empty();
-        if !more && self.row.repaired > 0 {
-            // The replacement of a damaged row may count for more or less than the original did.
-            launch(self.cx, Repair::Counters).await?;
+        if !more && (self.row.repaired > 0 || meta::DAMAGED_COUNT.exists(self.cx).await?) {
+            // Counts may be damaged themselves, or include damaged rows that are gone by now.
+            meta::RECOUNT_DUE.save(self.cx, &()).await?;
         }
         Ok(more)
     }
@@ -69,7 +79,12 @@ impl RepairRun<'_> {
     ) -> Result<RecountResult, PeerError> {
         let Self { cx, .. } = *self;
         let answer = quorum::read_local(cx, Read::Recount(question)).await?;
-        let recounted = answer.into_recounted();
+        let mut recounted = answer.into_recounted();
+        let frees_block = |it: &Correction| matches!(it, Correction::Block { refs: ..0, .. });
+        if recounted.corrections.iter().any(frees_block) && meta::DAMAGED_COUNT.exists(cx).await? {
+            // The recount misses a reference whose key is damaged, so its block would be deleted.
+            recounted.corrections.retain(|it| !frees_block(it));
+        }
         self.row.checked += recounted.counts;
         self.row.repaired += recounted.corrections.len() as u64;
         if !recounted.corrections.is_empty() {

@@ -11,7 +11,7 @@ use mews_domain::{
     object::reencrypt::{ReencryptError, reencrypt_object},
 };
 use mews_store::{
-    Table,
+    Stored, Table,
     key_use::{self, KeyId},
     table::{self, access::BucketRow, key, object::ObjectRow, upload::UploadRow},
 };
@@ -79,7 +79,7 @@ pub(crate) async fn name_version(
 }
 
 /// The old key that a row needs. The repair of tables replaces damaged rows.
-fn find_old_key(view: &View, table: Table, row_key: &[u8], value: &[u8]) -> Option<KeyId> {
+fn find_old_key(view: &View, table: Table, row_key: &[u8], value: &Stored) -> Option<KeyId> {
     let sse = if table == Table::Upload {
         table::decode::<UploadRow>(table, value).ok()?.sse()
     } else {

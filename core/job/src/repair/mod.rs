@@ -22,7 +22,7 @@ use mews_domain::{
     meta::{self, MetaRow, MetaRows},
 };
 use mews_store::{
-    Batch, Op, Outcome, Table,
+    Batch, Op, Outcome, Stored, Table,
     table::{self, key, names::MetaPrefix},
 };
 #[cfg(test)]
@@ -248,9 +248,9 @@ pub(super) async fn read_unrepaired(
     if repair == Repair::Tables
         && let Some(count) = meta::DAMAGED_COUNT.read(cx).await?
     {
-        return Ok(Some(Unrepaired { count: count.unwrap_or(0), names: Vec::new() }));
+        return Ok(Some(Unrepaired { count: count.sound_or_default(), names: Vec::new() }));
     }
-    let row = repair.unrepaired_row().read(cx).await?.map(Option::unwrap_or_default);
+    let row = repair.unrepaired_row().read(cx).await?.map(Stored::sound_or_default);
     Ok(row.map(|(count, names)| Unrepaired { count, names }))
 }
 
@@ -277,6 +277,7 @@ fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx);
     launch_due(cx).await?;
+    counts::launch_due_recount(cx).await?;
     if rows::read_damage_count(cx).await? == Some(0) {
         launch(cx, Repair::Tables).await?;
     }
@@ -428,7 +429,7 @@ async fn launch_restoration(cx: &Cx, lost_at: Timestamp) -> Result<(), PeerError
     }
     let handled_loss: MetaRow<Timestamp> = MetaRows::new(MetaPrefix::Repaired).named(HANDLED_LOSS);
     // A running repair may have begun too early, so the restoration follows it.
-    if handled_loss.read(cx).await?.flatten() == Some(lost_at)
+    if handled_loss.read_sound(cx).await? == Some(lost_at)
         || is_running(cx, Repair::BlockRefs).await?
     {
         return Ok(());

@@ -14,7 +14,7 @@ use mews_domain::{
     },
 };
 use mews_store::{
-    Op, Read, StoreError, Table,
+    Op, Read, StoreError, Stored, Table,
     key_use::{self, KeyId},
     table::{
         self, key,
@@ -44,9 +44,8 @@ impl RepairRun<'_> {
         self.row.checked += page.rows.len() as u64;
         // The repair of tables replaces damaged rows.
         let used: BTreeSet<KeyId> = if table == Table::Object {
-            let decode = |(row_key, value): (_, Vec<u8>)| {
-                Some((row_key, table::decode(table, &value).ok()?))
-            };
+            let decode =
+                |(row_key, value): (_, Stored)| Some((row_key, table::decode(table, &value).ok()?));
             let objects: Vec<(Vec<u8>, ObjectRow)> =
                 page.rows.into_iter().filter_map(decode).collect();
             self.check_objects(&objects).await?;

@@ -12,7 +12,7 @@ use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, flow::Window, task::Cx};
 use mews_domain::{data::drop_reference_op, object::listed_block::ListedBlock, pager::Pager};
 use mews_store::{
-    Table, is_damaged,
+    Encoded, Table,
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -57,8 +57,7 @@ impl RepairRun<'_> {
         let page = scan_from(cx, Table::BlockRef, &self.row.after).await?;
         let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
         // The repair of tables replaces damaged rows.
-        for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1))
-        {
+        for (row_key, value) in page.rows.iter().filter(|row| !row.1.is_damaged()) {
             let (block, data) = parse_block_ref(row_key)?;
             let reference = table::decode(Table::BlockRef, value)?;
             let old = cx.view().has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
@@ -88,7 +87,7 @@ impl RepairRun<'_> {
         let page = scan_from(cx, Table::BlockList, &self.row.after).await?;
         let mut window = Window::new(CONCURRENT_READS);
         for (row_key, value) in page.rows {
-            if is_damaged(Table::BlockList, &value) {
+            if value.is_damaged() {
                 continue;
             }
             let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
@@ -191,7 +190,11 @@ pub(crate) async fn read_remains(
 }
 
 /// Whether the holders list the data of a live reference.
-pub(crate) async fn is_listed(cx: &Cx, row_key: &[u8], value: &[u8]) -> Result<bool, PeerError> {
+pub(crate) async fn is_listed(
+    cx: &Cx,
+    row_key: &[u8],
+    value: impl Encoded,
+) -> Result<bool, PeerError> {
     let BlockRefRow::Live { owner: Some(owner) } = table::decode(Table::BlockRef, value)? else {
         return Ok(false);
     };

@@ -1,14 +1,10 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::{
-    meta,
-    pager::{Pager, RowPage},
-};
+use mews_domain::meta;
 use mews_store::{
-    Answer, FORMAT_KEY, Op, Read, StoreError, Table,
+    Answer, Op, Read, StoreError, Stored, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
-    is_damaged,
     table::{
         self, key,
         object::{Content, ObjectRow},
@@ -38,10 +34,10 @@ impl RepairRun<'_> {
         let Some(table) = list_verified_tables().nth(usize::from(self.row.pass)) else {
             return Ok(false);
         };
-        let page = scan_checksummed(cx, table, &self.row.after).await?;
+        let page = scan_from(cx, table, &self.row.after).await?;
         self.row.checked += page.rows.len() as u64;
         let failed = self.row.failed;
-        for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
+        for (row_key, _) in page.rows.iter().filter(|(_, value)| value.is_damaged()) {
             self.repair_row(table, row_key).await?;
         }
         if table == Table::Object {
@@ -96,17 +92,6 @@ impl RepairRun<'_> {
     }
 }
 
-/// A page of a table from this key on. Leaves out the format marker, which has no checksum.
-async fn scan_checksummed(cx: &Cx, table: Table, from: &[u8]) -> Result<RowPage, PeerError> {
-    if table != Table::Meta || from > FORMAT_KEY {
-        return scan_from(cx, table, from).await;
-    }
-    let range = (from.to_vec(), Some(FORMAT_KEY.to_vec()));
-    let mut page = Pager::local(cx, table, range).first_page().await?;
-    page.next.get_or_insert_with(|| key::successor(FORMAT_KEY));
-    Ok(page)
-}
-
 /// The row's key in readable form.
 pub(crate) fn describe_row(table: Table, row_key: &[u8]) -> String {
     match key::strip_shard_prefix(row_key) {
@@ -120,16 +105,17 @@ pub(crate) fn describe_row(table: Table, row_key: &[u8]) -> String {
 /// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since, or if the
 /// count's own row is damaged: an error would keep the repair of tables from ever running.
 pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError> {
-    Ok(meta::DAMAGED_COUNT.read(cx).await?.map(Option::unwrap_or_default))
+    Ok(meta::DAMAGED_COUNT.read(cx).await?.map(Stored::sound_or_default))
 }
 
 /// The inline objects whose payload is damaged or gone. A page has at most 2 MiB of payloads.
 async fn find_lost_payloads<'r>(
     cx: &Cx,
-    rows: &'r [(Vec<u8>, Vec<u8>)],
+    rows: &'r [(Vec<u8>, Stored)],
 ) -> Result<Vec<(&'r Vec<u8>, ObjectRow)>, PeerError> {
     let mut objects = Vec::new();
     let mut payloads = Vec::new();
+    let mut sizes = Vec::new();
     for (row_key, value) in rows {
         if let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
             && let Content::Inline(meta) = &row.content
@@ -137,13 +123,18 @@ async fn find_lost_payloads<'r>(
         {
             let position = parse_position(Table::Object, row_key)?;
             payloads.push((Table::Inline, key::inline(position, row.version)));
+            sizes.push(meta.size);
             objects.push((row_key, row));
         }
     }
     let values = quorum::get_local(cx, payloads).await?;
-    let is_lost = |payload: Option<Vec<u8>>| payload.is_none_or(|payload| payload.is_empty());
-    let pairs = objects.into_iter().zip(values);
-    Ok(pairs.filter_map(|(object, payload)| is_lost(payload).then_some(object)).collect())
+    let mut lost = Vec::new();
+    for ((object, size), payload) in objects.into_iter().zip(sizes).zip(values) {
+        if payload.and_then(Stored::sound).is_none_or(|payload| payload.len() as u64 != size) {
+            lost.push(object);
+        }
+    }
+    Ok(lost)
 }
 
 /// A row of dropped data is not restored: the other replicas have removed theirs, and the job that drops it cannot read this one.
@@ -187,7 +178,8 @@ mod tests {
     use crate::repair::Repair;
 
     #[test]
-    fn a_salvage_knows_the_row_of_a_running_repair_of_tables() {
+    fn the_store_knows_the_rows_of_running_repairs() {
+        assert_eq!(Repair::Counters.progress_row().key(), mews_store::COUNTER_REPAIR_KEY);
         assert_eq!(Repair::Tables.progress_row().key(), mews_store::TABLE_REPAIR_KEY);
     }
 }

@@ -21,19 +21,11 @@ use crate::full_row_read;
 /// # Errors
 /// The damage is not on record. The peer must then get no answer.
 pub async fn report_unsent_rows(cx: &Cx, table: Table, keys: &[RowKey]) -> Result<(), PeerError> {
-    let mut has_damage = false;
     for row_key in keys {
-        if !is_damaged_here(cx, table, row_key).await {
-            continue;
-        }
-        if is_only_replica(cx.view(), table, row_key) {
+        // The read records the damage. With other replicas, the repair of tables then looks for a sound row.
+        if is_damaged_here(cx, table, row_key).await && is_only_replica(cx.view(), table, row_key) {
             return record_withholding(cx).await;
         }
-        has_damage = true;
-    }
-    if has_damage {
-        // The repair of tables finds out whether another replica has the row.
-        quorum::record_damage(cx).await;
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use mews_domain::{
     version::object_row_ops,
 };
 use mews_store::{
-    Answer, Batch, Guard, Op, Read, Refusable, Rows, StoreError, Table, is_damaged,
+    Answer, Batch, Guard, Op, Read, Refusable, Rows, StoreError, Table,
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -407,7 +407,7 @@ async fn read_list_page(
         let Answer::Rows(rows) = quorum::read_holder(cx, *node, read.clone()).await? else {
             return Err(PeerError::Malformed);
         };
-        all.extend(rows.into_iter().filter(|(_, value)| !is_damaged(table, value)));
+        all.extend(rows.into_iter().filter(|(_, value)| !value.is_damaged()));
     }
     Ok(all.into_iter().take(PAGE_ROWS).collect())
 }

@@ -13,10 +13,9 @@ use mews_base::{
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::RowPage;
 use mews_store::{
-    Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Table,
+    Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Stored, Table,
     apply::{DeletionDelays, apply_batch},
     digest::{self, CompareQuery, CompareResult, RowKey},
-    is_damaged,
     map::MapStore,
     table::{
         self, merge,
@@ -63,7 +62,9 @@ impl<'a> ShardReader<'a> {
             let source =
                 Self::read_replicas(mover, position, range.clone(), need, is_frozen).await?;
             let mut disputed = if is_frozen { source.list_disputed()? } else { Vec::new() };
-            disputed.retain(|(_, row_key, value)| written.insert((row_key.clone(), value.clone())));
+            disputed.retain(|(_, row_key, value)| {
+                written.insert((row_key.clone(), value.clone().sound()))
+            });
             if disputed.is_empty() {
                 return Ok(source);
             }
@@ -142,7 +143,7 @@ impl<'a> ShardReader<'a> {
         let Answer::Rows(rows) = quorum::read_holder(self.cx, node, read).await? else {
             return Err(PeerError::Malformed);
         };
-        match rows.iter().find(|(_, value)| is_damaged(Table::Object, value)) {
+        match rows.iter().find(|(_, value)| value.is_damaged()) {
             Some((row_key, _)) => Err(malformed_key(Table::Object, row_key)),
             None => Ok(RowPage::new(rows, limit)),
         }
@@ -179,6 +180,7 @@ impl<'a> ShardReader<'a> {
         let delays = DeletionDelays { block: Default::default(), tombstone: Default::default() };
         let objects = self.replicas.iter().map(|(_, rows)| rows);
         for (key, value) in objects.chain(&versions.rows).flatten().cloned() {
+            let value = value.require(Table::Object)?;
             let row: ObjectRow = table::decode(Table::Object, &value)?;
             let inline = matches!(row.content, Content::Inline(_)).then(Bytes::new);
             let op = Op::Merge { table: Table::Object, key, value, inline };
@@ -200,7 +202,8 @@ impl<'a> ShardReader<'a> {
         let mut payloads = BTreeMap::new();
         for ((node, objects), versions) in self.replicas.iter().zip(&versions.rows) {
             let rows = objects.iter().chain(versions);
-            let rows = rows.filter_map(|(key, value)| Some((version(value)?, key)));
+            let rows =
+                rows.filter_map(|(key, value)| Some((version(value.as_slice().sound()?)?, key)));
             let rows = rows.filter(|(id, _)| wanted.contains(id) && !payloads.contains_key(id));
             let asked: Vec<_> = rows.collect::<BTreeMap<_, _>>().into_iter().collect();
             for asked in asked.chunks(PAYLOADS_PER_READ) {
@@ -230,7 +233,7 @@ impl<'a> ShardReader<'a> {
     pub async fn read_merged(
         &self,
         keys: Vec<(Table, Vec<u8>)>,
-    ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+    ) -> Result<Vec<Option<Stored>>, PeerError> {
         let mut merged = Answer::Values(vec![None; keys.len()]);
         let read = Read::Get(keys);
         for (node, _) in &self.replicas {
@@ -245,7 +248,7 @@ impl<'a> ShardReader<'a> {
 }
 
 /// A replica, and the key and value of its row.
-type DisputedRow = (NodeId, Vec<u8>, Vec<u8>);
+type DisputedRow = (NodeId, Vec<u8>, Stored);
 
 /// Brings the object row of one replica to a write quorum, with all that belongs to it.
 async fn write_back(

@@ -10,7 +10,7 @@ use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Op, Table,
+    Op, Stored, Table,
     table::{
         self,
         block::BlockCountRow,
@@ -101,7 +101,7 @@ pub(super) async fn advance_blocks(cx: &Cx, from: Timestamp) -> Result<(), PeerE
 }
 
 /// The block of an entry in the queue. `None` for any other job.
-fn decode_reap(value: &[u8]) -> Option<Hash> {
+fn decode_reap(value: &Stored) -> Option<Hash> {
     let job = table::decode::<QueueItem>(Table::Queue, value);
     if let Ok(QueueItem::Reap { block }) = job { Some(block) } else { None }
 }

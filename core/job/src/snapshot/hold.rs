@@ -12,7 +12,7 @@ use mews_cluster::{
 };
 use mews_domain::meta;
 use mews_store::{
-    Guard, Op, Table, is_damaged,
+    Guard, Op, Stored, Table,
     snapshots::{DailyHold, HoldRow},
     table::key,
 };
@@ -30,14 +30,14 @@ pub(super) struct StoredHold {
     pub(super) at: Timestamp,
     pub(super) row: HoldRow,
     key: Vec<u8>,
-    value: Vec<u8>,
+    value: Stored,
 }
 
 impl StoredHold {
-    fn parse((key, value): (Vec<u8>, Vec<u8>)) -> Option<Self> {
+    fn parse((key, value): (Vec<u8>, Stored)) -> Option<Self> {
         let (at, _) = key::parse_snapshot(&key)?;
         // The rows of releases before 0.4.0 are empty, and from epoch 0. A damaged row may be from any epoch.
-        let last_epoch = if is_damaged(Table::Meta, &value) { u64::MAX } else { 0 };
+        let last_epoch = if value.is_damaged() { u64::MAX } else { 0 };
         let unknown = HoldRow { last_epoch, ..HoldRow::new(0, at) };
         let mut row = meta::SNAPSHOT_HOLDS.decode(&value).unwrap_or(unknown);
         if key == key::daily_snapshot(at) {
@@ -132,7 +132,7 @@ fn to_row_key(id: SnapshotId) -> Vec<u8> {
 }
 
 pub(super) async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
-    if let Some(Some(epoch)) = meta::SNAPSHOT_EPOCH.read(cx).await? {
+    if let Some(epoch) = meta::SNAPSHOT_EPOCH.read_sound(cx).await? {
         return Ok(epoch);
     }
     // The row of the epoch is missing or damaged. The newest hold shows how far the counter had come.
@@ -195,7 +195,7 @@ pub(super) async fn remove_daily(cx: &Cx, at: Timestamp) -> Result<(), PeerError
 /// Ends the hold of the explicit snapshot named `at`, and makes its blocks due.
 pub(super) async fn release_explicit(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
     let row = meta::SNAPSHOT_HOLDS.at(key::snapshot(at));
-    let hold = row.read(cx).await?.flatten();
+    let hold = row.read_sound(cx).await?;
     commit_local(cx, vec![row.remove_op()]).await?;
     recheck_blocks(cx, hold.map_or(at, |hold| hold.since)).await
 }

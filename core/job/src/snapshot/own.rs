@@ -8,7 +8,7 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_domain::meta;
-use mews_store::snapshots::OwnSnapshot;
+use mews_store::{Stored, snapshots::OwnSnapshot};
 
 use super::{SnapshotKind, hold};
 use crate::commit_if;
@@ -18,7 +18,7 @@ pub(super) fn to_id(own: &OwnSnapshot) -> SnapshotId {
 }
 
 /// The snapshots that this database has made, oldest first, and the stored value of the list.
-pub(super) async fn load_own(cx: &Cx) -> Result<(Vec<OwnSnapshot>, Option<Vec<u8>>), PeerError> {
+pub(super) async fn load_own(cx: &Cx) -> Result<(Vec<OwnSnapshot>, Option<Stored>), PeerError> {
     let value = meta::OWN_SNAPSHOTS.read_encoded(cx).await?;
     let own = match &value {
         // A damaged list counts as empty, so no snapshot is removed.

@@ -17,7 +17,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::{PAGE_ROWS, Pager};
 use mews_store::{
-    Op, Rows, Table, is_damaged,
+    Op, Rows, Table,
     table::{self, block::BlockCountRow, queue::QueueItem},
 };
 
@@ -151,7 +151,7 @@ fn decode_page(rows: Rows, now: Timestamp) -> ParkedPage {
                 page.repairs.push(remove_op(Table::Queue, row_key));
                 page.repairs.push(Op::Enqueue { due: now, job });
             }
-            Err(error) if is_damaged(Table::Queue, &value) => {
+            Err(error) if value.is_damaged() => {
                 log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
                 page.repairs.push(remove_op(Table::Queue, row_key));
             }

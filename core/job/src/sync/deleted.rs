@@ -35,7 +35,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::Pager;
 use mews_store::{
-    Batch, Guard, Op, Outcome, Rows, Table,
+    Batch, Guard, Op, Outcome, Rows, Stored, Table,
     digest::{CompareQuery, RowHash, RowKey, SHARDED_TABLES},
     table::{
         self,
@@ -98,8 +98,9 @@ impl SuspectRow {
     }
 
     /// Whether a holder has neither this row nor a later one, but `theirs`.
-    fn is_unknown_to(&self, theirs: Option<&Vec<u8>>) -> bool {
+    fn is_unknown_to(&self, theirs: Option<&Stored>) -> bool {
         let Some(theirs) = theirs else { return true };
+        let Stored::Sound(theirs) = theirs else { return false };
         // In the other tables, all rows at a key are of one write.
         matches!(self.range.0, Table::Object | Table::Part | Table::Manifest)
             && merge::merge_encoded(self.range.0, theirs.clone(), self.value.clone())
@@ -206,7 +207,8 @@ impl SyncRun<'_> {
         range: PositionRange,
         rows: Rows,
     ) -> Result<Vec<SuspectRow>, SyncError> {
-        let suspect = |(key, value): (Vec<u8>, Vec<u8>)| {
+        let suspect = |(key, value): (Vec<u8>, Stored)| {
+            let value = value.sound()?;
             let written = find_live_write_time(range.0, &key, &value)?;
             let is_suspect = judge.has_foreign_rows || !judge::is_young(self.cx, written);
             is_suspect.then_some(SuspectRow { range, key, value, written })
@@ -377,7 +379,7 @@ impl SyncRun<'_> {
             let unchanged = rows.iter().map(|row| Guard::Unchanged {
                 table: row.range.0,
                 key: row.key.clone(),
-                value: row.value.clone(),
+                value: Stored::Sound(row.value.clone()),
             });
             Batch { guards: unchanged.collect(), ..Batch::new(now, ops) }
         };

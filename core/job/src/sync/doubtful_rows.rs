@@ -10,7 +10,7 @@ use mews_domain::{
     pager::Pager,
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Table,
+    Batch, Guard, Op, Outcome, Read, Stored, Table,
     digest::{self, CompareQuery, RowKey},
     table::{key, names::MetaKey},
 };
@@ -32,7 +32,7 @@ const PUBLISH_ROW: MetaRow<()> = MetaRow::new(MetaKey::Publish);
 const ROWS_PER_BATCH: usize = 64;
 
 /// The stored number of held rows. Each change of these rows checks that no other one has come between.
-struct DoubtfulCount(Option<Vec<u8>>);
+struct DoubtfulCount(Option<Stored>);
 
 impl DoubtfulCount {
     async fn read(cx: &Cx) -> Result<Self, PeerError> {
@@ -87,7 +87,7 @@ pub(crate) async fn hold_back(
                 batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
             }
             let key = row_key.to_vec();
-            let value = value.to_vec();
+            let value = Stored::Sound(value.to_vec());
             batch.guards.push(Guard::Unchanged { table, key, value });
         }
         if total > count.rows() {
@@ -168,7 +168,7 @@ async fn plan_release(
     cx: &Cx,
     decision: Decision,
     held_key: &[u8],
-    held_value: &[u8],
+    held_value: &Stored,
 ) -> Result<Option<Op>, PeerError> {
     let (table, row_key) = parse_key(held_key)?;
     let key = row_key.to_vec();

@@ -21,7 +21,7 @@ use mews_cluster::{
     view::{Consistency, View},
 };
 use mews_domain::loss::{WITNESS_KEY, Witness};
-use mews_store::{Answer, Read, Table};
+use mews_store::{Answer, Read, Stored, Table};
 
 use super::{origin, witness};
 use crate::rebalance::offload;
@@ -37,7 +37,7 @@ pub(crate) enum Verdict {
 /// The rows that a holder has at some keys, and since when it has lost nothing.
 pub(crate) struct Testimony {
     witness: Option<Witness>,
-    pub values: Vec<Option<Vec<u8>>>,
+    pub values: Vec<Option<Stored>>,
 }
 
 impl Testimony {

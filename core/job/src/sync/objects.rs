@@ -12,7 +12,7 @@ use mews_base::{
     sort,
 };
 use mews_store::{
-    Guard, Table,
+    Encoded, Guard, Stored, Table,
     digest::{CompareQuery, KeyRange, RowHash, RowKey},
     table::{
         self, key,
@@ -40,8 +40,8 @@ struct WaitingRow {
     row: PeerRow,
 }
 
-fn hash_row((row_key, value): &PeerRow) -> (RowKey, RowHash) {
-    (row_key.clone(), RowHash::of(row_key, value))
+fn hash_row((row_key, value): &(RowKey, impl Encoded)) -> (RowKey, RowHash) {
+    (row_key.clone(), RowHash::of(row_key, value.as_stored()))
 }
 
 /// The first rows: those whose payloads make one answer, and at least one.
@@ -99,7 +99,11 @@ impl SyncRun<'_> {
         Ok(())
     }
 
-    async fn read_objects(&self, peer: NodeId, range: KeyRange) -> Result<Vec<PeerRow>, SyncError> {
+    async fn read_objects(
+        &self,
+        peer: NodeId,
+        range: KeyRange,
+    ) -> Result<Vec<(RowKey, Stored)>, SyncError> {
         // Adjacent rows share their pages, so more of them fit into the time of a question.
         let limit = 4 * self.limits().page_rows;
         let bytes = self.limit_bytes(peer).min(PAGE_BYTES);
@@ -112,7 +116,7 @@ impl SyncRun<'_> {
     async fn merge_unless_inline(
         &mut self,
         peer: NodeId,
-        rows: Vec<PeerRow>,
+        rows: Vec<(RowKey, Stored)>,
         guard: &Guard,
     ) -> Result<Vec<WaitingRow>, SyncError> {
         let missing = self.find_missing(Table::Object, rows.iter().map(hash_row).collect()).await?;
@@ -121,6 +125,11 @@ impl SyncRun<'_> {
         let mut complete = Vec::new();
         let mut damaged = Vec::new();
         for row in rows.into_iter().filter(|(row_key, _)| missing.contains(row_key)) {
+            let (row_key, Stored::Sound(value)) = row else {
+                damaged.push(hash_row(&row));
+                continue;
+            };
+            let row = (row_key, RowKey::from(value));
             match (key::position_of(&row.0), table::decode::<ObjectRow>(Table::Object, &row.1)) {
                 (Some(position), Ok(ObjectRow { version, content: Content::Inline(meta), .. })) => {
                     waiting.push(WaitingRow { position, version, size: meta.size, row });

@@ -7,13 +7,13 @@
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::meta;
-use mews_store::{Op, table::origin::OriginRow};
+use mews_store::{Op, Stored, table::origin::OriginRow};
 
 use crate::{commit_if, commit_local, rebalance::offload};
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
 async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
-    Ok(meta::ORIGIN.read(cx).await?.map(Option::unwrap_or_default))
+    Ok(meta::ORIGIN.read(cx).await?.map(Stored::sound_or_default))
 }
 
 /// Makes the database a part of this node's cluster, and records whether it brings rows from elsewhere.

@@ -13,7 +13,7 @@ use crate::{commit_local, merge_op, rebalance::offload, watch};
 
 /// See [`Witness::compared`].
 pub(super) async fn read_compared_time(cx: &Cx) -> Result<Timestamp, PeerError> {
-    let witness = meta::WITNESS.read(cx).await?.flatten();
+    let witness = meta::WITNESS.read_sound(cx).await?;
     Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
 }
 
@@ -53,7 +53,8 @@ impl SyncRun<'_> {
         };
         let rows = [self.cx.view().ring.version().to_be_bytes().to_vec(), table::encode(&witness)];
         let rows = keys.into_iter().zip(rows).zip(stored);
-        let changed = rows.filter(|((_, value), stored)| Some(value) != stored.as_ref());
+        let changed =
+            rows.filter(|((_, value), stored)| !stored.as_ref().is_some_and(|it| it.equals(value)));
         let ops = changed.map(|(((table, key), value), _)| merge_op(table, key, value));
         // The promises that were lost with the rows do not come back. After a mere restart, the node is complete. A new
         // member has lost nothing, but cannot be told apart.

@@ -36,7 +36,7 @@ fn acme_host() -> Host {
 /// The certificate of a domain in a node's database.
 fn stored_chain(host: &Host, name: &str) -> Option<String> {
     let row = host.store.get(Table::Setting, &CERTIFICATES.key(name)).expect("a map");
-    CERTIFICATES.decode(row.as_deref()).expect("a certificate").map(|found| found.chain)
+    CERTIFICATES.decode(row.as_ref()).expect("a certificate").map(|found| found.chain)
 }
 
 fn count_orders(host: &Host) -> usize {

@@ -1,7 +1,7 @@
 //! The repair of tables replaces damaged rows, and reports those that it cannot replace.
 
 use mews_base::id::BucketId;
-use mews_store::{DAMAGED_COUNT_KEY, FORMAT_KEY, NEW_DAMAGE_KEY, Writer as _};
+use mews_store::{DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, RECOUNT_DUE_KEY, Writer as _};
 
 use super::{
     repair::{bucket_rows, finish_repairs, run_repair},
@@ -49,7 +49,7 @@ pub(super) fn damage_table(host: &mut Host, table: Table) {
 const REPLICATED_TABLES: [Table; 5] =
     [Table::Bucket, Table::Object, Table::Inline, Table::BlockList, Table::BlockRef];
 
-fn cluster_with_rows(replicas: usize) -> (Cluster, BucketId) {
+pub(super) fn cluster_with_rows(replicas: usize) -> (Cluster, BucketId) {
     let mut cluster = fully_replicated(replicas);
     let bucket = BucketId([5; 16]);
     let blocks = [test_block(1), test_block(2)];
@@ -114,6 +114,7 @@ fn a_read_repairs_the_damaged_row_that_it_meets() {
     for key in [DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY] {
         right.put(Table::Meta, key, &table::encode(&0_u64)).unwrap();
     }
+    right.put(Table::Meta, RECOUNT_DUE_KEY, &table::encode(&())).unwrap();
     for damaged in [Table::Object, Table::Inline] {
         damage_table(&mut cluster.hosts[0], damaged);
         for name in [&b"small"[..], b"key"] {
@@ -279,8 +280,7 @@ fn damaged_row_is_replaced_once_the_replicas_are_back() {
 #[test]
 fn damaged_state_of_the_node_is_reported() {
     let (mut cluster, _) = cluster_with_rows(3);
-    // The format marker reads like a damaged row, and is none.
-    for key in [&b"early"[..], FORMAT_KEY, b"late"] {
+    for key in [&b"early"[..], b"late"] {
         cluster.hosts[0].store.put(Table::Meta, key, b"").unwrap();
     }
     cluster.hosts[0].store.put(Table::Ballot, b"photos", b"").unwrap();
@@ -300,5 +300,29 @@ fn damaged_record_of_damage_does_not_stop_the_repair() {
         assert_ne!(cluster.run(0, Job::Repair), JobOutcome::Failed, "{record:?}");
         finish_repairs(&mut cluster, 0);
         assert_eq!(cluster.replicated_rows(0).remove(&Table::Object), objects, "{record:?}");
+    }
+}
+
+#[test]
+fn damage_that_a_local_scan_meets_is_repaired_or_reported() {
+    let replicated = [Table::Bucket, Table::Object, Table::BlockList, Table::BlockRef];
+    let counted = [Table::BlockCount, Table::Counter, Table::Fingerprint];
+    for table in replicated.into_iter().chain(counted) {
+        for replicas in [1, 3] {
+            let (mut cluster, _) = cluster_with_rows(replicas);
+            finish_repairs(&mut cluster, 0);
+            let right = cluster.hosts[0].store.clone();
+            damage_table(&mut cluster.hosts[0], table);
+            let scan = move |cx| async move { crate::scan_from(&cx, table, &[]).await.map(drop) };
+            cluster.run_flow(0, scan).unwrap();
+            // One run repairs the rows, and the next one the counts.
+            (0..2).for_each(|_| finish_repairs(&mut cluster, 0));
+            if replicas == 1 && replicated.contains(&table) {
+                assert_eq!(Ok(count_reported_rows(&mut cluster)), right.count(table), "{table:?}");
+            } else {
+                assert!(cluster.hosts[0].store.rows(table).eq(right.rows(table)), "{table:?}");
+                assert_eq!(read_damage_count(&mut cluster), None, "{table:?}");
+            }
+        }
     }
 }

@@ -38,6 +38,7 @@ mod uploads;
 mod usage;
 mod versions;
 mod veto;
+mod wrong_counts;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

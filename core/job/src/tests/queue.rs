@@ -126,7 +126,7 @@ fn queue_item_with_damaged_row_is_postponed_without_blocking_others() {
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
     host.put_data(POSITION, test_id(2), &[test_block(2)]);
     let damaged_row = key::block_list(POSITION, test_id(1), 0);
-    let sound = host.store.get(Table::BlockList, &damaged_row).unwrap().unwrap();
+    let sound = host.store.get(Table::BlockList, &damaged_row).unwrap().unwrap().sound().unwrap();
     mews_store::Writer::put(&mut host.store, Table::BlockList, &damaged_row, b"?").unwrap();
     let now = host.now.wall;
     host.apply_ops(vec![drop_data_op(now, test_id(1)), drop_data_op(now, test_id(2))]);
@@ -145,7 +145,7 @@ fn queue_item_with_damaged_row_is_postponed_without_blocking_others() {
 fn claim_on_damaged_object_does_not_block_queue() {
     let mut host = bare_host(8);
     let object = key::object(BucketId([1; 16]), 0, b"key");
-    mews_store::Writer::put(&mut host.store, Table::Object, &object, b"?").unwrap();
+    mews_store::Writer::put(&mut host.store, Table::Object, &object, b"").unwrap();
     let promised = VersionId::new(Stamp::from_wall(host.now.wall), [1; 8]);
     let claim = ClaimRow { at: host.now.wall, promised, accepted: None, writer: None };
     mews_store::Writer::put(&mut host.store, Table::Claim, &object, &encode(&claim)).unwrap();

@@ -8,6 +8,7 @@ use mews_cluster::{
 };
 use mews_golden::search;
 use mews_store::{
+    Stored,
     digest::CompareQuery,
     read::read_synced_layout,
     recent::RecentChanges,
@@ -237,7 +238,7 @@ fn damaged_row_does_not_block_sync_of_others() {
     }
     // It may have been newer than what one other node has: a read quorum replaces it.
     let stored = cluster.hosts[0].store.get(Table::Object, &damaged).unwrap();
-    assert_eq!(stored, Some(vec![]));
+    assert_eq!(stored, Some(Stored::Damaged));
 }
 
 #[test]
@@ -252,7 +253,7 @@ fn gateway_syncs_full_copy_tables_but_no_partitions() {
     cluster.hosts[1].apply_ops(vec![object_op(0, b"key", 1, true)]);
     cluster.run(3, Job::Sync);
     let stored = cluster.hosts[3].store.get(Table::Alias, b"photos").unwrap();
-    assert_eq!(stored, Some(table::encode(&alias(2))));
+    assert_eq!(stored, Some(Stored::Sound(table::encode(&alias(2)))));
     assert_eq!(cluster.hosts[3].count(Table::Object), 0, "a gateway holds no partition");
 }
 

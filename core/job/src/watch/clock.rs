@@ -80,7 +80,7 @@ pub(crate) enum ClockState {
 /// Reads the row itself, because a job may run before the view has the trusted clock.
 pub(crate) async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
     let view = cx.view();
-    let stored = CLOCK_ROW.read(cx).await?.flatten();
+    let stored = CLOCK_ROW.read_sound(cx).await?;
     let now = cx.now();
     let row = stored.map(|stored| stored.advance(view, now).0);
     let Some(row) = row.filter(|row| row.doubted_seconds.is_some()) else {
@@ -96,7 +96,7 @@ pub(crate) async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
 /// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.
 pub(super) async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), PeerError> {
     let view = cx.view();
-    let stored = CLOCK_ROW.read(cx).await?.flatten();
+    let stored = CLOCK_ROW.read_sound(cx).await?;
     let now = cx.now();
     let (row, is_due) = match stored {
         Some(stored) => stored.advance(view, now),

@@ -2,18 +2,18 @@
 
 use mews_cluster::{effect::PeerError, node::control, task::Cx};
 use mews_domain::meta::MetaRow;
-use mews_store::{block::status::ErrorRecord, table::names::MetaKey};
+use mews_store::{Stored, block::status::ErrorRecord, table::names::MetaKey};
 
 const ERRORS_ROW: MetaRow<ErrorRecord> = MetaRow::new(MetaKey::DiskErrors);
 
 /// The first call of a process also gives the stored errors to the node.
 pub(super) async fn store_errors(cx: &Cx) -> Result<(), PeerError> {
     let row = ERRORS_ROW.read(cx).await?;
-    let is_damaged = row == Some(None);
+    let is_damaged = row == Some(Stored::Damaged);
     if is_damaged {
         log::warn!("the stored counts of disk errors are damaged, and are replaced");
     }
-    let stored = row.flatten().unwrap_or_default();
+    let stored = row.and_then(Stored::sound).unwrap_or_default();
     let record = cx.ask(control::MergeDiskErrors(stored.clone())).await;
     if is_damaged || record != stored {
         ERRORS_ROW.save(cx, &record).await?;

@@ -73,7 +73,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let keeps_blocks = salvage::follow_salvage(cx, loss.is_some()).await?;
     if let Some(loss) = loss {
         let unreadable = || Loss { at: None, text: "Data loss; see the log.".to_owned() };
-        let Loss { at, text: mut seen } = loss.unwrap_or_else(unreadable);
+        let Loss { at, text: mut seen } = loss.sound().unwrap_or_else(unreadable);
         if keeps_blocks {
             seen += " Until you accept the loss, the node keeps its earlier snapshots, and \
                      deletions free no space on it.";
@@ -86,7 +86,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if let Some(since) = GIVEN_UP_ROW.read(cx).await? {
         let seen = "The nodes that `mews layout recover` gave up may have had the only copies of \
                     recent writes.";
-        problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen).since(since));
+        problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen).since(since.sound()));
     }
     if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx).await? {
         let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
@@ -126,7 +126,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 /// Snapshots take it along, so a node that is restored from one knows of the ban.
 async fn store_ban_mark(cx: &Cx) -> Result<(), PeerError> {
     let Some(value) = cx.view().ban_mark.as_deref().map(<[u8]>::to_vec) else { return Ok(()) };
-    if BAN_MARK_ROW.read_encoded(cx).await?.as_ref() == Some(&value) {
+    if BAN_MARK_ROW.read_encoded(cx).await?.is_some_and(|it| it.equals(&value)) {
         return Ok(());
     }
     let key = BAN_MARK_ROW.key().to_vec();

@@ -515,7 +515,7 @@ pub(crate) async fn check_owner(
         1..=KEY_ID_MAX => source.get(cx, Table::AccessKey, expected.to_vec()).await?,
         _ => None,
     };
-    match decode_live_key(row.as_deref())? {
+    match decode_live_key(row.as_ref())? {
         Some(key) if key.permissions(bucket.id).owner => Ok(()),
         None if !looks_like_owner_id(expected) => Err(S3Error::new(
             Code::InvalidBucketOwnerAWSAccountID,

@@ -26,7 +26,7 @@ use mews_domain::{
     },
 };
 use mews_store::{
-    Guard, Op, Table,
+    Guard, Op, Stored, Table,
     table::{
         object::{Content, MarkValues, Meta, ObjectRow, Tags, VersionSlot},
         public::Acl,
@@ -339,7 +339,11 @@ impl ObjectCopy<'_> {
             let mut copy = self.clone();
             // If the source was replaced, its data may be dropped.
             let key = self.target.row_key.clone();
-            copy.guards.push(Guard::Unchanged { table: Table::Object, key, value });
+            copy.guards.push(Guard::Unchanged {
+                table: Table::Object,
+                key,
+                value: Stored::Sound(value),
+            });
             let written = copy.write(content.clone(), None, Vec::new()).await.result?;
             if !matches!(written, WriteOutcome::Refused(Guard::Unchanged { .. })) {
                 return Ok((written, new));

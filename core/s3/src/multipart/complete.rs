@@ -30,7 +30,7 @@ use mews_domain::{
     upload::Upload,
 };
 use mews_store::{
-    Guard, Table,
+    Guard, Stored, Table,
     table::{
         object::{BlockListRef, Content, ManifestRef, MarkValues, Meta, ObjectRow, Sse},
         upload::{IntentRow, ManifestPart, PartRow, RowRef, UploadOptions, UploadRow},
@@ -312,7 +312,7 @@ pub(crate) fn build_write(
 }
 
 /// Parts by number: the decoded and the encoded row.
-pub(crate) type StoredParts = BTreeMap<u16, (PartRow, Vec<u8>)>;
+pub(crate) type StoredParts = BTreeMap<u16, (PartRow, Stored)>;
 
 fn decrypt_checksums(
     decryptor: Option<&Decryptor>,

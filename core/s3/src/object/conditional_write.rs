@@ -34,7 +34,7 @@ use mews_domain::{
     },
 };
 use mews_store::{
-    Guard, Table,
+    Guard, Stored, Table,
     table::object::{Content, MutableAttrs, ObjectRow},
 };
 
@@ -294,7 +294,7 @@ pub(crate) async fn write_locally(
         let key = target.row_key.clone();
         write.guards.truncate(own_guards);
         write.guards.push(match stored {
-            Some(stored) => Guard::Unchanged { table, key, value: stored.encoded },
+            Some(stored) => Guard::Unchanged { table, key, value: Stored::Sound(stored.encoded) },
             None => Guard::Absent { table, key },
         });
         // After a change of the layout, other nodes may still agree on a write among more replicas.

@@ -12,7 +12,7 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_domain::bucket::find::{RowSource, decode_live_key, resolve_alias};
-use mews_store::Table;
+use mews_store::{Stored, Table};
 
 use crate::{
     access::{self, AccessGrant},
@@ -36,7 +36,7 @@ pub(super) struct Resolver {
     claim: Option<SignatureClaim>,
     reading: Reading,
     /// This node's rows when the request began.
-    local_rows: Vec<Option<Vec<u8>>>,
+    local_rows: Vec<Option<Stored>>,
 }
 
 impl Resolver {
@@ -59,12 +59,12 @@ impl Resolver {
         };
         let mut rows = rows.iter();
         if let Some(claim) = &self.claim {
-            let row = rows.next().and_then(Option::as_deref);
+            let row = rows.next().and_then(Option::as_ref);
             *signer = Some(authenticate_request(cx, request, claim, row)?);
         }
         if let Some(name) = &request.bucket {
             let key = signer.as_ref().map(|signer| &*signer.key);
-            let alias = rows.next().and_then(Option::as_deref);
+            let alias = rows.next().and_then(Option::as_ref);
             *bucket = resolve_alias(cx, key, name, alias, source).await?;
         }
         access::check_owner(cx, (request, access::OWNER_HEADER), bucket.as_ref(), source).await
@@ -159,7 +159,7 @@ fn authenticate_request(
     cx: &Cx,
     request: &Request,
     claim: &SignatureClaim,
-    row: Option<&[u8]>,
+    row: Option<&Stored>,
 ) -> Result<Signer, S3Error> {
     let key = decode_live_key(row)?.ok_or_else(|| {
         let message = "The AWS Access Key Id you provided does not exist in our records.";

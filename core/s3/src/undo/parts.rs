@@ -16,7 +16,7 @@ use mews_domain::{
     upload::Upload,
 };
 use mews_store::{
-    Batch, Op, Outcome,
+    Batch, Op, Outcome, Stored,
     table::{
         self,
         object::{ManifestRef, Meta},
@@ -141,7 +141,7 @@ async fn copy_parts(
         // Also after a failure: a dropped future would leave an open intent, which stays until this process ends.
         match window.next_ready().await {
             Some(Ok((number, row))) => {
-                let encoded = table::encode(&row);
+                let encoded = Stored::Sound(table::encode(&row));
                 stored.insert(number, (row, encoded));
             }
             Some(Err(omission)) => failure = Some(omission),

@@ -16,7 +16,7 @@ use mews_core::{
     },
     effect::{Effect, PeerEffect},
     id::Hash,
-    store::{Batch, Op, Read, Snapshot, StoreError, Table, is_damaged, read::has_accepted_block},
+    store::{Batch, Op, Read, Snapshot, StoreError, Table, read::has_accepted_block},
 };
 
 use super::{ClientEvent, Host, create_database_disk, salvage::find_payload_key};
@@ -233,9 +233,8 @@ impl Host {
             while cursor.advance()? {
                 let key = cursor.key().to_vec();
                 let flipped = || self.damage.flipped_rows.get(&(table, key.clone()));
-                let sound = cursor.value().is_empty().then(flipped).flatten();
-                let value = sound.map_or(cursor.value(), Vec::as_slice).to_vec();
-                rows.insert(key, value);
+                let value = cursor.value().cloned().sound().or_else(|| flipped().cloned());
+                rows.insert(key, value.unwrap_or_default());
             }
             Ok(rows)
         })
@@ -251,8 +250,7 @@ impl Host {
                 let mut cursor = rows.cursor(table, &[], None)?;
                 while cursor.advance()? {
                     let key = cursor.key();
-                    let is_flipped = cursor.value().is_empty() && self.has_flipped(table, key);
-                    if is_flipped || (table != Table::Meta && is_damaged(table, cursor.value())) {
+                    if cursor.value().is_damaged() {
                         return Ok(Some(format!("row {} of {}", key.escape_ascii(), table.name())));
                     }
                 }

@@ -294,7 +294,7 @@ fn read_snapshot(snapshot: &dyn Snapshot) -> Result<(MapStore, BTreeSet<Hash>), 
     for table in EXPORTED_TABLES {
         let mut cursor = snapshot.cursor(table, &[], None)?;
         while cursor.advance()? {
-            rows.put(table, cursor.key(), cursor.value())?;
+            rows.put(table, cursor.key(), cursor.value().as_wire())?;
         }
     }
     let mut blocks = BTreeSet::new();

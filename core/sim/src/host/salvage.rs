@@ -62,6 +62,10 @@ impl Host {
             ..DatabaseReport::default()
         };
         let is_due = process.node.record_database(now, &report);
+        if db.has_unrecorded_damage() && !process.is_committing {
+            process.is_committing = true;
+            self.schedule_soon(world, super::HostEvent::CommitBatches);
+        }
         if is_due && self.options.fault != Some(PlantedFault::EndlessWait) {
             self.salvage.has_salvage_marker = !self.disk_image().is_failing();
             self.exit(world, "to salvage its database");

@@ -139,11 +139,11 @@ impl Host {
     /// Fails if only this snapshot had the sound value of a row that is still damaged.
     fn check_removal(&self, removed: &DatabaseDisk) -> Result<(), String> {
         for (table, key) in self.damage.flipped_rows.keys() {
-            let read = |disk: &DatabaseDisk| -> Option<Vec<u8>> {
+            let read = |disk: &DatabaseDisk| {
                 disk.read_copy(self.deletion_delays(), |rows| rows.get(*table, key)).ok()?
             };
-            let is_sound = |disk| read(disk).is_some_and(|value| !value.is_empty());
-            let is_damaged = |disk| read(disk).is_some_and(|value| value.is_empty());
+            let is_sound = |disk| read(disk).is_some_and(|value| !value.is_damaged());
+            let is_damaged = |disk| read(disk).is_some_and(|value| value.is_damaged());
             // A process may still have the sound page in its cache, and then its snapshots are sound.
             if is_damaged(&self.database_disk)
                 && is_sound(removed)

@@ -35,7 +35,7 @@ fn read_table(rows: &dyn Snapshot, table: Table) -> Result<Rows, StoreError> {
     let mut cursor = rows.cursor(table, &[], None)?;
     let mut all = Rows::new();
     while cursor.advance()? {
-        all.insert(cursor.key().to_vec(), cursor.value().to_vec());
+        all.insert(cursor.key().to_vec(), cursor.value().as_wire().to_vec());
     }
     Ok(all)
 }

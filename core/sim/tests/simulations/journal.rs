@@ -55,7 +55,7 @@ fn boot_db(database_disk: &DatabaseDisk) -> Database {
 
 fn read_counter(rows: &dyn Snapshot) -> Result<Option<Vec<u8>>, StoreError> {
     let mut counter = rows.cursor(Table::Counter, &[], None)?;
-    Ok(counter.advance()?.then(|| counter.value().to_vec()))
+    Ok(counter.advance()?.then(|| counter.value().as_wire().to_vec()))
 }
 
 /// The number of objects. Checks that there are no gaps, and that the counter is right.

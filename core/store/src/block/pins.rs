@@ -56,7 +56,8 @@ impl PinCounts {
         struct EndOnDrop<'a>(&'a PinCounts, Hash);
         impl Drop for EndOnDrop<'_> {
             fn drop(&mut self) {
-                self.0.lock().changing.remove(&self.1);
+                let change = self.0.lock().changing.remove(&self.1);
+                debug_assert!(change.is_some(), "a block has one change at a time");
             }
         }
         let change = Arc::new(Mutex::new(()));
@@ -85,6 +86,7 @@ pub struct BlockPin {
 impl Drop for BlockPin {
     fn drop(&mut self) {
         let mut pins = self.pins.lock();
+        debug_assert!(pins.counts.contains_key(&self.hash), "each pin is counted");
         match pins.counts.get_mut(&self.hash) {
             Some(1) | None => drop(pins.counts.remove(&self.hash)),
             Some(count) => *count -= 1,

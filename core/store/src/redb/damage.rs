@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{Db, engine_error};
-use crate::{StoreError, Table, block::status::DiskStatus};
+use crate::{StoreError, Table, block::status::DiskStatus, damaged_rows::DamagedRows};
 
 /// Begins the text of the error. Nodes of earlier releases could not decode a new variant.
 const DAMAGED_PAGE: &str = "damaged page";
@@ -21,6 +21,7 @@ const DAMAGED_PAGE: &str = "damaged page";
 /// The damage that an open database has met.
 #[derive(Default)]
 pub(crate) struct Damage {
+    pub(super) rows: DamagedRows,
     is_found: AtomicBool,
     /// Set if damage has interrupted a change. redb's state in memory is then unfit for any further commit.
     write_error: OnceLock<StoreError>,
@@ -95,6 +96,11 @@ impl Db {
     /// Whether a call has met a damaged page since the database was opened.
     pub fn is_damaged(&self) -> bool {
         self.damage.is_found.load(Relaxed)
+    }
+
+    /// Whether a damaged row waits for the next commit to record it. The shell of an idle node must cause that commit.
+    pub fn has_unrecorded_damage(&self) -> bool {
+        self.damage.rows.is_unrecorded()
     }
 
     /// Counts the damage as one error of the metadata disk. Each request may meet the same page again.

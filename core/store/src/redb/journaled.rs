@@ -158,7 +158,15 @@ impl Db {
             transaction.set_quick_repair(true);
             return self.sync_blocks(None, blocks, transaction);
         };
+        debug_assert!(
+            !journal.is_empty() || (journal.changes == 0 && journal.deferred.is_empty()),
+            "each change and each deferred block has a record"
+        );
         if !journal.syncs_each {
+            debug_assert!(
+                journal.deferred.is_empty(),
+                "only a synced record makes a block durable"
+            );
             self.sync_blocks(None, std::mem::take(&mut blocks), transaction)?;
         }
         let number = journal.last_record + 1;
@@ -219,7 +227,7 @@ impl Db {
     pub(super) fn read_journal_position(&self) -> Result<JournalPosition, StoreError> {
         let value = self.snapshot()?.get(Table::Meta, JOURNAL_KEY)?;
         let Some(value) = value else { return Ok(JournalPosition { number: 0, run: None }) };
-        JournalPosition::decode(&value).ok_or_else(|| StoreError::Damaged {
+        JournalPosition::decode(&value.require(Table::Meta)?).ok_or_else(|| StoreError::Damaged {
             table: Table::Meta,
             reason: "the number of the last record of the journal is none".to_owned(),
         })
@@ -329,6 +337,10 @@ impl Db {
     pub fn tick_journal(&self, database_len: u64) -> Result<(), StoreError> {
         let mut journal = self.lock_journal();
         let Some(journal) = &mut *journal else { return Ok(()) };
+        debug_assert!(
+            !(journal.syncs_each && journal.needs_sync),
+            "an acknowledged record is synced"
+        );
         journal.age_ticks = journal.age_ticks.saturating_add((!journal.is_empty()).into());
         journal.idle_ticks = journal.idle_ticks.saturating_add(1);
         let is_idle = journal.idle_ticks > IDLE_TICKS_MAX;

@@ -6,7 +6,7 @@ use mews_base::id::{Position, VersionId};
 
 use super::*;
 use crate::{
-    DAMAGED_COUNT_KEY, JOURNAL_KEY, is_damaged,
+    DAMAGED_COUNT_KEY, JOURNAL_KEY,
     table::{
         CounterRow,
         access::BucketRow,
@@ -120,7 +120,7 @@ fn migration_gives_no_checksum_to_a_damaged_row() {
             close_in_format(fill_database(&disk), 2);
             change_stored(&open_db(&disk), table, &row_key, damage);
             let db = migrate_database(&disk);
-            assert_eq!(db.snapshot().unwrap().get(table, &row_key), Ok(Some(Vec::new())));
+            assert_eq!(db.snapshot().unwrap().get(table, &row_key), Ok(Some(Stored::Damaged)));
             assert!(is_damage_recorded(&db));
             let damaged = (0..OBJECT_COUNT).filter(|n| read_object(&db, *n).is_err());
             assert_eq!(damaged.collect::<Vec<_>>(), [3]);
@@ -137,7 +137,7 @@ fn migration_refuses_a_row_of_another_table() {
     let counter = encode(&CounterRow::default());
     change_stored(&open_db(&disk), Table::Object, &object_key(3), |stored| *stored = counter);
     let value = migrate_database(&disk).snapshot().unwrap().get(Table::Object, &object_key(3));
-    assert!(is_damaged(Table::Object, &value.unwrap().unwrap()));
+    assert!(value.unwrap().unwrap().is_damaged());
 }
 
 /// A disk that fails for good at its sync with this number, and loses what that should have synced.
@@ -250,7 +250,11 @@ fn a_snapshot_before_the_migration_has_the_earlier_format() {
     let mut rows = Table::ALL.into_iter().flat_map(|table| list_stored(&snapshot, table));
     assert!(rows.all(|(_, stored)| !stored.ends_with(&checksum::CHECKSUM_TRAILER)));
     let journal = snapshot.snapshot().unwrap().get(Table::Meta, JOURNAL_KEY);
-    assert_eq!(journal, Ok(Some(vec![0; 8])), "release 0.1.0 reads only a number there");
+    assert_eq!(
+        journal,
+        Ok(Some(Stored::Sound(vec![0; 8]))),
+        "release 0.1.0 reads only a number there"
+    );
     assert!(read_object(&snapshot, OBJECT_COUNT).is_ok_and(|found| found.into_object().is_some()));
 }
 

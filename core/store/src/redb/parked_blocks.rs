@@ -6,7 +6,7 @@ use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 
 use super::Db;
 use crate::{
-    Batch, Op, Snapshot, StoreError, Table,
+    Batch, Op, Snapshot, StoreError, Stored, Table,
     block::{
         BlockEncoding, Payload,
         encoding::{BLOCK_MAX, verify_block},
@@ -86,9 +86,9 @@ impl Db {
     }
 }
 
-fn decode_parked_block(key: &[u8], value: &[u8]) -> Option<Payload> {
+fn decode_parked_block(key: &[u8], value: Stored<&[u8]>) -> Option<Payload> {
     let hash = Hash::from_slice(key.strip_prefix(PARKED_PREFIX)?)?;
-    let (form, bytes) = value.split_first()?;
+    let (form, bytes) = value.sound()?.split_first()?;
     let form = if *form == b'z' { BlockEncoding::Zstd } else { BlockEncoding::Plain };
     verify_block(hash, form, bytes.to_vec().into(), BLOCK_MAX).ok()
 }

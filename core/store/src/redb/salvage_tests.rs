@@ -152,7 +152,7 @@ fn list_rows(db: &Db, tables: &[Table]) -> StoredRows {
 }
 
 fn get_meta(db: &Db, key: &[u8]) -> Option<Vec<u8>> {
-    db.snapshot().unwrap().get(Table::Meta, key).unwrap()
+    db.snapshot().unwrap().get(Table::Meta, key).unwrap().map(|value| value.sound().unwrap())
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {

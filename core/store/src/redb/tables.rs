@@ -17,7 +17,7 @@ use super::{
     Db, Format, RawBytes, changes::ChangeLog, damage::Damage, engine_error, table_definition,
 };
 use crate::{
-    Cursor, FORMAT_KEY, ReplacedVersions, Snapshot, StoreError, Table, Writer,
+    Cursor, FORMAT_KEY, ReplacedVersions, Snapshot, StoreError, Stored, Table, Writer,
     recent::RecentChanges,
 };
 
@@ -51,10 +51,9 @@ impl DbSnapshot {
         ValueVerifier { table, format: self.format, metrics: &self.metrics, damage: &self.damage }
     }
 
-    /// Whether a value as it is stored has its checksum. Logs and counts a damaged one.
+    /// Whether a value as it is stored has its checksum. Records a damaged one.
     pub(crate) fn verify_stored(&self, table: Table, key: &[u8], stored: &[u8]) -> bool {
-        (table == Table::Meta && key == FORMAT_KEY)
-            || self.verifier(table).verify(key, stored).is_some()
+        !self.verifier(table).verify(key, stored).is_damaged()
     }
 
     /// Every row of a table, with values as stored: with their checksums, damaged or not.
@@ -80,7 +79,7 @@ impl DbSnapshot {
 }
 
 impl Snapshot for DbSnapshot {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>, StoreError> {
         self.verifier(table).get(self.table(table)?, key)
     }
 
@@ -96,6 +95,10 @@ impl Snapshot for DbSnapshot {
     fn count(&self, table: Table) -> Result<u64, StoreError> {
         let rows = self.table(table)?;
         self.damage.guard_read(|| rows.len())
+    }
+
+    fn report_missing(&self, table: Table, key: &[u8]) {
+        self.damage.rows.add(table, key);
     }
 
     fn list_recent_keys(
@@ -122,24 +125,24 @@ impl ValueVerifier<'_> {
         &self,
         rows: &impl ReadableTable<RawBytes, RawBytes>,
         key: &[u8],
-    ) -> Result<Option<Vec<u8>>, StoreError> {
+    ) -> Result<Option<Stored>, StoreError> {
         self.damage.guard_read(|| {
-            rows.get(key).map(|found| Some(self.verify_or_empty(key, found?.value()).to_vec()))
+            rows.get(key).map(|found| Some(self.verify(key, found?.value()).cloned()))
         })
     }
 
-    /// The value without its checksum; empty if it [is damaged](crate::is_damaged).
-    fn verify_or_empty<'v>(&self, key: &[u8], stored: &'v [u8]) -> &'v [u8] {
-        self.verify(key, stored).unwrap_or_default()
-    }
-
-    fn verify<'v>(&self, key: &[u8], stored: &'v [u8]) -> Option<&'v [u8]> {
-        let value = self.format.verify(self.table, key, stored);
-        if value.is_none() {
-            log::error!("damaged row {} in table {}", hex::encode(key), self.table.name());
-            self.metrics.table(self.table).damaged.increment();
+    /// The value without its checksum. Every read, listing and write passes here, so no caller needs to record damage.
+    fn verify<'v>(&self, key: &[u8], stored: &'v [u8]) -> Stored<&'v [u8]> {
+        if let Some(value) = self.format.verify(self.table, key, stored) {
+            return Stored::Sound(value);
         }
-        value
+        if self.table == Table::Meta && key == FORMAT_KEY {
+            return Stored::Sound(stored);
+        }
+        log::error!("damaged row {} in table {}", hex::encode(key), self.table.name());
+        self.metrics.table(self.table).damaged.increment();
+        self.damage.rows.add(self.table, key);
+        Stored::Damaged
     }
 }
 
@@ -150,12 +153,22 @@ fn open_cursor<'a, T: ReadableTable<RawBytes, RawBytes>>(
     until: Option<&[u8]>,
 ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
     if until.is_some_and(|until| until <= from) {
-        return Ok(Box::new(RangeCursor { range: None, row: None, len: 0, checks: verifier }));
+        return Ok(Box::new(RangeCursor {
+            range: None,
+            row: None,
+            len: Stored::Sound(0),
+            checks: verifier,
+        }));
     }
     let until = until.map_or(Bound::Unbounded, Bound::Excluded);
     let range =
         verifier.damage.guard_read(|| table.range::<&[u8]>((Bound::Included(from), until)))?;
-    Ok(Box::new(RangeCursor { range: Some(range), row: None, len: 0, checks: verifier }))
+    Ok(Box::new(RangeCursor {
+        range: Some(range),
+        row: None,
+        len: Stored::Sound(0),
+        checks: verifier,
+    }))
 }
 
 struct RangeCursor<'a> {
@@ -163,7 +176,7 @@ struct RangeCursor<'a> {
     range: Option<::redb::Range<'a, RawBytes, RawBytes>>,
     row: Option<(AccessGuard<'a, RawBytes>, AccessGuard<'a, RawBytes>)>,
     /// Length of the row's value, without its checksum.
-    len: usize,
+    len: Stored<usize>,
     checks: ValueVerifier<'a>,
 }
 
@@ -172,7 +185,7 @@ impl Cursor for RangeCursor<'_> {
         self.checks.damage.guard_read(|| {
             self.row = self.range.as_mut().and_then(Iterator::next).transpose()?;
             if let Some((key, value)) = &self.row {
-                self.len = self.checks.verify_or_empty(key.value(), value.value()).len();
+                self.len = self.checks.verify(key.value(), value.value()).map(<[u8]>::len);
             }
             Ok::<_, ::redb::StorageError>(self.row.is_some())
         })
@@ -182,8 +195,9 @@ impl Cursor for RangeCursor<'_> {
         self.row.as_ref().expect("advance has returned true").0.value()
     }
 
-    fn value(&self) -> &[u8] {
-        &self.row.as_ref().expect("advance has returned true").1.value()[..self.len]
+    fn value(&self) -> Stored<&[u8]> {
+        let stored = self.row.as_ref().expect("advance has returned true").1.value();
+        self.len.map(|len| &stored[..len])
     }
 }
 
@@ -239,6 +253,7 @@ impl<'t> WriteTables<'t> {
         table: Table,
         key: &[u8],
     ) -> Result<&mut ::redb::Table<'t, RawBytes, RawBytes>, StoreError> {
+        self.damage.rows.forget(table, key);
         if let Some(log) = &mut self.change_log {
             log.record(table, key);
         }
@@ -249,7 +264,7 @@ impl<'t> WriteTables<'t> {
 }
 
 impl Snapshot for WriteTables<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>, StoreError> {
         self.verifier(table).get(self.table(table)?, key)
     }
 

@@ -16,7 +16,7 @@ use super::{
     token::{AdminTokenRow, Scope},
     upload::{IntentRow, ManifestRow, PartRow, UploadRow},
 };
-use crate::{Answer, ObjectReply, Read, Rows, StoreError, Table, is_damaged};
+use crate::{Answer, ObjectReply, Read, Rows, StoreError, Stored, Table};
 
 /// A row with a schema and a merge.
 pub trait Row: Serialize + super::Decode + Clone + PartialEq {
@@ -297,6 +297,12 @@ pub fn merge_with_stored<R: Row>(
     };
     let old: R = decode(R::TABLE, stored)?;
     let after = old.clone().merge(new.clone());
+    debug_assert!(after == new.clone().merge(old.clone()), "merges of {:?} commute", R::TABLE);
+    debug_assert!(
+        after == after.clone().merge(new.clone()),
+        "merges of {:?} are idempotent",
+        R::TABLE
+    );
     let bytes_to_write = match (after == old, after == new) {
         // The same row, perhaps in two encodings: every replica keeps the greater.
         (true, true) => (incoming > stored).then(|| incoming.to_vec()),
@@ -313,7 +319,7 @@ pub fn merge_encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, St
         let merged: Merged<R> = merge_with_stored(Some(&a), b)?;
         Ok(merged.bytes_to_write.unwrap_or(a))
     }
-    if a == b && !is_damaged(table, &a) {
+    if a == b {
         return Ok(a);
     }
     match table {
@@ -345,11 +351,16 @@ pub fn merge_encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, St
     }
 }
 
+/// A damaged row is an error, because it may be the later one.
+fn merge_values(table: Table, a: Stored, b: Stored) -> Result<Stored, StoreError> {
+    merge_encoded(table, a.require(table)?, b.require(table)?).map(Stored::Sound)
+}
+
 fn merge_pairs(table: Table, a: Rows, b: Rows) -> Result<Rows, StoreError> {
-    let mut rows: BTreeMap<Vec<u8>, Vec<u8>> = a.into_iter().collect();
+    let mut rows: BTreeMap<Vec<u8>, Stored> = a.into_iter().collect();
     for (key, theirs) in b {
         let merged = match rows.remove(&key) {
-            Some(ours) => merge_encoded(table, ours, theirs)?,
+            Some(ours) => merge_values(table, ours, theirs)?,
             None => theirs,
         };
         rows.insert(key, merged);
@@ -365,7 +376,7 @@ pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> 
         (Read::Get(keys), Answer::Values(a), Answer::Values(b)) => {
             let pairs = keys.iter().zip(a.into_iter().zip(b));
             let merged = pairs.map(|((table, _), (a, b))| match (a, b) {
-                (Some(a), Some(b)) => merge_encoded(*table, a, b).map(Some),
+                (Some(a), Some(b)) => merge_values(*table, a, b).map(Some),
                 (a, b) => Ok(a.or(b)),
             });
             merged.collect::<Result<_, _>>().map(Answer::Values)

@@ -31,7 +31,7 @@ use serde::{
 };
 use serde_bytes::ByteBuf;
 
-use crate::{StoreError, Table};
+use crate::{Encoded, StoreError, Table};
 
 /// The first byte of every encoded row. A later format takes the next number, and old ones stay readable for ever.
 pub const ROW_VERSION: u8 = 1;
@@ -77,16 +77,16 @@ impl_decode! {
     BTreeMap<String, mews_base::time::Stamp>, BTreeSet<String>, IgnoredAny,
 }
 
-/// Decodes a row. `table` is named in the error.
-pub fn decode<T: Decode>(table: Table, bytes: &[u8]) -> Result<T, StoreError> {
-    T::decode_row(table, bytes)
+/// Decodes a row. A damaged one is an error, which names `table`.
+pub fn decode<T: Decode>(table: Table, value: impl Encoded) -> Result<T, StoreError> {
+    T::decode_row(table, value.as_stored().require(table)?)
 }
 
 /// The body of each [`Decode::decode_row`].
 pub fn deserialize_row<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Result<T, StoreError> {
     let damaged = |reason: String| StoreError::Damaged { table, reason };
     let Some((&version, mut body)) = bytes.split_first() else {
-        return Err(damaged("wrong checksum, or no value".to_owned()));
+        return Err(damaged("no value".to_owned()));
     };
     if version != ROW_VERSION {
         return Err(damaged(format!(
@@ -107,9 +107,9 @@ pub fn deserialize_row<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Resul
 /// Decodes a row, if there is one.
 pub fn decode_optional<T: Decode>(
     table: Table,
-    value: Option<impl AsRef<[u8]>>,
+    value: Option<impl Encoded>,
 ) -> Result<Option<T>, StoreError> {
-    value.map(|value| decode(table, value.as_ref())).transpose()
+    value.map(|value| decode(table, value)).transpose()
 }
 
 /// The value of a row in [`Table::Counter`], keyed by bucket id. Local; kept by the hooks of `Object`, `Upload` and

@@ -59,6 +59,8 @@ key_table! {
         DamagedCount = "damaged",
         /// Exists if a damaged row was read since the last repair of tables began.
         NewDamage = "new-damage",
+        /// Exists if a count may have become wrong since the last repair of counters began.
+        RecountDue = "recount-due",
         /// Exists if a layout change has continued without a damaged row that no other node has.
         Withheld = "withheld",
         /// The number of held rows.

@@ -13,7 +13,7 @@ use serde::{
 };
 
 use super::{access::Lww, key, lock::Lock, public::Acl, upload::ManifestRow};
-use crate::{StoreError, Table};
+use crate::{Encoded, StoreError, Table};
 
 /// The value of a row in [`Table::Object`].
 ///
@@ -536,7 +536,8 @@ impl Content {
 ///
 /// # Errors
 /// [`StoreError::Damaged`] if the row does not decode.
-pub fn is_live(encoded: &[u8]) -> Result<bool, StoreError> {
+pub fn is_live(value: impl Encoded) -> Result<bool, StoreError> {
+    let encoded = value.as_stored().require(Table::Object)?;
     // Nearly all rows begin with their version and content, encoded like this. Listings look at each row.
     if let [super::ROW_VERSION, 0xa0..=0xb7, 0x61, b'v', 0x50, rest @ ..] = encoded {
         match rest.get(size_of::<VersionId>()..) {

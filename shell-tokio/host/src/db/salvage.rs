@@ -114,6 +114,9 @@ pub(crate) fn spawn_watcher<R: Runtime>(
         let warn = |error| log::warn!("cannot check the database in {}: {error}", meta.display());
         verify_if_suspect(&host.db, &meta).unwrap_or_else(warn);
         loop {
+            if host.db.has_unrecorded_damage() {
+                host.writer.record_damage();
+            }
             update_report(&mut report, &host.db, &meta).unwrap_or_else(warn);
             if host.with_node_now(|node, now| node.record_database(now, &report)) {
                 // Without a receiver, the process is ending anyway.

@@ -179,7 +179,7 @@ mod tests {
         let reader = SnapshotReader::default();
         for number in 0..10 {
             let values = read_row(&reader, number, &path).unwrap().into_values();
-            assert_eq!(values, [Some(b"value".to_vec())]);
+            assert_eq!(values, [Some(mews_core::store::Stored::Sound(b"value".to_vec()))]);
         }
         assert_eq!(reader.open.lock().len(), OPEN_MAX);
         reader.close(to_id(9));

@@ -18,6 +18,7 @@ use mews_core::{
         redb::{Db, is_page_damage},
         reserve::SpaceReserve,
     },
+    time::Timestamp,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -82,6 +83,17 @@ impl Writer {
             drop(ended.send(result.err()));
         })?;
         Ok((Self { queue, reserve, ballast }, end))
+    }
+
+    /// Causes a commit, which records the damaged rows that were met. Does not wait: the caller repeats the call until
+    /// the damage is on record.
+    pub fn record_damage(&self) {
+        if !self.ballast.is_waiting()
+            && let Ok(place) = self.queue.try_reserve()
+        {
+            let (done, _) = oneshot::channel();
+            place.send((Batch::new(Timestamp(0), Vec::new()), CommitWaiter { done, block: None }));
+        }
     }
 
     /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its disk is full.

@@ -60,7 +60,7 @@ impl AcmeCertificates {
     ) -> Result<Option<T>, PeerError> {
         let keys = vec![(Table::Setting, setting.key(name))];
         let value = rows::read(&self.db, &Read::Get(keys))?.into_values().pop().flatten();
-        setting.decode(value.as_deref())
+        setting.decode(value.as_ref())
     }
 
     pub fn has_certificate(&self, name: &str) -> bool {

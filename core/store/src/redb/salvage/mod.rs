@@ -17,7 +17,9 @@ use pages::{Gap, PageReader, StoredRow, Tree};
 use rows::Target;
 
 use super::{Db, Format, OpenError, checksum, migration};
-use crate::{COPY_MARKER_KEY, FORMAT_KEY, Snapshot, StoreError, Table, apply::DeletionDelays};
+use crate::{
+    COPY_MARKER_KEY, FORMAT_KEY, Snapshot, StoreError, Stored, Table, apply::DeletionDelays,
+};
 
 /// Bytes of rows in a commit. It bounds the dirty pages in memory.
 const CHUNK_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
@@ -73,7 +75,7 @@ impl SalvageLoss {
 
     /// `None` unless the database is a salvage that has lost rows, and that no start has noticed yet.
     pub fn read(rows: &dyn Snapshot) -> Result<Option<Self>, StoreError> {
-        let marker = rows.get(Table::Meta, COPY_MARKER_KEY)?;
+        let marker = rows.get(Table::Meta, COPY_MARKER_KEY)?.and_then(Stored::sound);
         Ok([Self::Rows, Self::HeldRows]
             .into_iter()
             .find(|it| marker.as_deref() == Some(it.to_marker())))

@@ -6,8 +6,8 @@ use mews_base::id::{Hash, Position, VersionId};
 
 use super::{CHUNK_BYTES, SalvageLoss, SalvageOptions, pages::Gap};
 use crate::{
-    COPY_MARKER_KEY, DAMAGED_COUNT_KEY, HELD_COUNT_KEY, ReplacedVersions, Rows, Snapshot,
-    StoreError, TABLE_REPAIR_KEY, Table, WITHHELD_KEY,
+    COPY_MARKER_KEY, DAMAGED_COUNT_KEY, HELD_COUNT_KEY, ReplacedVersions, Snapshot, StoreError,
+    TABLE_REPAIR_KEY, Table, WITHHELD_KEY,
     apply::BatchApplier,
     digest,
     events::{self, QueueRow},
@@ -29,6 +29,9 @@ use crate::{
         upload::UploadRow,
     },
 };
+
+/// Keys, and values that have passed their checksums.
+type SoundRows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Blocks whose counts one transaction checks.
 const BLOCKS_PER_RECOUNT: usize = if cfg!(test) { 16 } else { 32 << 10 };
@@ -98,20 +101,21 @@ impl Target {
         table: Table,
         from: &[u8],
         until: Option<&[u8]>,
-    ) -> Result<Rows, StoreError> {
+    ) -> Result<SoundRows, StoreError> {
         let snapshot = self.db.snapshot()?;
         let mut cursor = snapshot.cursor(table, from, until)?;
         let mut rows = Vec::new();
         let mut bytes = 0;
         while bytes < CHUNK_BYTES && cursor.advance()? {
-            bytes += cursor.key().len() + cursor.value().len();
-            rows.push((cursor.key().to_vec(), cursor.value().to_vec()));
+            let value = cursor.value().require(table)?;
+            bytes += cursor.key().len() + value.len();
+            rows.push((cursor.key().to_vec(), value.to_vec()));
         }
         Ok(rows)
     }
 
     /// Returns the number of rows that it has taken.
-    pub(super) fn add_rows(&self, table: Table, rows: Rows) -> Result<u64, StoreError> {
+    pub(super) fn add_rows(&self, table: Table, rows: SoundRows) -> Result<u64, StoreError> {
         if rows.is_empty() {
             return Ok(0);
         }
