@@ -5,6 +5,7 @@
 //! down, which ends the run, or whether only one object is unreadable, which the run then skips.
 
 use std::{
+    collections::VecDeque,
     io::Write,
     sync::atomic::{AtomicBool, Ordering},
 };
@@ -13,7 +14,7 @@ use mews_admin_api::{
     api::{self, BucketRecord, ObjectRecord},
     call::{self, NoBody, TypedCall},
 };
-use mews_backup::{Coverage, KeyListing, KeyRecord, ObjectReader, ReadError, Source};
+use mews_backup::{Coverage, KeyListing, KeyRecord, ListError, ObjectReader, ReadError, Source};
 use mews_cluster::problem::{DataState, code};
 use serde::de::DeserializeOwned;
 
@@ -58,6 +59,21 @@ fn fetch_patiently<C: TypedCall<Body = NoBody, Answer: DeserializeOwned>>(
     match serde_json::from_slice(&response.body) {
         Ok(answer) if response.is_success() => Ok(Some(answer)),
         Ok(_) | Err(_) => client.parse_as(call, &response).map(Some),
+    }
+}
+
+/// Fetches a page of versions, which names the keys with damaged records.
+fn fetch_versions(
+    client: &Client,
+    query: &[(&str, &str)],
+) -> Result<Option<api::ListObjectRecordsResponse>, Failure> {
+    let skipping = [query, &[("skipDamaged", "true")]].concat();
+    match fetch_patiently(client, call::ListObjectRecords, &skipping) {
+        // Releases before 0.7.0 refuse the parameter. A damaged record fails their page.
+        Err(Failure::Api { status: 400, .. }) => {
+            fetch_patiently(client, call::ListObjectRecords, query)
+        }
+        answer => answer,
     }
 }
 
@@ -166,7 +182,7 @@ impl<'a> ClusterSource<'a> {
     /// listed, only the object is unreadable. Otherwise, the cluster is down.
     fn judge_failure(&self, bucket: &BucketRecord, reason: String) -> ReadError {
         let query = [("bucketId", &*bucket.id), ("limit", "1")];
-        if let Err(failure) = fetch_patiently(self.client, call::ListObjectRecords, &query) {
+        if let Err(failure) = fetch_versions(self.client, &query) {
             return ReadError::Unreachable(failure.to_string());
         }
         self.has_seen_lost_object.store(true, Ordering::Relaxed);
@@ -192,7 +208,8 @@ impl Source for ClusterSource<'_> {
         let keys = std::iter::from_fn(move || pages.read_key().transpose());
         Box::new(keys.filter(move |listed| match listed {
             Ok(versions) => !self.excludes_key(bucket, &versions[0].key),
-            Err(_) => true,
+            Err(ListError::DamagedKey(key)) => !self.excludes_key(bucket, key),
+            Err(ListError::Failed(_)) => true,
         }))
     }
 
@@ -223,6 +240,8 @@ struct VersionPages<'a> {
     prefix: &'a str,
     /// The rest of the last page. The cluster lists the newest version of a key first.
     page: std::iter::Peekable<std::vec::IntoIter<ObjectRecord>>,
+    /// The keys with damaged records that are not passed on yet, in order.
+    damaged: VecDeque<String>,
     /// Where the next page begins: empty for the first page, and `None` if there is no further
     /// page.
     after: Option<String>,
@@ -231,17 +250,23 @@ struct VersionPages<'a> {
 impl<'a> VersionPages<'a> {
     fn new(client: &'a Client, bucket: &'a BucketRecord, prefix: &'a str) -> Self {
         let page = Vec::new().into_iter().peekable();
-        Self { client, bucket, prefix, page, after: Some(String::new()) }
+        Self { client, bucket, prefix, page, damaged: VecDeque::new(), after: Some(String::new()) }
     }
 
     /// The versions of the next key, the oldest first. `None` at the end of the listing.
-    fn read_key(&mut self) -> Result<Option<Vec<ObjectRecord>>, String> {
+    fn read_key(&mut self) -> Result<Option<Vec<ObjectRecord>>, ListError> {
         let mut versions: Vec<ObjectRecord> = Vec::new();
         loop {
             while self.page.peek().is_none() && self.after.is_some() {
-                self.fetch_page()?;
+                self.fetch_page().map_err(ListError::Failed)?;
             }
             let key = versions.first().map(|first| &first.key);
+            // Damage on a later page also voids the versions of that key from earlier pages.
+            let next_sound = key.or(self.page.peek().map(|next| &next.key));
+            let is_next = |damaged: &mut String| next_sound.is_none_or(|sound| *damaged <= *sound);
+            if let Some(damaged) = self.damaged.pop_front_if(is_next) {
+                return Err(ListError::DamagedKey(damaged));
+            }
             match self.page.next_if(|next| key.is_none_or(|key| *key == next.key)) {
                 Some(next) => versions.push(next),
                 None => break,
@@ -256,10 +281,11 @@ impl<'a> VersionPages<'a> {
         let after = self.after.take().unwrap_or_default();
         let query = [("bucketId", &*self.bucket.id), ("prefix", self.prefix), ("after", &after)];
         let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let page = fetch_patiently(self.client, call::ListObjectRecords, &query);
+        let page = fetch_versions(self.client, &query);
         let page: api::ListObjectRecordsResponse =
             page.map_err(|failure| failure.to_string())?.ok_or("it was deleted during the run")?;
         self.page = page.versions.into_iter().peekable();
+        self.damaged.extend(page.damaged);
         self.after = page.next;
         Ok(())
     }
@@ -340,8 +366,14 @@ impl ObjectReader for ClusterReader<'_> {
     ) -> Result<Vec<ObjectRecord>, String> {
         // The listing uses the key as its prefix. If the key exists, it sorts before all longer
         // keys, and so comes first.
-        let first = VersionPages::new(self.source.client, bucket, key).read_key()?;
-        Ok(first.filter(|versions| versions[0].key == key).unwrap_or_default())
+        match VersionPages::new(self.source.client, bucket, key).read_key() {
+            Ok(Some(versions)) if versions[0].key == key => Ok(versions),
+            Err(ListError::DamagedKey(damaged)) if damaged == key => {
+                Err("its record in the store is damaged".to_owned())
+            }
+            Ok(_) | Err(ListError::DamagedKey(_)) => Ok(Vec::new()),
+            Err(ListError::Failed(reason)) => Err(reason),
+        }
     }
 
     /// The lengths of the parts of a multipart version. Fails with `Changed` if the version was

@@ -150,6 +150,7 @@ fn describe_parameter(call: Call, name: &str) -> Value {
         "search" => ("ID prefix or name.", "string"),
         "offset" => ("Number of items to skip.", "integer"),
         "limit" => ("Maximum number of items.", "integer"),
+        "skipDamaged" => ("Name the keys with a damaged record, instead of failing.", "boolean"),
         "showSecretKey" => ("Include the secret key.", "boolean"),
         "showUsage" => ("Ask the nodes what uses their space.", "boolean"),
         "globalAlias" => ("Global alias.", "string"),

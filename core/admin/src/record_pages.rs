@@ -26,7 +26,7 @@ use mews_s3::{
     object::version,
 };
 use mews_store::{
-    Table,
+    Stored, Table,
     table::{
         self,
         access::{BucketRow, SettingRow},
@@ -162,21 +162,39 @@ pub(super) async fn list_objects(
     let after = query.get("after").map(|text| parse_cursor(text).ok_or_else(row::invalid_after));
     let after = after.transpose()?.unwrap_or_default();
     let limit = parse_limit(query)?;
+    let skips_damaged = query.is_set("skipDamaged")?;
     let bucket = domain::bucket::get(cx, id).await?;
     let (listed, mut has_more) =
         read_version_page(cx, (id, &bucket), prefix, &after, limit).await?;
     let mut page = RecordPage::new();
+    let mut damaged = Vec::new();
     let mut last = None;
     for version in &listed {
         if page.is_full() {
             has_more = true;
             break;
         }
-        page.push(describe_object(&version.cursor.key, &version.row, &bucket))?;
+        let key = &version.cursor.key;
+        match &version.row {
+            Stored::Sound(row) => page.push(describe_object(key, row, &bucket))?,
+            Stored::Damaged if skips_damaged => {
+                damaged.push(String::from_utf8_lossy(key).into_owned())
+            }
+            // A caller that does not look for skipped keys would take the object for deleted.
+            Stored::Damaged => return Err(damaged_record_error(key)),
+        }
         last = Some(&version.cursor);
     }
     let next = last.filter(|_| has_more).map(format_cursor);
-    Ok(api::ListObjectRecordsResponse { versions: page.records, next })
+    Ok(api::ListObjectRecordsResponse { versions: page.records, damaged, next })
+}
+
+fn damaged_record_error(key: &[u8]) -> AdminError {
+    AdminError::unavailable(format!(
+        "the record of the object {:?} is damaged; see `mews status`, or upload or delete the \
+         object",
+        String::from_utf8_lossy(key)
+    ))
 }
 
 fn parse_limit(query: &AdminQuery) -> Result<usize, AdminError> {

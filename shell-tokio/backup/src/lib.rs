@@ -57,5 +57,5 @@ pub use folder::{DEFAULT_KEEP, Folder};
 pub use format::{BucketState, Entry, KeyRecord, MissingReason, RunRecord};
 pub use report::{Expired, Findings, RunProgress, RunReport};
 pub use run::{RunOptions, run_backup};
-pub use source::{Coverage, KeyListing, ObjectReader, ReadError, Source};
+pub use source::{Coverage, KeyListing, ListError, ObjectReader, ReadError, Source};
 pub use verify::{VerifyReport, verify_backup};

@@ -7,7 +7,16 @@ use mews_admin_api::api::{BucketRecord, ObjectRecord};
 
 /// The keys of a bucket, in ascending order of their bytes. Each item has all versions of one key,
 /// the oldest first.
-pub type KeyListing<'a> = Box<dyn Iterator<Item = Result<Vec<ObjectRecord>, String>> + 'a>;
+pub type KeyListing<'a> = Box<dyn Iterator<Item = Result<Vec<ObjectRecord>, ListError>> + 'a>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ListError {
+    /// The store has this key, but cannot tell its versions. The key stays in the backup as it is,
+    /// and the listing continues.
+    DamagedKey(String),
+    /// The listing ends, for the given reason. All further keys stay in the backup as they are.
+    Failed(String),
+}
 
 /// What a run may conclude if the source does not list an object that the backup has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,8 +34,6 @@ pub enum Coverage {
 }
 
 pub trait Source: Sync {
-    /// Lists a bucket. An error in the listing ends the work on this bucket, and the keys after the
-    /// error stay in the backup as they are.
     fn list_keys<'a>(&'a self, bucket: &'a BucketRecord) -> KeyListing<'a>;
 
     /// Whether the user has left out a whole bucket on purpose, so that the store has not lost it.

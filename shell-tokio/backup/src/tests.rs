@@ -81,7 +81,7 @@ struct MemoryStore {
 impl Source for MemoryStore {
     fn list_keys<'a>(&'a self, _: &'a BucketRecord) -> KeyListing<'a> {
         let list = |(key, all): (&String, &Vec<String>)| match key.as_str() {
-            "unlistable" => Err("no quorum".to_owned()),
+            "unlistable" => Err(crate::ListError::Failed("no quorum".to_owned())),
             _ => Ok(to_records(key, all)),
         };
         let is_repeated = self.listings.fetch_add(1, Ordering::Relaxed) > 0;

@@ -38,7 +38,7 @@ use crate::{
     names::PathChooser,
     placement::{KeyOutcome, KeyTask},
     report::RunReport,
-    source::{Coverage, KeyListing},
+    source::{Coverage, KeyListing, ListError},
 };
 
 /// A batch is committed once it has this many entries. The queue of the copying threads may hold
@@ -53,6 +53,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// The disk space that a pass reserves for its last commit, in case the disk becomes full. It is
 /// enough for a few files of the catalog, the journal, and new folders.
 const RESERVE_LEN: usize = if cfg!(test) { 1 << 10 } else { 4 << 20 };
+
+const DAMAGED_RECORD: &str =
+    "its record in the store is damaged; see `mews status`, or upload or delete the object";
 
 /// Whether this run has passed over the bucket before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,21 +239,26 @@ impl BucketWalk<'_> {
         let mut stored = self.catalog.read_keys("");
         let mut previous_key: Option<String> = None;
         for listed in listing {
-            let listed = match listed.and_then(|listed| check_order(listed, &previous_key)) {
-                Ok(listed) => listed,
+            let key = match check_order(&listed, previous_key.as_ref()) {
+                Ok(key) => key,
                 Err(reason) => {
                     let name = self.bucket_folder;
                     self.report.omissions.add(format!("bucket {name}: cannot list it: {reason}"));
                     return Ok(false);
                 }
             };
-            let key = previous_key.insert(listed[0].key.clone()).as_str();
+            let key = previous_key.insert(key).as_str();
             // The store no longer has the keys that come before this one in the catalog.
             while stored.peek_key()?.is_some_and(|stored_key| stored_key < key) {
                 self.compare_key(stored.next_key()?.unwrap_or_default(), Vec::new())?;
             }
             let old = if stored.peek_key()? == Some(key) { stored.next_key()? } else { None };
-            self.compare_key(old.unwrap_or_default(), listed)?;
+            let old = old.unwrap_or_default();
+            match listed {
+                Ok(versions) => self.compare_key(old, versions)?,
+                // Any other error has ended the pass above.
+                Err(_) => self.omit_key(key, &old, DAMAGED_RECORD),
+            }
             if self.run.transfer.is_aborted() {
                 return Ok(false);
             }
@@ -280,13 +288,16 @@ impl BucketWalk<'_> {
                 let decrypts = self.run.allows_decryption(&listed);
                 self.queue_task(KeyTask { key, old, listed, place, is_reserved, decrypts })?;
             }
-            Err(error) if error.is_local() => {
-                self.report.omissions.add(format!("{}/{key}: {error}", self.bucket_folder));
-                self.report.count_entries(self.bucket_folder, &old);
-            }
+            Err(error) if error.is_local() => self.omit_key(&key, &old, &error.to_string()),
             Err(error) => return Err(error),
         }
         self.collect_results(BATCH_ENTRIES)
+    }
+
+    /// Reports a key that this run cannot copy. Its `old` entries stay present, so they do not expire.
+    fn omit_key(&mut self, key: &str, old: &[Entry], reason: &str) {
+        self.report.omissions.add(format!("{}/{key}: {reason}", self.bucket_folder));
+        self.report.count_entries(self.bucket_folder, old);
     }
 
     /// The versions that a key shall have in the backup. Usually, these are the `listed` versions.
@@ -499,14 +510,19 @@ impl BucketWalk<'_> {
     }
 }
 
-/// Passes on the versions of a key, if that key sorts after the previous one. In a listing that is
+/// The key of an item of a listing, if that key sorts after the previous one. In a listing that is
 /// out of order, existing keys would look deleted.
 fn check_order(
-    versions: Vec<ObjectRecord>,
-    previous_key: &Option<String>,
-) -> Result<Vec<ObjectRecord>, String> {
-    match versions.first() {
-        Some(first) if previous_key.as_ref() < Some(&first.key) => Ok(versions),
+    listed: &Result<Vec<ObjectRecord>, ListError>,
+    previous_key: Option<&String>,
+) -> Result<String, String> {
+    let key = match listed {
+        Ok(versions) => versions.first().map(|first| &first.key),
+        Err(ListError::DamagedKey(key)) => Some(key),
+        Err(ListError::Failed(reason)) => return Err(reason.clone()),
+    };
+    match key {
+        Some(key) if previous_key < Some(key) => Ok(key.clone()),
         Some(_) | None => Err("its keys are out of order".to_owned()),
     }
 }

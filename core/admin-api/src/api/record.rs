@@ -62,6 +62,9 @@ pub struct PrefixGrantRecord {
 pub struct ListObjectRecordsResponse {
     /// In the order of their keys' bytes. The versions of a key begin with the current one, and may continue on the next page.
     pub versions: Vec<ObjectRecord>,
+    /// With `skipDamaged`: the keys of this page that have a damaged record, in order. Their versions on earlier pages are incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<String>,
     /// The parameter `after` for the next page. Null on the last page.
     pub next: Option<String>,
 }

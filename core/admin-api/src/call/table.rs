@@ -261,7 +261,8 @@ calls! {
         "Backup", Get ("after"), Reads, ANY, [BACKUP_SCOPE];
     /// List a page of the versions in a bucket with all their properties, as backups store them. Not in Garage.
     ListObjectRecords() -> ListObjectRecordsResponse:
-        "Backup", Get ("bucketId", "prefix", "after", "limit"), Reads, ANY, [BACKUP_SCOPE];
+        "Backup", Get ("bucketId", "prefix", "after", "limit", "skipDamaged"), Reads, ANY,
+        [BACKUP_SCOPE];
     /// List the sizes of the parts of a version. Not in Garage.
     ListObjectParts() -> ListObjectPartsResponse:
         "Backup", Get ("bucketId", "key", "versionId"), Reads, ANY, [BACKUP_SCOPE];

@@ -335,6 +335,26 @@ fn a_damaged_row_fails_the_page_instead_of_looking_empty() {
 }
 
 #[test]
+fn pages_of_any_size_continue_past_a_damaged_row_on_request() {
+    let mut host = Host::new();
+    send_ok(&mut host, Req::put("/bucket/b", "x"));
+    let row_key = host.store.rows(Table::Object).next().unwrap().0.to_vec();
+    host.store.put(Table::Object, &row_key, b"").unwrap();
+    send_ok(&mut host, Req::put("/bucket/a", "x"));
+    send_ok(&mut host, Req::put("/bucket/c", "x"));
+    for limit in 1..=3 {
+        let listed = list_pages(&mut host, &format!("&skipDamaged=true&limit={limit}")).concat();
+        assert_eq!(Vec::from_iter(listed.iter().map(|it| &it.key)), ["a", "c"]);
+    }
+    let first =
+        format!("ListObjectRecords?skipDamaged=true&bucketId={}", only_bucket(&mut host).id);
+    let amid_its_versions = format!("{first}&after={}.{}", hex::encode("b"), "ff".repeat(16));
+    for call in [first, amid_its_versions] {
+        assert_eq!(host.admin(&call, &Value::Null).ok()["damaged"], json!(["b"]));
+    }
+}
+
+#[test]
 fn records_need_a_quorum_and_include_writes_that_the_node_missed() {
     let mut cluster = Cluster::replicated(3);
     cluster.set_down(&[2]);

@@ -12,10 +12,10 @@ use mews_cluster::{effect::PeerError, flow, task::Cx};
 use mews_domain::{
     data::{Target, Version},
     index::{self, ListKind},
-    object::row,
+    object::{ObjectError, row},
 };
 use mews_store::{
-    ListEntry, ListQuery, ListStart, Listing, Table,
+    ListEntry, ListQuery, ListStart, Listing, StoreError, Stored, Table,
     table::{
         self,
         access::BucketRow,
@@ -215,13 +215,20 @@ pub struct VersionCursor {
 /// A version or a delete marker, with its present tags, ACL and lock.
 #[derive(Debug)]
 pub struct ListedVersion {
-    pub row: ObjectRow,
+    /// A key with a damaged row has one such entry, in place of all its further versions.
+    pub row: Stored<ObjectRow>,
     /// Its key, and the beginning of a page that follows it.
     pub cursor: VersionCursor,
 }
 
-/// Up to `limit` versions with a prefix, and whether more may follow. Unlike ListObjectVersions, it fails instead of
-/// listing a placeholder for a damaged row. A majority must have confirmed `row` since the request began.
+impl ListedVersion {
+    fn of_damaged_key(key: Vec<u8>) -> Self {
+        Self { row: Stored::Damaged, cursor: VersionCursor { key, rank: None } }
+    }
+}
+
+/// Up to `limit` versions with a prefix, and whether more may follow. Unlike ListObjectVersions, it lists
+/// no placeholder for a damaged row. A majority must have confirmed `row` since the request began.
 ///
 /// # Errors
 /// 503 if too few replicas answer, or the page would be wrong.
@@ -235,7 +242,12 @@ pub async fn read_version_page(
     let resumed = match after.rank.filter(|_| after.key.starts_with(prefix)) {
         Some(rank) => {
             let target = Target::of(bucket, row, &after.key);
-            Some(ResumedKey::read(cx, &target, Version::Id(rank)).await?)
+            match ResumedKey::read(cx, &target, Version::Id(rank)).await {
+                Err(ObjectError::Peer(PeerError::Store(StoreError::Damaged { .. }))) => {
+                    return Ok((vec![ListedVersion::of_damaged_key(after.key.clone())], true));
+                }
+                resumed => Some(resumed?),
+            }
         }
         None => None,
     };
@@ -246,27 +258,23 @@ pub async fn read_version_page(
     let current = index::list_page(cx, row, ListKind::Objects, current).await?;
     let versions = index::list_page(cx, row, ListKind::Versions, versions).await?;
     let MergedPage { entries, truncated, damaged } = merge_listings(current, versions, resumed)?;
-    let unavailable = |message: String| Err(S3Error::new(Code::ServiceUnavailable, message));
-    if let Some(key) = damaged {
-        return unavailable(format!(
-            "the record of the object {:?} is damaged; see `mews status`, or upload or delete the \
-             object",
-            String::from_utf8_lossy(&key)
-        ));
-    }
-    if truncated && entries.is_empty() {
-        return unavailable("all versions of this page were deleted meanwhile; retry".to_owned());
-    }
-    let has_more = truncated || entries.len() > limit;
-    let mut entries = entries.into_iter().peekable();
+    let mut entries = entries.into_iter().filter(|entry| !damaged.contains(&entry.key)).peekable();
     let mut listed = Vec::new();
-    while listed.len() < limit
-        && let Some(VersionEntry { key, version: Some(row), .. }) = entries.next()
-    {
+    while let Some(VersionEntry { key, version: Some(row), .. }) = entries.next() {
         let may_continue = entries.peek().map_or(truncated, |next| next.key == key);
         let cursor = VersionCursor { key, rank: may_continue.then(|| row.version_rank()) };
-        listed.push(ListedVersion { row, cursor });
+        listed.push(ListedVersion { row: Stored::Sound(row), cursor });
     }
+    for key in damaged {
+        let at = listed.partition_point(|version| version.cursor.key < key);
+        listed.insert(at, ListedVersion::of_damaged_key(key));
+    }
+    if truncated && listed.is_empty() {
+        let message = "all versions of this page were deleted meanwhile; retry";
+        return Err(S3Error::new(Code::ServiceUnavailable, message));
+    }
+    let has_more = truncated || listed.len() > limit;
+    listed.truncate(limit);
     Ok((listed, has_more))
 }
 
@@ -290,12 +298,12 @@ async fn read_resumed_key(
         return Ok(None);
     }
     let target = call.bucket().target(key.as_bytes());
-    ResumedKey::read(cx, &target, version).await.map(Some)
+    Ok(Some(ResumedKey::read(cx, &target, version).await?))
 }
 
 impl ResumedKey {
     /// `last` is the last version on the previous page.
-    async fn read(cx: &Cx, target: &Target, last: Version) -> Result<Self, S3Error> {
+    async fn read(cx: &Cx, target: &Target, last: Version) -> Result<Self, ObjectError> {
         let null = target.version_row(Version::Null);
         let read = |target| row::read(cx, target, false);
         // In this order: a write moves the null version from the current row to its version row.
@@ -316,8 +324,8 @@ impl ResumedKey {
 struct MergedPage {
     entries: Vec<VersionEntry>,
     truncated: bool,
-    /// The first key for which no replica that has answered has an intact row.
-    damaged: Option<Vec<u8>>,
+    /// The keys for which no replica that has answered has an intact row.
+    damaged: BTreeSet<Vec<u8>>,
 }
 
 /// Merges a page of current objects and a page of versions. Objects that were not replaced since versioning was enabled
@@ -360,11 +368,13 @@ fn merge_listings(
         rows.current = current;
     }
     let mut entries = Vec::new();
-    let mut damaged = None;
+    let mut damaged = BTreeSet::new();
     for (key, rows) in keys {
         let end = versions_end.as_ref().filter(|(end, _)| *end == key).map(|(_, last)| *last);
         if is_covered(&key) {
-            damaged = damaged.or_else(|| rows.has_placeholder().then(|| key.clone()));
+            if rows.has_placeholder() {
+                damaged.insert(key.clone());
+            }
             entries.extend(rows.into_entries(&key, end));
         }
     }

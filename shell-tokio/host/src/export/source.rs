@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use mews_backup::{KeyListing, KeyRecord, ObjectReader, ReadError, Source};
+use mews_backup::{KeyListing, KeyRecord, ListError, ObjectReader, ReadError, Source};
 use mews_core::{
     admin::record::{describe_bucket, describe_object, order_versions},
     admin_api::api::{BucketRecord, ObjectRecord},
@@ -131,7 +131,7 @@ impl Source for ExportSource<'_> {
         };
         let keys = self.list_rows((id, bucket)).map(describe);
         // Damage that this listing meets may void the proof of completeness.
-        let gap = std::iter::once_with(|| self.take_gap()).flatten();
+        let gap = std::iter::once_with(|| self.take_gap()).flatten().map(ListError::Failed);
         Box::new(keys.filter(|versions| !versions.is_empty()).map(Ok).chain(gap.map(Err)))
     }
 

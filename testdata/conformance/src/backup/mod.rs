@@ -1,6 +1,7 @@
 //! `mews backup` and `mews restore`, between daemons and real folders.
 
 mod continued;
+mod damaged_row;
 mod disks;
 mod random;
 mod restore;
