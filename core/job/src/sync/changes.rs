@@ -5,7 +5,8 @@ use mews_store::digest::{Changes, CompareQuery};
 
 use super::{
     SyncError, SyncRun,
-    compare::{FAST_RESPONSE, PositionRange, unexpected_response},
+    compare::{PositionRange, unexpected_response},
+    positions::FAST_RESPONSE,
 };
 
 /// Each attempt covers this many times the changes of the last one. So after a fast answer, the next does not time out.

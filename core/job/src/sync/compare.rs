@@ -6,9 +6,7 @@ use mews_base::{
     id::{NodeId, Position},
     time::Instant,
 };
-use mews_cluster::{
-    effect::PeerError, flow::Window, node::pace::WorkKind, quorum, view::SyncLimits,
-};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, view::SyncLimits};
 use mews_domain::meta;
 use mews_store::{
     Guard, Op, StoreError, Table,
@@ -23,7 +21,7 @@ use mews_store::{
 };
 
 use super::{SyncError, SyncRun};
-use crate::{commit_if, yield_to_requests};
+use crate::{commit_if, run_concurrently, yield_to_requests};
 
 /// A range of positions that differs is split into this many parts. A partition of 256 positions takes two rounds.
 const FAN_OUT: u32 = 16;
@@ -34,21 +32,11 @@ const RANGES_PER_READ: usize = 512;
 /// Ranges that fit into a page of hashes are pulled concurrently, because each takes two round trips.
 const CONCURRENT_RANGES: usize = 16;
 
+/// Pages of hashes in one answer about a long range: 2 MiB with keys of 1 KiB.
+const HASH_PAGES_MAX: usize = 8;
+
 /// The size of a usual page of hashes, and the least size of a page of rows.
 const SMALL_PAGE_BYTES: usize = 32 << 10;
-
-const PIECES_PER_SPLIT: usize = 64;
-
-/// Rows that a peer hashes for the first question about a position. With cold caches on a busy hard disk, each page of
-/// some 16 rows takes a seek. That makes 64 seeks, far below [`RPC_TIMEOUT`](mews_cluster::rpc::RPC_TIMEOUT).
-pub(super) const FIRST_WINDOW: u64 = 1024;
-
-/// Maximum rows per question. A peer with twice as many still reads them all.
-const WINDOW_MAX: u64 = CompareQuery::HASHED_ROWS_MAX / 2;
-
-/// After a faster answer, the next question to a peer is larger. After an answer that takes four times as long, it is
-/// smaller.
-pub(super) const FAST_RESPONSE: Duration = Duration::from_secs(1);
 
 /// The approximate size of a page of rows that is fetched and committed. Its commit occupies the writer for some ten
 /// milliseconds.
@@ -56,13 +44,21 @@ pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) type PositionRange = (Table, Position, Position);
 
-/// A range of rows, and its fingerprint on this node.
-type HashedRange = (KeyRange, Fingerprint);
+/// A range of positions, with the peer's and this node's number of rows.
+pub(super) type DifferingRange = (PositionRange, (u64, u64));
 
-struct PulledPage {
-    rows: u64,
-    /// Whether the peer has damaged rows among them.
-    is_damaged: bool,
+/// A range whose hashes fit into one page.
+pub(super) struct SmallRange {
+    pub table: Table,
+    pub keys: KeyRange,
+    /// The peer's number of rows.
+    pub rows: u64,
+}
+
+type TablePage = (Table, Vec<(RowKey, RowHash)>);
+
+struct HashPage {
+    hashes: Vec<(RowKey, RowHash)>,
     /// The start of the next page, if there may be one.
     next: Option<RowKey>,
 }
@@ -75,22 +71,35 @@ fn join_ranges(ranges: &[PositionRange]) -> Vec<PositionRange> {
     runs.map(|run| (run[0].0, run[0].1, run[run.len() - 1].2)).collect()
 }
 
-/// Adds a range with its number of rows, as a part of the last one if both fit into a page of hashes.
-fn append_range(
-    ranges: &mut Vec<(PositionRange, u64)>,
-    range: PositionRange,
-    rows: u64,
-    page_rows: usize,
-) {
-    if let Some((last, sum)) = ranges.last_mut()
-        && let [joined] = join_ranges(&[*last, range])[..]
-        && *sum + rows < page_rows as u64
+/// Adds a range, as a part of the last one if they are adjacent and fit into one page of hashes.
+pub(super) fn append_range(ranges: &mut Vec<SmallRange>, range: SmallRange, page_rows: usize) {
+    if let Some(last) = ranges.last_mut()
+        && last.table == range.table
+        && last.keys.1.as_ref() == Some(&range.keys.0)
+        && last.rows + range.rows <= page_rows as u64
     {
-        *last = joined;
-        *sum += rows;
+        last.keys.1 = range.keys.1;
+        last.rows += range.rows;
     } else {
-        ranges.push((range, rows));
+        ranges.push(range);
     }
+}
+
+/// Takes the first ranges that stay within both limits together, and at least one. `rest` must not be empty.
+pub(super) fn take_group<'a, T>(
+    rest: &mut &'a [T],
+    ranges_max: usize,
+    rows_max: u64,
+    count_rows: fn(&T) -> u64,
+) -> &'a [T] {
+    let mut rows = 0_u64;
+    let fitting = rest.iter().take(ranges_max).take_while(|range| {
+        rows = rows.saturating_add(count_rows(range));
+        rows <= rows_max
+    });
+    let (group, later) = rest.split_at(fitting.count().max(1));
+    *rest = later;
+    group
 }
 
 impl SyncRun<'_> {
@@ -117,24 +126,22 @@ impl SyncRun<'_> {
         while !level.is_empty() {
             let mut narrower = Vec::new();
             let mut small = Vec::new();
+            let mut large = Vec::new();
             for (range, (theirs, ours)) in level {
+                let (table, first, last) = range;
                 // Narrowing down saves nothing where most rows are missing.
                 let is_sparse = ours <= theirs / 2 && theirs < page_rows as u64;
-                match split_positions(range) {
-                    _ if is_sparse => append_range(&mut small, range, theirs, page_rows),
-                    Some(parts) => narrower.extend(parts),
-                    None if theirs <= leaf_rows => small.push((range, theirs)),
-                    None => {
-                        if !Box::pin(self.pull_changes(peer, range, theirs, ours)).await? {
-                            self.pull_position(peer, range).await?;
-                        }
-                    }
+                if is_sparse || theirs <= leaf_rows {
+                    let keys = (key_range(table, first).0, key_range(table, last).1);
+                    append_range(&mut small, SmallRange { table, keys, rows: theirs }, page_rows);
+                } else if let Some(parts) = split_positions(range) {
+                    narrower.extend(parts);
+                } else {
+                    large.push((range, (theirs, ours)));
                 }
             }
-            let concurrent = (self.limit_bytes(peer) / SMALL_PAGE_BYTES).min(CONCURRENT_RANGES);
-            for chunk in small.chunks(concurrent) {
-                self.pull_small_ranges(peer, chunk).await?;
-            }
+            Box::pin(self.pull_positions(peer, &large)).await?;
+            self.pull_small_ranges(peer, &small).await?;
             level = self.find_differing(peer, &narrower, lacks).await?;
         }
         Ok(())
@@ -148,7 +155,14 @@ impl SyncRun<'_> {
     pub(super) fn limit_bytes(&self, peer: NodeId) -> usize {
         let rate =
             self.cx.view().slow_rates(peer).incoming.and_then(|rate| usize::try_from(rate).ok());
-        rate.unwrap_or(usize::MAX).clamp(SMALL_PAGE_BYTES, 8 * PAGE_BYTES)
+        let shared = rate.unwrap_or(usize::MAX).min(8 * PAGE_BYTES);
+        (shared / self.concurrent_searches).max(SMALL_PAGE_BYTES)
+    }
+
+    /// The pages of hashes or rows that a peer is asked for at a time: at least one.
+    pub(super) fn limit_pages(&self, peer: NodeId) -> usize {
+        (self.limit_bytes(peer) / SMALL_PAGE_BYTES)
+            .min(CONCURRENT_RANGES / self.concurrent_searches)
     }
 
     /// How much shorter a step's rest is: its two round trips were no work, and count as rest.
@@ -162,45 +176,76 @@ impl SyncRun<'_> {
     }
 
     /// Fetches missing rows in ranges where the peer has few.
-    async fn pull_small_ranges(
+    pub(super) async fn pull_small_ranges(
         &mut self,
         peer: NodeId,
-        ranges: &[(PositionRange, u64)],
+        mut ranges: &[SmallRange],
+    ) -> Result<(), SyncError> {
+        while !ranges.is_empty() {
+            let ranges_max = CONCURRENT_RANGES / self.concurrent_searches;
+            let rows_max = (self.limit_pages(peer) * self.limits().page_rows) as u64;
+            let group = take_group(&mut ranges, ranges_max, rows_max, |range| range.rows);
+            Box::pin(self.pull_together(peer, group)).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks for the hashes of all these ranges in one round trip, and for their missing rows in a second one.
+    async fn pull_together(
+        &mut self,
+        peer: NodeId,
+        ranges: &[SmallRange],
     ) -> Result<(), SyncError> {
         let began = self.cx.now().mono;
-        let mut larger = Vec::new();
-        let mut window = Window::new(CONCURRENT_RANGES);
-        for ((table, first, last), _) in ranges {
-            let keys = (key_range(*table, *first).0, key_range(*table, *last).1);
-            window.push(self.pull_page(peer, *table, keys, ranges.len()));
+        // The room for one more hash shows that a full page is the last one.
+        let limit = self.limits().page_rows + 1;
+        let reads = ranges
+            .iter()
+            .map(|range| self.read_hashes(peer, range.table, range.keys.clone(), limit));
+        let answers = run_concurrently(CONCURRENT_RANGES, reads.collect()).await?;
+        let mut pages: Vec<TablePage> = Vec::new();
+        let mut grown = Vec::new();
+        for (range, HashPage { hashes, next }) in ranges.iter().zip(answers) {
+            grown.extend(next.map(|next| (range.table, (next, range.keys.1.clone()))));
+            if let Some((table, page)) = pages.last_mut()
+                && *table == range.table
+                && page.len() + hashes.len() <= self.limits().page_rows
+            {
+                page.extend(hashes);
+            } else {
+                pages.push((range.table, hashes));
+            }
         }
-        let mut pulled = 0;
-        let mut damaged = false;
-        for ((table, _, last), _) in ranges {
-            let PulledPage { rows, is_damaged, next } =
-                window.next().await.expect("one for each range")?;
-            pulled += rows;
-            damaged |= is_damaged;
-            // The range has grown meanwhile.
-            larger.extend(next.map(|next| (*table, (next, key_range(*table, *last).1))));
-        }
-        drop(window);
-        self.pulled += pulled;
-        self.damaged_peers.extend(damaged.then_some(peer));
+        self.fetch_pages(peer, pages).await?;
         self.rest_after_page(peer, began).await;
-        for (table, range) in larger {
+        for (table, range) in grown {
             self.pull_range(peer, table, range).await?;
         }
         Ok(())
     }
 
-    /// The ranges in which the peer's rows differ from this node's, each with the peer's and this node's number of rows.
+    /// Fetches the missing rows of these pages of hashes concurrently, and returns their number.
+    async fn fetch_pages(&mut self, peer: NodeId, pages: Vec<TablePage>) -> Result<u64, SyncError> {
+        let concurrent = pages.len().clamp(1, self.limit_pages(peer));
+        let fetches = pages
+            .into_iter()
+            .map(|(table, page)| self.fetch_missing(peer, table, page, concurrent));
+        let fetched = run_concurrently(concurrent, fetches.collect()).await?;
+        if fetched.iter().any(|(_, is_damaged)| *is_damaged) {
+            self.damaged_peers.insert(peer);
+        }
+        let rows = fetched.iter().map(|(rows, _)| rows).sum();
+        self.pulled += rows;
+        Ok(rows)
+    }
+
+    /// The ranges in which the peer's rows differ from this node's.
     pub(super) async fn find_differing(
         &self,
         peer: NodeId,
         ranges: &[PositionRange],
         differ: impl Fn(&Fingerprint, &Fingerprint) -> bool,
-    ) -> Result<Vec<(PositionRange, (u64, u64))>, SyncError> {
+    ) -> Result<Vec<DifferingRange>, SyncError> {
         let mut differing = Vec::new();
         for chunk in ranges.chunks(RANGES_PER_READ) {
             let theirs = self.send_question(peer, CompareQuery::Positions(chunk.to_vec())).await?;
@@ -217,170 +262,57 @@ impl SyncRun<'_> {
         Ok(differing)
     }
 
-    /// Compares the rows of a table at one position, in windows that a peer hashes in about a second.
-    async fn pull_position(
-        &mut self,
-        peer: NodeId,
-        (table, position, _): PositionRange,
-    ) -> Result<(), SyncError> {
-        let (mut from, until) = key_range(table, position);
-        loop {
-            let began = self.cx.now().mono;
-            let window = self.split_rows(table, (from, until.clone()), self.window_rows, 1).await?;
-            let end = window.last().and_then(|((_, end), _)| end.clone());
-            let mut open = self.compare_pieces(peer, table, window).await?;
-            // Depth first, which bounds `open`: a range has at most PIECES parts, and 64³ rows are more than a window.
-            while let Some((range, rows)) = open.pop() {
-                let rows = self.limits().leaf_rows.max(rows.div_ceil(PIECES_PER_SPLIT as u64));
-                let pieces = self.split_rows(table, range, rows, PIECES_PER_SPLIT).await?;
-                open.extend(self.compare_pieces(peer, table, pieces).await?);
-            }
-            self.rest_after_page(peer, began).await;
-            match end {
-                Some(end) if until.as_ref() != Some(&end) => from = end,
-                Some(_) | None => return Ok(()),
-            }
-        }
-    }
-
-    /// Splits the beginning of a range of this node's rows into pieces, with their fingerprints.
-    async fn split_rows(
-        &self,
-        table: Table,
-        range: KeyRange,
-        rows: u64,
-        pieces: usize,
-    ) -> Result<Vec<HashedRange>, SyncError> {
-        let mut from = range.0.clone();
-        let question = CompareQuery::Cut { table, range, rows, pieces };
-        let cut = self.send_question(self.cx.view().node, question).await?.into_pieces();
-        let cut = cut.ok_or_else(|| SyncError::Local(unexpected_response()))?;
-        let piece = |(until, ours): (Option<RowKey>, Fingerprint)| {
-            let next = until.clone().unwrap_or_default();
-            ((std::mem::replace(&mut from, next), until), ours)
-        };
-        Ok(cut.into_iter().map(piece).collect())
-    }
-
-    /// Compares pieces with those of a peer. Fetches missing rows in small pieces. Returns the larger pieces that
-    /// differ, with this node's number of rows.
-    async fn compare_pieces(
-        &mut self,
-        peer: NodeId,
-        table: Table,
-        mut pieces: Vec<HashedRange>,
-    ) -> Result<Vec<(KeyRange, u64)>, SyncError> {
-        let mut differing = Vec::new();
-        while !pieces.is_empty() {
-            let theirs = match &pieces[..] {
-                [(_, ours)] if ours.rows <= self.limits().leaf_rows => Vec::new(),
-                _ => self.read_fingerprints(peer, table, &pieces).await?,
-            };
-            if theirs.is_empty() {
-                // This node has few rows, or the peer more than twice as many: all of its hashes are needed.
-                let (range, _) = pieces.remove(0);
-                self.pull_range(peer, table, range).await?;
-                continue;
-            }
-            let compared: Vec<HashedRange> = pieces.drain(..theirs.len()).collect();
-            for ((range, ours), theirs) in compared.into_iter().zip(theirs) {
-                if theirs.rows == 0 || theirs == ours {
-                    continue;
-                }
-                // If an eighth is missing, nearly every leaf would differ.
-                if ours.rows <= self.limits().leaf_rows || theirs.rows > ours.rows + ours.rows / 8 {
-                    self.pull_range(peer, table, range).await?;
-                } else {
-                    differing.push((range, ours.rows));
-                }
-            }
-        }
-        Ok(differing)
-    }
-
-    /// A peer's fingerprints of these pieces. If the peer has more than twice as many rows as this node, only those of
-    /// the first pieces.
-    async fn read_fingerprints(
-        &mut self,
-        peer: NodeId,
-        table: Table,
-        pieces: &[HashedRange],
-    ) -> Result<Vec<Fingerprint>, SyncError> {
-        let ranges = pieces.iter().map(|(range, _)| range.clone()).collect();
-        let rows: u64 = pieces.iter().map(|(_, ours)| ours.rows).sum();
-        let rows = Some(rows.saturating_mul(2).min(CompareQuery::HASHED_ROWS_MAX));
-        let asked = self.cx.now().mono;
-        let findings =
-            self.send_question(peer, CompareQuery::Ranges { table, ranges, rows }).await?;
-        // Only a whole window is timed. For its parts, the peer still has the rows in memory.
-        if let [_] = pieces {
-            let took = self.cx.now().mono.since(asked);
-            if took <= FAST_RESPONSE {
-                self.window_rows = (self.window_rows * 2).min(WINDOW_MAX);
-            } else if took > FAST_RESPONSE * 4 {
-                self.window_rows = (self.window_rows / 2).max(self.limits().leaf_rows);
-            }
-        }
-        let each = findings.into_fingerprints().filter(|each| each.len() <= pieces.len());
-        each.ok_or_else(|| SyncError::Peer(unexpected_response()))
-    }
-
     /// Fetches the rows of a range that this node lacks or has differently.
-    async fn pull_range(
+    pub(super) async fn pull_range(
         &mut self,
         peer: NodeId,
         table: Table,
         (mut from, until): KeyRange,
     ) -> Result<(), SyncError> {
+        let mut limit = self.limits().page_rows;
         loop {
             let began = self.cx.now().mono;
-            let PulledPage { rows, is_damaged, next } =
-                self.pull_page(peer, table, (from, until.clone()), 1).await?;
-            self.pulled += rows;
-            self.damaged_peers.extend(is_damaged.then_some(peer));
+            let HashPage { hashes, next } =
+                self.read_hashes(peer, table, (from, until.clone()), limit).await?;
+            let rows = self.pull_listed(peer, table, &hashes).await?;
             if rows > 0 {
                 self.rest_after_page(peer, began).await;
             }
             let Some(next) = next else { return Ok(()) };
-            let lacks_most = rows > self.limits().page_rows as u64 / 2;
+            let lacks_most = rows > limit as u64 / 2;
             if lacks_most && self.can_sort_payloads(table) {
                 return Box::pin(self.pull_objects(peer, (next, until))).await;
             }
             from = next;
+            limit = self.limits().page_rows * self.limit_pages(peer).min(HASH_PAGES_MAX);
         }
     }
 
-    /// Fetches the missing or different rows of the first page of a range.
-    async fn pull_page(
+    /// The first of a peer's hashes in a range.
+    async fn read_hashes(
         &self,
         peer: NodeId,
         table: Table,
         range: KeyRange,
-        concurrent: usize,
-    ) -> Result<PulledPage, SyncError> {
-        let limit = self.limits().page_rows;
+        limit: usize,
+    ) -> Result<HashPage, SyncError> {
         let question = CompareQuery::Hashes { table, range, limit };
         let hashes = self.send_question(peer, question).await?.into_hashes();
         let hashes = hashes.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
         let next = hashes.last().filter(|_| hashes.len() >= limit);
         let next = next.map(|(last, _)| RowKey::from(key::successor(last)));
-        let (rows, is_damaged) = self.fetch_missing(peer, table, hashes, concurrent).await?;
-        Ok(PulledPage { rows, is_damaged, next })
+        Ok(HashPage { hashes, next })
     }
 
-    /// Fetches those of a peer's rows that this node lacks or has differently.
+    /// Fetches those of a peer's rows that this node lacks or has differently, and returns their number.
     pub(super) async fn pull_listed(
         &mut self,
         peer: NodeId,
         table: Table,
         hashes: &[(RowKey, RowHash)],
-    ) -> Result<(), SyncError> {
-        for page in hashes.chunks(self.limits().page_rows) {
-            let (rows, is_damaged) = self.fetch_missing(peer, table, page.to_vec(), 1).await?;
-            self.pulled += rows;
-            self.damaged_peers.extend(is_damaged.then_some(peer));
-        }
-        Ok(())
+    ) -> Result<u64, SyncError> {
+        let pages = hashes.chunks(self.limits().page_rows).map(|page| (table, page.to_vec()));
+        self.fetch_pages(peer, pages.collect()).await
     }
 
     /// Returns the number of fetched rows, and whether the peer has damaged ones among the missing.

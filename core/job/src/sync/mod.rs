@@ -19,6 +19,7 @@ pub mod doubtful_rows;
 pub(super) mod judge;
 mod objects;
 mod origin;
+mod positions;
 mod witness;
 
 use std::{
@@ -26,7 +27,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use compare::FIRST_WINDOW;
 use mews_base::{
     id::{NodeId, Position},
     sort,
@@ -45,6 +45,7 @@ use mews_store::{
     digest::{CompareQuery, CompareResult, FULL_COPY_TABLES, SHARDED_TABLES},
     redb::is_page_damage,
 };
+use positions::FIRST_WINDOW;
 
 use crate::{Job, JobOutcome, keep::catch_up, yield_to_requests};
 
@@ -196,6 +197,8 @@ struct SyncRun<'a> {
     pulled: u64,
     /// Rows per question about a large position.
     window_rows: u64,
+    /// The searches of positions that share the line and the memory, this one included.
+    concurrent_searches: usize,
 }
 
 impl<'a> SyncRun<'a> {
@@ -212,6 +215,7 @@ impl<'a> SyncRun<'a> {
             has_read_quorums: true,
             pulled: 0,
             window_rows: FIRST_WINDOW,
+            concurrent_searches: 1,
         }
     }
 

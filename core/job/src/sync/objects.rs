@@ -70,7 +70,7 @@ impl SyncRun<'_> {
         while next.is_some() {
             let guard = self.collection_guard().await?;
             let room = self.limit_bytes(peer) * WAITING_SECONDS_MAX;
-            let room = room.min(self.limits().waiting_bytes);
+            let room = room.min(self.limits().waiting_bytes.div_ceil(self.concurrent_searches));
             let mut waiting = Vec::new();
             let mut bytes = 0;
             while bytes < room
@@ -169,7 +169,7 @@ impl SyncRun<'_> {
             }
         }
         self.merge_objects(peer, complete, guard).await?;
-        self.pull_listed(peer, Table::Object, &outdated).await
+        self.pull_listed(peer, Table::Object, &outdated).await.map(drop)
     }
 
     /// Merges rows with their payloads. If the guard fails, fetches them again.
@@ -186,7 +186,7 @@ impl SyncRun<'_> {
             .collect();
         self.fetch_manifests(peer, &ops).await?;
         if !self.merge_rows(peer, ops, guard.clone()).await? {
-            return self.pull_listed(peer, Table::Object, &hashes).await;
+            return self.pull_listed(peer, Table::Object, &hashes).await.map(drop);
         }
         self.pulled += hashes.len() as u64;
         self.cx.view().metrics.table(Table::Object).received.add(hashes.len() as u64);

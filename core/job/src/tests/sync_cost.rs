@@ -1,4 +1,4 @@
-//! The rows and pages that anti-entropy reads.
+//! The rows and pages that anti-entropy reads, and its round trips.
 
 use std::{cell::RefCell, rc::Rc};
 
@@ -83,6 +83,108 @@ fn missed_writes_are_found_without_recent_changes() {
         assert!(count_sync_reads(&mut cluster, 2) > OBJECTS);
         assert_equal_objects(&cluster, 0, 2);
     }
+}
+
+/// Two nodes with equal objects, except that the first has deleted every 25th.
+fn miss_scattered_deletions(shards: u16, objects: u64) -> Cluster {
+    let write = |n: u64, at, is_live| {
+        let shard = u16::try_from(n % u64::from(shards)).unwrap();
+        object_op(shard, &n.to_be_bytes(), at, is_live)
+    };
+    let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);
+    cluster.hosts[0].apply_ops((0..objects).map(|n| write(n, 1, true)).collect());
+    cluster.hosts[1].store = cluster.hosts[0].store.clone();
+    cluster.hosts[0].apply_ops((0..objects).step_by(25).map(|n| write(n, 2, false)).collect());
+    forget_changes(&mut cluster);
+    cluster
+}
+
+/// The round trips in sequence that the second node needs to catch up, beyond those of a sync between equal nodes.
+fn count_round_trips(cluster: &mut Cluster) -> u64 {
+    let [differing, equal] = [(); 2].map(|()| {
+        let mut sync = cluster.begin_job(1, Job::Sync);
+        let mut trips = 0;
+        while !sync.is_done() {
+            let calls = sync.pending_calls();
+            if calls.is_empty() {
+                sync.step(cluster);
+            } else {
+                trips += 1;
+                calls.into_iter().for_each(|(id, _)| sync.deliver(cluster, id));
+            }
+        }
+        assert_equal_objects(cluster, 0, 1);
+        trips
+    });
+    differing - equal
+}
+
+/// Lets the second node get one page of hashes in a second.
+fn slow_down_line(cluster: &mut Cluster) {
+    let peer = cluster.hosts[1].view_mut().peers.get_mut(&node_id(0)).unwrap();
+    peer.slow_rates.incoming = Some(32 << 10);
+}
+
+#[test]
+fn scattered_changes_take_one_round_trip_for_500_rows() {
+    for (shards, objects) in [(1, 16_000), (16, 40_000)] {
+        let mut cluster = miss_scattered_deletions(shards, objects);
+        let trips = count_round_trips(&mut cluster);
+        assert!(trips <= objects / 500, "{trips} with {shards} shards");
+        assert_eq!(cluster.traffic.rows as u64, objects / 25);
+        assert!(cluster.traffic.max_in_flight <= 16);
+    }
+}
+
+#[test]
+fn long_missing_range_takes_one_round_trip_for_500_rows() {
+    let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);
+    cluster.hosts[0].apply_ops(scattered_objects(8000));
+    // At this level, objects are pulled like the rows of all other tables.
+    cluster.hosts[1].view_mut().level = Level(4);
+    let trips = count_round_trips(&mut cluster);
+    assert!(trips <= 8000 / 500, "{trips} round trips");
+}
+
+#[test]
+fn slow_line_carries_one_page_of_hashes_at_a_time() {
+    let mut cluster = miss_scattered_deletions(8, 8 * 384);
+    slow_down_line(&mut cluster);
+    count_round_trips(&mut cluster);
+    assert_eq!(cluster.traffic.max_in_flight, 1);
+}
+
+#[test]
+fn single_rows_of_many_positions_share_round_trips_on_a_slow_line() {
+    let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);
+    cluster.hosts[0].apply_ops((0..48).map(|shard| object_op(shard, b"key", 1, true)).collect());
+    slow_down_line(&mut cluster);
+    let trips = count_round_trips(&mut cluster);
+    assert!(trips <= 16, "{trips} round trips");
+}
+
+#[test]
+fn range_that_grows_during_the_search_is_compared_to_its_end() {
+    let write = |n: u64, at| object_op(0, &n.to_be_bytes(), at, true);
+    let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);
+    for host in &mut cluster.hosts {
+        // These rows fill all pieces of one split.
+        host.view_mut().config.sync.leaf_rows = 2;
+        host.apply_ops((1..=128).map(|n| write(n, 1)).collect());
+    }
+    cluster.hosts[0].apply_ops(vec![write(128, 2)]);
+    forget_changes(&mut cluster);
+    let mut sync = cluster.begin_job(1, Job::Sync);
+    while !sync
+        .pending_calls()
+        .iter()
+        .any(|(_, call)| matches!(call.question, Some(CompareQuery::Ranges { .. })))
+    {
+        assert!(sync.step(&mut cluster));
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.apply_ops(vec![write(0, 1)]));
+    sync.run(&mut cluster);
+    assert_equal_objects(&cluster, 0, 1);
 }
 
 /// The pages of 16 payloads that a source without a cache reads for a new node.
