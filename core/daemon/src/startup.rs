@@ -167,6 +167,14 @@ pub enum StartupError {
         /// False if the blocks are those of a node whose key is missing.
         is_owner: bool,
     },
+    /// The disks have the mark of a ban that this node lacks, and that does not name it as a member.
+    #[error(
+        "this node has data of a cluster in which a ban has replaced the rpc_secret, but it lacks \
+         the new secret. Run `mews node invite` at a node that has the ban, and `mewsd join` here. \
+         If all nodes have lost their metadata, give them a new rpc_secret instead: a banned node \
+         knows this one."
+    )]
+    LostBan,
     /// The directories cannot be used, or quickstart cannot create its key or bucket.
     #[error(
         "{}.",

@@ -21,10 +21,5 @@ pub fn check_lost_ban(
     if !lost.is_some_and(|mark| mark.locks_out(node)) {
         return Ok(());
     }
-    Err(StartupError::explained(
-        "this node has data of a cluster in which a ban has replaced the rpc_secret, but it lacks \
-         the new secret. Run `mews node invite` at a node that has the ban, and `mewsd join` here. \
-         If all nodes have lost their metadata, give them a new rpc_secret instead: a banned node \
-         knows this one",
-    ))
+    Err(StartupError::LostBan)
 }

@@ -2,7 +2,7 @@
 //! on the client.
 
 pub mod acl;
-pub(crate) mod copy_source;
+pub mod copy_source;
 pub(crate) mod form;
 pub mod lock;
 mod operation;

@@ -94,6 +94,15 @@ impl MemDisk {
         self.lock().failure = Some(InjectedFailure { step, is_permanent });
     }
 
+    /// Whether the injected failure has struck an operation since [`MemDisk::steps`] was at `step`.
+    pub fn has_failed_since(&self, step: u64) -> bool {
+        let state = self.lock();
+        state.failure.is_some_and(|failure| {
+            let first = if failure.is_permanent { failure.step.max(step) } else { failure.step };
+            (step..state.steps).contains(&first)
+        })
+    }
+
     /// A power failure. For each change that was not made durable, `seed` decides whether and how far it got to the
     /// disk. Ends an injected failure.
     pub fn crash(&self, seed: &mut Seed) {
