@@ -3,7 +3,7 @@
 mod answers;
 mod choice;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     client::{ClientRequest, ContentSlice, TestContent, total_len},
@@ -87,6 +87,8 @@ pub struct PendingRequest {
     pub may_break: bool,
     /// The store may be temporarily unable to serve it.
     pub may_get_503: bool,
+    /// The keys that a listing may show as empty objects, because no sound row could be reached.
+    placeholders: BTreeSet<String>,
 }
 
 /// Sources of copies: these objects never change.
@@ -167,6 +169,12 @@ impl Clients {
     pub fn allow_to_break(&mut self, request: u64) {
         if let Some(pending) = self.pending.get_mut(&request) {
             pending.may_break = true;
+        }
+    }
+
+    pub(crate) fn allow_placeholders(&mut self, request: u64, keys: BTreeSet<String>) {
+        if let Some(pending) = self.pending.get_mut(&request) {
+            pending.placeholders = keys;
         }
     }
 
@@ -293,6 +301,7 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             has_duplicate,
             may_break: false,
             may_get_503,
+            placeholders: BTreeSet::new(),
         };
         self.pending.insert(request, pending);
     }

@@ -12,7 +12,7 @@ use mews_core::{
 
 use crate::{
     drop_check,
-    host::{ClientEvent, Crash, Host, HostOptions, SentRequest},
+    host::{ClientEvent, Crash, FailedStart, Host, HostOptions, SentRequest},
     net::{Net, NetConditions},
     rng::Rng,
     world::{World, WorldEvent},
@@ -75,7 +75,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The error that the operator gets if the store does not open.
-    pub fn boot(&mut self, host: usize) -> Result<(), String> {
+    pub fn boot(&mut self, host: usize) -> Result<(), FailedStart> {
         self.net.set_node_id(host, self.hosts[host].node);
         let booted = self.hosts[host].boot(&mut self.world);
         self.flush();

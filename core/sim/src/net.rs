@@ -319,6 +319,20 @@ impl Net {
         conn.list_hops(0).into_iter().any(|(a, b)| self.is_blocked(a, b))
     }
 
+    /// The connections of a host that carry messages both ways: the peer and the number of each.
+    pub(crate) fn list_working_connections(
+        &self,
+        host: usize,
+    ) -> impl Iterator<Item = (usize, u64)> {
+        let working = self.conns.iter().filter(|(_, conn)| {
+            conn.ends.iter().all(|end| end.alive) && !conn.is_relay_down && !self.is_cut(conn)
+        });
+        working.filter_map(move |(number, conn)| {
+            let own = conn.ends.iter().position(|end| end.host == host)?;
+            Some((conn.ends[1 - own].host, *number))
+        })
+    }
+
     fn latency(&mut self, from: usize, to: usize, bytes: usize) -> Duration {
         let conditions = &self.conditions;
         let base =

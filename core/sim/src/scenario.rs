@@ -15,7 +15,7 @@ use crate::{
     disk_faults::DiskFaultChoice,
     fault::PlantedFault,
     operator::{Move, careful::Mishap},
-    scripts::{disks, forks, holds, lines, rot, seams, sites, undo},
+    scripts::{damaged_rows, disks, forks, holds, lines, rot, seams, sites, undo},
     stress,
     swarm::{self, Disruption, RunPlan},
     workload::{self, RunReport, SingleNodeScenario},
@@ -201,6 +201,8 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = script.or_else(|| disks::find_script(value));
             let script = script.or_else(|| holds::find_script(value));
             let script = script.or_else(|| rot::find_script(value));
+            let script = script.or_else(|| damaged_rows::find_script(value));
+            let script = script.or_else(|| crate::operator::scripts::find_script(value));
             plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
         }
         "operator" if value == "yes" => plan.enable_operator(seed),

@@ -18,7 +18,7 @@ use crate::{
     client::{BUCKET, ClientRequest, SigningClient},
     cluster::Cluster,
     consistency,
-    host::{ClientEvent, Crash, Host, HostOptions, HttpResponse, SentRequest},
+    host::{ClientEvent, Crash, FailedStart, Host, HostOptions, HttpResponse, SentRequest},
 };
 
 /// Longer than all automatic work after a start: the search for orphans begins after five minutes.
@@ -62,7 +62,7 @@ impl SingleNodeSim {
 
     /// # Errors
     /// The error that the operator gets if the store does not open.
-    pub fn boot(&mut self) -> Result<(), String> {
+    pub fn boot(&mut self) -> Result<(), FailedStart> {
         self.booted_at = self.cluster.world.now;
         self.cluster.boot(0)
     }
@@ -155,7 +155,7 @@ impl SingleNodeSim {
     pub fn crash_and_boot(&mut self, how: Crash) -> Result<(), String> {
         self.cluster.crash(0, how);
         self.cluster.stay_down(LONG_DOWNTIME);
-        self.boot()
+        Ok(self.boot()?)
     }
 
     /// Lets the node complete its background work.

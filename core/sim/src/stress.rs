@@ -13,6 +13,7 @@ pub(crate) mod holds;
 mod lifecycle;
 mod listed;
 mod reshard;
+mod rotten_listings;
 mod serving;
 mod start;
 mod upgrade;
@@ -24,9 +25,18 @@ use failing_disks::FailingDisks;
 use mews_core::time::Instant;
 
 use crate::{
-    bucket_clients::BucketClients, client::SigningClient, clients::Clients, cluster::Cluster,
-    database::Engine, disaster::Disaster, host::ClientEvent, operator, rebalance, rng::Rng,
-    sim::access_key, swarm::RunPlan, workload::RunReport,
+    bucket_clients::BucketClients,
+    client::SigningClient,
+    clients::Clients,
+    cluster::Cluster,
+    database::Engine,
+    disaster::Disaster,
+    host::{ClientEvent, FailedStart},
+    operator, rebalance,
+    rng::Rng,
+    sim::access_key,
+    swarm::RunPlan,
+    workload::RunReport,
 };
 
 /// The maximum time until a healed cluster must have converged: two rounds of anti-entropy, which runs every ten
@@ -44,7 +54,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
 /// How long all hosts are off in the end. After that, monthly jobs are due, and all remains of crashes are old enough
 /// to be cleaned up.
-const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
+pub(crate) const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
 
 /// Idle machines run for this long, and are then suspended for the time below. Otherwise gossip and empty runs of jobs
 /// would be most of a run.
@@ -272,11 +282,18 @@ impl Stress {
 
     /// Starts a host. If a planned fault of its disk prevents that, tries again: during an outage, later.
     pub(crate) fn boot(&mut self, host: usize) -> Result<(), String> {
+        self.try_boot(host).map_err(|error| format!("host {host} does not start again: {error}"))
+    }
+
+    /// The same, for a caller that reacts to a refusal.
+    pub(crate) fn try_boot(&mut self, host: usize) -> Result<(), FailedStart> {
+        let disk = self.cluster.hosts[host].disk();
+        let first_step = disk.mem.steps();
         let booted = self.cluster.boot(host).or_else(|error| {
-            if !error.contains("injected failure") {
+            if !disk.mem.has_failed_since(first_step) {
                 return Err(error);
             }
-            self.cluster.hosts[host].disk().mem.kill();
+            disk.mem.kill();
             self.cluster.boot(host)
         });
         if let Err(refusal) = &booted
@@ -286,6 +303,6 @@ impl Stress {
             self.schedule_restart(host);
             return Ok(());
         }
-        booted.map_err(|error| format!("host {host} does not start again: {error}"))
+        booted
     }
 }

@@ -1,8 +1,11 @@
 //! Checks the answers that clients get, and records what they show.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mews_core::domain::digest;
+use mews_core::{
+    domain::{digest, object::ObjectError},
+    s3::request::copy_source,
+};
 
 use super::{COPY_SOURCES, Clients, EXPIRING_PREFIX, OpenUpload, PendingRequest, PlannedPart};
 use crate::{
@@ -42,10 +45,9 @@ impl Clients {
                     | ClientRequest::SetLegalHold(..)
             ) || (self.workload.legal_holds
                 && matches!(pending.s3_op, ClientRequest::DeleteVersion(..)));
-            let body_has = |words| String::from_utf8_lossy(&response.body).contains(words);
             let contended = contended
-                || (self.workload.null_versions && body_has("has just been changed"))
-                || (self.workload.duplicate_every > 0 && body_has("Too many concurrent writes"));
+                || (self.workload.null_versions && response.is_error(ObjectError::RulesChanged))
+                || (self.workload.duplicate_every > 0 && response.is_error(ObjectError::Contended));
             if (status == 503 || failed) && (pending.may_get_503 || contended) {
                 self.unavailable += 1;
                 // The operation may still have taken effect.
@@ -108,6 +110,7 @@ impl Clients {
             has_duplicate: false,
             may_break,
             may_get_503,
+            placeholders: BTreeSet::new(),
         };
         if let Err(error) = self.check_response(0, &pending, response) {
             self.errors.push(format!("in the end: {error}"));
@@ -238,9 +241,9 @@ impl Clients {
                     KeyStep::List(ListingEntry::LenAtMost(*first)),
                 );
             }
-            (ClientRequest::List(..), 200) => self.record_listing(*began, "", &response.body)?,
+            (ClientRequest::List(..), 200) => self.record_listing(pending, "", &response.body)?,
             (ClientRequest::ListPage(after, ..), 200) => {
-                self.record_listing(*began, after, &response.body)?
+                self.record_listing(pending, after, &response.body)?
             }
             (ClientRequest::CreateUpload(key), 200) => {
                 let body = String::from_utf8_lossy(&response.body);
@@ -263,8 +266,8 @@ impl Clients {
                 };
                 self.record_part(*client, *number, etag, slices);
             }
-            (ClientRequest::PartCopy(_, _, number, ..), 400..500)
-                if is_source_missing(response) =>
+            (ClientRequest::PartCopy(_, _, number, _, range), 400..500)
+                if self.is_source_missing(*range, response) =>
             {
                 let part = PlannedPart::New(self.random_part());
                 if let Some(upload) = self.uploads.get_mut(client) {
@@ -286,6 +289,20 @@ impl Clients {
             _ => return unexpected(),
         }
         Ok(())
+    }
+
+    /// Whether the source of a part was missing, or was an object that ends before the requested range does.
+    fn is_source_missing(&self, range: Option<(usize, usize)>, response: &HttpResponse) -> bool {
+        if xml_texts(&String::from_utf8_lossy(&response.body), "Code") == ["NoSuchKey"] {
+            return true;
+        }
+        let Some((first, last)) = range else { return false };
+        let header = format!("bytes={first}-{last}");
+        let sizes = self.sent_bytes.values().map(|slices| total_len(slices));
+        sizes.filter(|size| *size <= last).any(|size| {
+            let parsed = copy_source::parse_range(header.as_bytes(), size as u64);
+            parsed.is_err_and(|refusal| response.is_error(refusal))
+        })
     }
 
     /// Whether the success of this request always has an event.
@@ -366,7 +383,12 @@ impl Clients {
     }
 
     /// Records what a listing shows of each key after `after`, up to its end.
-    fn record_listing(&mut self, began: Tick, after: &str, body: &[u8]) -> Result<(), String> {
+    fn record_listing(
+        &mut self,
+        pending: &PendingRequest,
+        after: &str,
+        body: &[u8],
+    ) -> Result<(), String> {
         let body = String::from_utf8_lossy(body);
         let sizes = xml_texts(&body, "Size").into_iter().map(|size| size.parse::<usize>().ok());
         let listed: BTreeMap<&str, Option<usize>> =
@@ -382,6 +404,9 @@ impl Clients {
         for key in &keys {
             let folder = folders.iter().find(|folder| key.starts_with(**folder));
             let entry = match (listed.get(key.as_str()), folder) {
+                (Some(Some(0)), _) | (None, Some(_)) if pending.placeholders.contains(key) => {
+                    continue;
+                }
                 (Some(len), _) => len.map_or(ListingEntry::Present, ListingEntry::ExactLen),
                 // Another key may be the reason for this common prefix.
                 (None, Some(folder)) if inside(folder) > 1 => continue,
@@ -389,7 +414,7 @@ impl Clients {
                 (None, None) => ListingEntry::Absent,
             };
             if key.as_str() > after && (is_whole || key.as_str() <= last) {
-                self.history.record_read(key, began, KeyStep::List(entry));
+                self.history.record_read(key, pending.began, KeyStep::List(entry));
             }
         }
         let mut listed =
@@ -397,13 +422,4 @@ impl Clients {
         let unknown = listed.find(|key| !keys.contains(&(**key).to_owned()));
         unknown.map_or(Ok(()), |key| Err(format!("{key} is listed, and nobody wrote it")))
     }
-}
-
-/// Whether the source of a part was missing, or shorter than the requested range.
-fn is_source_missing(response: &HttpResponse) -> bool {
-    let body = String::from_utf8_lossy(&response.body);
-    // Both refusals of a range name the size of the source. Their codes are those of many other mistakes.
-    let names_size =
-        |message: &&str| message.contains("source object") && message.contains("size: ");
-    xml_texts(&body, "Code") == ["NoSuchKey"] || xml_texts(&body, "Message").iter().any(names_size)
 }

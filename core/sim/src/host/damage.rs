@@ -57,6 +57,12 @@ pub(crate) struct PlannedDamage {
     pub rows: Vec<LocatedRow>,
 }
 
+pub(crate) enum RowState {
+    Sound,
+    Damaged,
+    Absent,
+}
+
 impl Host {
     /// Gives a new host redb, snapshots and a daily scrub.
     pub(crate) fn use_real_database(&mut self) {
@@ -146,6 +152,46 @@ impl Host {
             self.disk_image().find_bytes(leaf, stored).ok_or("a row is not in its page")?;
         let damage = PageDamage::Flipped { offset: value_at + rng.index(stored.len()) };
         Ok(Some(PlannedDamage { page: leaf, damage, rows: vec![rows.swap_remove(chosen)] }))
+    }
+
+    /// A flipped bit in the first row of a table whose key is wanted.
+    pub(crate) fn plan_row_rot(
+        &self,
+        table: Table,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<PlannedDamage, String> {
+        let Some((Database::Redb(db), _)) = self.stores() else {
+            return Err(format!("host {} runs no redb", self.number));
+        };
+        db.checkpoint().map_err(|error| error.to_string())?;
+        let rows = pages::locate_rows(&self.disk_image(), &[table])?;
+        let row = rows.into_iter().find(|row| is_wanted(&row.key)).ok_or("no row is wanted")?;
+        let page = row.path[row.path.len() - 1];
+        let offset =
+            self.disk_image().find_bytes(page, &row.stored).ok_or("a row is not in its page")?;
+        Ok(PlannedDamage { page, damage: PageDamage::Flipped { offset }, rows: vec![row] })
+    }
+
+    /// The keys of the object rows that have had a flipped bit.
+    pub(crate) fn list_flipped_objects(&self) -> impl Iterator<Item = &[u8]> {
+        let objects = self.damage.flipped_rows.keys().filter(|(table, _)| *table == Table::Object);
+        objects.map(|(_, key)| key.as_slice())
+    }
+
+    /// The state of a row on the disk, whatever the node's cache has.
+    pub(crate) fn inspect_object_row(&self, key: &[u8]) -> Result<RowState, String> {
+        let read = |rows: &dyn Snapshot| {
+            Ok(match rows.get(Table::Object, key)? {
+                Some(value) if value.is_damaged() => RowState::Damaged,
+                Some(_) => RowState::Sound,
+                None => RowState::Absent,
+            })
+        };
+        if !self.has_flipped(Table::Object, key) {
+            return self.inspect(read);
+        }
+        // The copy fails if a page on the way to the row is damaged, too.
+        Ok(self.database_disk.read_copy(self.deletion_delays(), read).unwrap_or(RowState::Damaged))
     }
 
     pub(super) fn has_flipped(&self, table: Table, key: &[u8]) -> bool {

@@ -25,7 +25,7 @@ use std::{
 };
 
 use bytes::Bytes;
-pub(crate) use damage::SCRUB_INTERVAL;
+pub(crate) use damage::{PlannedDamage, RowState, SCRUB_INTERVAL};
 pub use disks::{DatabaseSnapshot, HostSnapshot};
 use mews_core::{
     admin::auth::Tokens,
@@ -37,6 +37,7 @@ use mews_core::{
     daemon::{
         owner::DataDirOwner,
         start::{check_lost_ban, dirs::DirProblem},
+        startup::StartupError,
     },
     effect::{Completion, Effect, EffectId, SnapshotId},
     http::{RequestHead, ResponseHead},
@@ -44,15 +45,19 @@ use mews_core::{
     level::Level,
     node::{Contact, Node, SavedState, Setup, StateFile, status::Status},
     rpc::{self, Origin},
+    s3::error::S3Error,
     service::Service,
     store::{Batch, Snapshot, StoreError},
     task::Task,
     time::{Instant, Now},
+    trust::Secret,
     view::{Config, EncryptionKey, View},
 };
+pub use start::FailedStart;
 
 use crate::{
     body::IncomingBody,
+    client::xml_texts,
     database::{Database, DatabaseDisk, Engine},
     disk::SimDisk,
     disk_image::DiskImage,
@@ -157,6 +162,8 @@ pub struct HttpResponse {
     pub body: Vec<u8>,
     /// Whether the body has the length that the head declares, or has ended without one.
     pub complete: bool,
+    /// Only for the checkers: the reads before the head that a damaged row has failed.
+    pub(crate) damaged_reads: usize,
 }
 
 impl HttpResponse {
@@ -184,6 +191,12 @@ impl HttpResponse {
             self.head.status = failure.status;
             self.body = failure.document;
         }
+    }
+
+    /// Whether the body is the document of this error. Its code alone has many causes.
+    pub(crate) fn is_error(&self, error: impl Into<S3Error>) -> bool {
+        let document = String::from_utf8_lossy(&self.body);
+        xml_texts(&document, "Message") == [error.into().message]
     }
 
     pub fn header(&self, name: &str) -> Option<String> {
@@ -264,6 +277,7 @@ struct RunningTask {
     timeout_at: Option<Instant>,
     /// Whether the task is a read request, whose writes can only be repairs.
     is_read: bool,
+    damaged_reads: usize,
 }
 
 /// The state that a crash destroys.
@@ -294,6 +308,7 @@ pub struct Host {
     installation: Installation,
     /// The host that its configuration file names, if not the usual one.
     contact: Option<usize>,
+    rpc_secret: Secret,
     rng: Rng,
     /// The error of the wall clock, in milliseconds.
     clock_skew_ms: i64,
@@ -337,6 +352,7 @@ impl Host {
             options,
             installation: Installation::Configured,
             contact: None,
+            rpc_secret: Secret::default(),
             rng,
             clock_skew_ms: 0,
             slowdown: 1,
@@ -417,10 +433,11 @@ impl Host {
     ///
     /// # Errors
     /// The error that the operator gets if the store does not open.
-    pub fn boot(&mut self, world: &mut World) -> Result<(), String> {
+    pub fn boot(&mut self, world: &mut World) -> Result<(), FailedStart> {
         assert!(self.process.is_none(), "it is running");
         if self.options.fault == Some(PlantedFault::WrongCounters) && self.boots > 0 {
-            fault_injection::corrupt_counter(&self.database_disk.disk_image)?;
+            fault_injection::corrupt_counter(&self.database_disk.disk_image)
+                .map_err(StartupError::explained)?;
         }
         let unlinks_orphans = self.options.fault == Some(PlantedFault::BlindOrphanGc);
         let adopt_data = std::mem::take(&mut self.adopts_data) || unlinks_orphans;
@@ -428,7 +445,7 @@ impl Host {
             self.start_node(world, adopt_data)?;
         db.set_block_store(&files);
         if unlinks_orphans {
-            db.read(|rows| self.disk.unlink_uncounted(rows)).map_err(|error| error.to_string())?;
+            db.read(|rows| self.disk.unlink_uncounted(rows)).map_err(StartupError::explained)?;
         }
         let boot = db.boot();
         world.trace.record(world.now, format_args!("host {} boot {boot}", self.number));
@@ -445,11 +462,11 @@ impl Host {
         let setup = self.build_setup(boot, saved);
         if let Err(refusal) = check_lost_ban(self.node, &setup.saved, setup.rpc_secret) {
             db.close();
-            return Err(refusal.to_string());
+            return Err(refusal.into());
         }
         let service = Service::new(Tokens::new(Some(ADMIN_TOKEN), None));
         let node = Node::new(setup, Arc::new(service), self.now(world))
-            .map_err(|error| error.to_string())?;
+            .map_err(StartupError::explained)?;
         self.process = Some(Process {
             db,
             files,
@@ -487,7 +504,7 @@ impl Host {
             boot,
             level: self.level(),
             config,
-            rpc_secret: Default::default(),
+            rpc_secret: self.rpc_secret,
             seed,
             hostname: format!("host-{}", self.number),
             listen_port: Some(PORT),

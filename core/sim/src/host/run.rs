@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use mews_core::{
     api::Api,
-    effect::{ClientEffect, Effect, EffectId, PeerError, ResponseBody},
+    effect::{ClientEffect, Completion, Effect, EffectId, PeerError, ResponseBody},
     node::{NodeEffect, NodeEvent},
     rpc::{self, Origin},
+    store::StoreError,
     task::Task,
 };
 
@@ -95,6 +96,7 @@ impl Host {
             is_client_slow: false,
             timeout_at: None,
             is_read,
+            damaged_reads: 0,
         };
         self.process().tasks.insert(number, running);
         self.drain_task(world, number);
@@ -125,6 +127,11 @@ impl Host {
                     },
                 );
                 if let Some(running) = self.find_task(task) {
+                    if let Completion::Read(Err(PeerError::Store(StoreError::Damaged { .. }))) =
+                        completion
+                    {
+                        running.damaged_reads += 1;
+                    }
                     running.task.handle_event(now, id, completion);
                     self.drain_task(world, task);
                 }
@@ -315,7 +322,12 @@ impl Host {
                     ResponseBody::Stream => (Vec::new(), head.len == 0),
                     ResponseBody::Unsized => (Vec::new(), false),
                 };
-                running.response = Some(HttpResponse { head, body, complete });
+                running.response = Some(HttpResponse {
+                    head,
+                    body,
+                    complete,
+                    damaged_reads: running.damaged_reads,
+                });
             }
             // No decision depends on the history.
             Effect::Record(_) => {}

@@ -1,6 +1,6 @@
 //! Gathers the facts for the [start] from the simulated disks, and performs its steps.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use mews_core::{
     block::{
@@ -30,6 +30,46 @@ use crate::{
 };
 
 const DATA_DIR: &str = "data";
+
+/// A start that was refused, or has failed.
+#[derive(Debug)]
+pub struct FailedStart {
+    /// The error that the operator gets.
+    pub error: StartupError,
+    /// The step that has failed, if any.
+    pub step: Option<Box<Step>>,
+}
+
+impl FailedStart {
+    /// Whether a start with `--adopt-data` overrides this refusal.
+    pub(crate) fn asks_for_adoption(&self) -> bool {
+        matches!(
+            self.error,
+            StartupError::NoDatabase { .. }
+                | StartupError::OtherKey { .. }
+                | StartupError::ForeignDataDir { .. }
+                | StartupError::RestoredWithoutLayout { .. }
+        )
+    }
+}
+
+impl fmt::Display for FailedStart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.error.fmt(f)
+    }
+}
+
+impl From<StartupError> for FailedStart {
+    fn from(error: StartupError) -> Self {
+        Self { error, step: None }
+    }
+}
+
+impl From<FailedStart> for String {
+    fn from(failed: FailedStart) -> Self {
+        failed.to_string()
+    }
+}
 
 /// All that the steps of a start have opened.
 #[derive(Default)]
@@ -90,7 +130,7 @@ impl Host {
         &mut self,
         world: &mut World,
         adopt_data: bool,
-    ) -> Result<Started, String> {
+    ) -> Result<Started, FailedStart> {
         let purpose = match self.installation {
             _ if self.options.is_single_node => Purpose::Quickstart { capacity: 1 },
             Installation::Quickstart(capacity) => Purpose::Quickstart { capacity },
@@ -103,13 +143,15 @@ impl Host {
 
     /// Adds the changes in the journal to the database, as `mewsd restore` does first.
     pub(super) fn recover_before_restore(&mut self, world: &mut World) -> Result<(), String> {
-        self.run_start(world, Purpose::Restore, false).map(drop)
+        self.run_start(world, Purpose::Restore, false)?;
+        Ok(())
     }
 
     /// `mewsd salvage`, on a host that is off.
     pub(crate) fn salvage_by_command(&mut self, world: &mut World) -> Result<(), String> {
         assert!(self.process.is_none(), "it is running");
-        self.run_start(world, Purpose::Salvage, false).map(drop)
+        self.run_start(world, Purpose::Salvage, false)?;
+        Ok(())
     }
 
     fn run_start(
@@ -117,24 +159,27 @@ impl Host {
         world: &mut World,
         purpose: Purpose,
         adopt_data: bool,
-    ) -> Result<(Opened, SavedState), String> {
+    ) -> Result<(Opened, SavedState), FailedStart> {
         self.disk.mem.set_clock(self.now(world).wall.0);
         if self.find_outage() == Some(METADATA_DIR) && !self.disk_image().is_failing() {
-            return Err("the start waits for the metadata disk".to_owned());
+            return Err(StartupError::explained("the start waits for the metadata disk").into());
         }
         let mut opened = Opened::default();
-        let data_dirs = self.choose_data_dirs(&mut opened.left_out)?;
+        let data_dirs =
+            self.choose_data_dirs(&mut opened.left_out).map_err(StartupError::explained)?;
         let facts = self.gather_facts(world, purpose, adopt_data, data_dirs);
         self.salvage.failure = None;
+        let mut failed_step = None;
         let saved = start::run_start(&facts, |step, found| {
-            self.perform_step(world, step, found, &mut opened)
-                .map_err(|error| opened.explain(error))
+            let performed = self.perform_step(world, step.clone(), found, &mut opened);
+            failed_step = if performed.is_err() { Some(Box::new(step)) } else { None };
+            performed.map_err(|error| opened.explain(error))
         });
         match saved {
             Ok(saved) => Ok((opened, saved)),
             Err(error) => {
                 opened.close_database();
-                Err(error.to_string())
+                Err(FailedStart { error, step: failed_step })
             }
         }
     }

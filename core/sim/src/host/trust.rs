@@ -5,7 +5,7 @@ use mews_core::{
     id::NodeId,
     node::{LinkId, NodeEvent, PeerAccess, PeerResponse},
     rpc::{self, Reply, Request},
-    trust::{JoinRequest, JoinToken, Keyring, KeyringFile, Welcome},
+    trust::{JoinRequest, JoinToken, Keyring, KeyringFile, Secret, Welcome},
 };
 
 use super::Host;
@@ -26,6 +26,12 @@ impl Host {
     ) -> bool {
         let now = self.now(world);
         self.process().node.screen_peer(now, peer, proven) == PeerAccess::Member
+    }
+
+    /// Changes the configuration of a host that is off. Handshakes do not compare this secret, so give all hosts the same.
+    pub(crate) fn set_rpc_secret(&mut self, secret: Secret) {
+        assert!(self.process.is_none(), "it is running");
+        self.rpc_secret = secret;
     }
 
     /// Reports that no process listens at the address of an attempt.

@@ -1,8 +1,13 @@
 //! The operator's commands, as `mews` sends them. A refusal is no error: the operator goes on with something else.
 
-use mews_core::admin_api::{
-    api::{ChoiceKind, GetClusterStatusResponse, LocalListHeldObjectsResponse, NodeResp, PerNode},
-    call::Call,
+use mews_core::{
+    admin_api::{
+        api::{
+            ChoiceKind, GetClusterStatusResponse, LocalListHeldObjectsResponse, NodeResp, PerNode,
+        },
+        call::Call,
+    },
+    problem::code,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -184,17 +189,19 @@ impl Operator<'_> {
         }
     }
 
-    /// Gives any answer to each remedy of a host, whether it is true or not. Only those that delete are left out.
+    /// Gives any answer to each remedy of a host, whether it is true or not. Deletes only held rows that cannot be
+    /// restored. That excuses no key, because the status has said that their data is gone already.
     pub(super) fn follow_advice(&mut self, host: usize) {
         let Some(status) = self.read_status(host) else { return };
-        // No address changes here.
-        let avoided = [
-            ChoiceKind::Leave,
-            ChoiceKind::NewAddress,
-            ChoiceKind::Discard,
-            ChoiceKind::DeleteObjects,
-        ];
-        for remedy in status.problems.into_iter().filter_map(|problem| problem.remedy) {
+        for problem in status.problems {
+            let Some(remedy) = problem.remedy else { continue };
+            // No address changes here.
+            let mut avoided =
+                vec![ChoiceKind::Leave, ChoiceKind::NewAddress, ChoiceKind::DeleteObjects];
+            let can_restore = remedy.choices.iter().any(|it| it.kind == ChoiceKind::Restore);
+            if can_restore || problem.code != code::HELD_ROWS.name {
+                avoided.push(ChoiceKind::Discard);
+            }
             let choices = remedy.choices.iter().filter(|choice| !avoided.contains(&choice.kind));
             let choices: Vec<_> = choices.collect();
             if choices.is_empty() {

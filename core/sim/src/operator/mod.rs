@@ -11,6 +11,7 @@ mod ledger;
 mod moves;
 mod remains;
 mod remedies;
+pub(crate) mod scripts;
 
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ struct Operator<'a> {
     snapshots: Vec<Option<DatabaseSnapshot>>,
     /// The last backup of all disks of each host.
     images: Vec<Option<HostSnapshot>>,
+    /// Only then is a new `rpc_secret` the remedy for a lost ban.
+    has_lost_all_metadata: bool,
 }
 
 /// Makes the moves of the plan, with requests of clients and random waits between them. Then checks the property.
@@ -75,7 +78,14 @@ impl<'a> Operator<'a> {
         let hosts = stress.cluster.hosts.len();
         let snapshots = vec![None; hosts];
         let images = (0..hosts).map(|_| None).collect();
-        Self { stress, rng, ledger: Ledger::default(), snapshots, images }
+        Self {
+            stress,
+            rng,
+            ledger: Ledger::default(),
+            snapshots,
+            images,
+            has_lost_all_metadata: false,
+        }
     }
 
     fn record(&mut self, what: &str) {

@@ -1,7 +1,12 @@
 //! The things that happen to the operator's cluster, and that the operator does.
 
+use mews_core::{daemon::startup::StartupError, trust::Secret};
+
 use super::{DAY, MINUTE, Operator, SECOND, remains::Remains};
-use crate::{host::Crash, rng::Rng};
+use crate::{
+    host::{Crash, FailedStart},
+    rng::Rng,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Move {
@@ -24,7 +29,7 @@ pub enum Move {
     Grow,
     /// Makes the zone of two hosts the primary one.
     ChoosePrimary,
-    /// Gives any answer to the remedies of any host, except one that deletes.
+    /// Gives any answer to the remedies of any host, except one that deletes restorable data.
     FollowAdvice,
     /// Wipes the nodes that the status calls drained.
     WipeDrained,
@@ -110,6 +115,15 @@ impl Move {
     }
 }
 
+/// The details of [`Move::LoseAllMetadata`].
+pub(super) struct MetadataLoss {
+    /// The hosts that get their snapshots.
+    pub restored: Vec<usize>,
+    /// Whether the restore comes before the new first layout.
+    pub is_restored_first: bool,
+    pub keeps_keys: bool,
+}
+
 impl Operator<'_> {
     pub(super) fn make_move(&mut self, next: Move) -> Result<(), String> {
         let Some(host) = self.pick_running() else { return self.start_all() };
@@ -143,7 +157,10 @@ impl Operator<'_> {
                 self.excuse_lost()?;
                 self.start(host)?;
             }
-            Move::LoseAllMetadata => self.lose_all_metadata()?,
+            Move::LoseAllMetadata => {
+                let loss = self.choose_metadata_loss();
+                self.lose_all_metadata(loss)?;
+            }
             Move::RemoveNode => self.remove_nodes(host),
             Move::SetCopies => self.set_copies(host),
         }
@@ -178,15 +195,37 @@ impl Operator<'_> {
         }
     }
 
-    /// Starts a host, with `--adopt-data` if its refusal names that.
+    /// Starts a host, and does what its refusals ask for.
     pub(super) fn start(&mut self, host: usize) -> Result<(), String> {
-        self.stress.boot(host).or_else(|refusal| {
-            if !refusal.contains("--adopt-data") {
-                return Err(refusal);
+        let mut started = self.start_or_adopt(host);
+        let lacks_ban = started.as_ref().is_err_and(|failed| failed.error == StartupError::LostBan);
+        if lacks_ban && self.has_lost_all_metadata {
+            self.replace_rpc_secret()?;
+            started = self.start_or_adopt(host);
+        }
+        started.map_err(|error| format!("host {host} does not start again: {error}"))
+    }
+
+    fn start_or_adopt(&mut self, host: usize) -> Result<(), FailedStart> {
+        match self.stress.try_boot(host) {
+            Err(failed) if failed.asks_for_adoption() => {
+                self.stress.cluster.hosts[host].adopt_data_once();
+                self.stress.try_boot(host)
             }
-            self.stress.cluster.hosts[host].adopt_data_once();
-            self.stress.boot(host)
-        })
+            started => started,
+        }
+    }
+
+    /// Gives all hosts a new `rpc_secret`, and restarts the running ones.
+    fn replace_rpc_secret(&mut self) -> Result<(), String> {
+        self.record("sets a new rpc_secret");
+        let secret = Secret(*blake3::hash(&self.rng.next_u64().to_le_bytes()).as_bytes());
+        let running = self.list_running();
+        for host in self.list_hosts() {
+            self.stop(host);
+            self.stress.cluster.hosts[host].set_rpc_secret(secret);
+        }
+        running.into_iter().try_for_each(|host| self.stress.boot(host))
     }
 
     pub(super) fn start_all(&mut self) -> Result<(), String> {
@@ -203,7 +242,7 @@ impl Operator<'_> {
         Ok(lost)
     }
 
-    fn back_up(&mut self) -> Result<(), String> {
+    pub(super) fn back_up(&mut self) -> Result<(), String> {
         for host in self.list_running() {
             let machine = &self.stress.cluster.hosts[host];
             self.snapshots[host] = Some(machine.take_snapshot()?);
@@ -236,10 +275,15 @@ impl Operator<'_> {
         self.start(host)
     }
 
-    fn lose_all_metadata(&mut self) -> Result<(), String> {
+    fn choose_metadata_loss(&mut self) -> MetadataLoss {
         let restored = if self.rng.one_in(3) { self.list_hosts() } else { self.pick_group() };
         let is_restored_first = self.rng.one_in(3);
         let keeps_keys = self.rng.one_in(2);
+        MetadataLoss { restored, is_restored_first, keeps_keys }
+    }
+
+    pub(super) fn lose_all_metadata(&mut self, loss: MetadataLoss) -> Result<(), String> {
+        let MetadataLoss { restored, is_restored_first, keeps_keys } = loss;
         self.stress.cluster.net.heal(&mut self.stress.cluster.world);
         for host in self.list_hosts() {
             self.stop(host);
@@ -247,6 +291,13 @@ impl Operator<'_> {
                 .lose_metadata(&mut self.stress.cluster.world, keeps_keys);
             // Its layout would make it a node of the lost cluster, which the others refuse.
             self.images[host] = None;
+        }
+        self.has_lost_all_metadata = true;
+        let has_banned =
+            self.stress.cluster.hosts.iter().any(|host| host.disk().read_ban_mark().is_some());
+        // Members that have kept their keys start without a refusal, so only the manual names this step.
+        if has_banned && keeps_keys {
+            self.replace_rpc_secret()?;
         }
         if is_restored_first {
             restored.iter().try_for_each(|host| self.restore_snapshot(*host))?;

@@ -4,13 +4,16 @@
 
 use std::time::Duration;
 
-use mews_core::problem::{Severity, Subject};
+use mews_core::{
+    block::disk::Disk,
+    problem::{Severity, Subject},
+};
 
 use super::{SECOND, ScriptFn, content_of_blocks, sites::wait};
 use crate::{
     client::{ClientRequest, TestContent},
     disk::DirFault,
-    stress::Stress,
+    stress::{MONTH, Stress, holds::DAY},
 };
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(3);
@@ -23,7 +26,29 @@ const FAULTS: [(DirFault, &str); 4] = [
 ];
 
 pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
-    (name == "break-each-disk").then_some(break_each_disk)
+    Some(match name {
+        "break-each-disk" => break_each_disk,
+        "misdate-an-orphan" => misdate_orphan,
+        _ => return None,
+    })
+}
+
+/// A clock that is a month ahead dates an orphaned file to the day on which the run looks for leftovers.
+fn misdate_orphan(stress: &mut Stress) -> Result<(), String> {
+    wait(stress, 10 * SECOND)?;
+    let host = &stress.cluster.hosts[0];
+    let (mut block, path) = host.list_block_files(None).pop().ok_or("there is no block")?;
+    let name = block.to_string();
+    // The first bytes of a hash choose the folder.
+    block.0[31] ^= 1;
+    let orphan = path.replace(&name, &block.to_string());
+    let disk = host.disk();
+    disk.mem.set_clock(stress.cluster.world.true_time().after(MONTH + DAY / 2).0);
+    disk.mem.create(&orphan, b"orphan").map_err(|error| error.to_string())?;
+    let (folder, _) = path.rsplit_once('/').ok_or("a block has no folder")?;
+    disk.mem.sync(&[orphan]).map_err(|error| error.to_string())?;
+    disk.mem.sync_dirs(&[folder.to_owned()]).map_err(|error| error.to_string())?;
+    stress.check_after_downtime()
 }
 
 fn break_each_disk(stress: &mut Stress) -> Result<(), String> {

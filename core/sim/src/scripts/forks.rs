@@ -10,19 +10,25 @@ use mews_core::{
     node::{control, status::Status},
     placement::layout::ParametersChange,
     store::{HELD_COUNT_KEY, Op, Read, Table, digest::FullRow},
-    table::{encode, key, names::MetaKey},
+    table::{
+        decode, encode, key,
+        names::MetaKey,
+        object::{Content, ObjectRow},
+        upload::IntentRow,
+    },
     task::Task,
 };
 use serde_json::json;
 
 use super::{
-    SCRIPT_TIMEOUT, SECOND, Script, ScriptFn, THREE_HOSTS, commit_on_host, content_of_blocks,
-    partition_hosts, release_effects,
+    RawRow, SCRIPT_TIMEOUT, SECOND, Script, ScriptFn, THREE_HOSTS, commit_on_host,
+    content_of_blocks, partition_hosts, release_effects,
 };
 use crate::{
     client::{ClientRequest, TestContent},
     copies,
     host::Crash,
+    operator,
     stress::{Stress, holds::DAY},
 };
 
@@ -37,6 +43,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "return-together" => return_together,
         "repair-during-a-hand-over" => repair_during_hand_over,
         "hold-a-row-for-a-month" => hold_row_for_a_month,
+        "hold-an-unrestorable-row" => hold_unrestorable_row,
         _ => return None,
     })
 }
@@ -111,9 +118,7 @@ fn reads_offload_progress(effect: &Effect, _: NodeId) -> bool {
 fn hold_row_for_a_month(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 0, 0)?;
     run_for(stress, MINUTE)?;
-    let mut rows = stress.cluster.hosts[0].read_rows(Table::Object)?.into_iter();
-    let (row_key, value) =
-        rows.find(|(row_key, _)| key::parse_object_key(row_key) == b"fork/0").ok_or("no row")?;
+    let (row_key, value) = find_first_object(stress)?;
     let held: FullRow = (value.into(), None);
     for (key, value) in [
         (key::held_row(Table::Object, &row_key), encode(&held)),
@@ -126,6 +131,36 @@ fn hold_row_for_a_month(stress: &mut Stress) -> Result<(), String> {
     }
     run_for(stress, MINUTE)?;
     stress.check_after_downtime()
+}
+
+/// The side that yields has an old object whose data the other side has dropped. The operator can only discard it.
+fn hold_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
+    stress.cluster.world.is_split_brain = true;
+    partition_hosts(stress, SIDES[0], SIDES[1]);
+    run_for(stress, MINUTE)?;
+    recover_alone(stress)?;
+    put_object(stress, 0, 0)?;
+    put_object(stress, 0, 1)?;
+    stress.cluster.skip_time(3 * DAY);
+    stress.cluster.net.heal(&mut stress.cluster.world);
+    run_for(stress, 5 * MINUTE)?;
+    let (row_key, value) = find_first_object(stress)?;
+    let row: ObjectRow = decode(Table::Object, &value).map_err(|error| error.to_string())?;
+    let Content::Blocks(_, listed) = row.content else { return Err("no blocks".to_owned()) };
+    let key = key::intent(key::position_of(&row_key).ok_or("no position")?, listed.data);
+    let value = encode(&IntentRow::Dropped);
+    commit_on_host(stress, 2, Op::Merge { table: Table::Intent, key, value, inline: None })?;
+    stress.choose_side(2, 2)?;
+    operator::scripts::set_everything_right(stress)?;
+    stress.expect_status(2, &ClientRequest::Get("fork/0".to_owned()), 404)?;
+    (1..3).try_for_each(|number| get_object(stress, 2, number))
+}
+
+/// The row of object 0 on host 0.
+fn find_first_object(stress: &Stress) -> Result<RawRow, String> {
+    let mut rows = stress.cluster.hosts[0].read_rows(Table::Object)?.into_iter();
+    let found = rows.find(|(row_key, _)| key::parse_object_key(row_key) == b"fork/0");
+    found.ok_or_else(|| "no row".to_owned())
 }
 
 /// Host 2 continues without the others, and takes a write.

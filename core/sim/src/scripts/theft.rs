@@ -3,7 +3,7 @@
 //! **The property:** it gets no row from a node that knew the ban, or could reach one that did. Rows pass only to admitted
 //! peers, so the network checks at each message to the thief that its sender has not admitted it.
 
-use mews_core::{node::TrustCommand, problem::code, trust::Keyring};
+use mews_core::{daemon::startup::StartupError, node::TrustCommand, problem::code, trust::Keyring};
 
 use super::{
     SCRIPT_TIMEOUT, SECOND,
@@ -87,8 +87,8 @@ fn play_theft(stress: &mut Stress) -> Result<(), String> {
     cluster.hosts[victim].adopt_data_once();
     match cluster.boot(victim) {
         Ok(()) => Err("a stranger starts with the data of a member and the old secret".to_owned()),
-        Err(refusal) if refusal.contains("mewsd join") => Ok(()),
-        Err(refusal) => Err(refusal),
+        Err(refusal) if refusal.error == StartupError::LostBan => Ok(()),
+        Err(refusal) => Err(refusal.into()),
     }
 }
 

@@ -1,6 +1,9 @@
 //! Disasters at the start of a host. The power may also fail during that start, at any write to the database.
 
-use mews_core::store::{FORMAT_KEY, Table, redb::Format};
+use mews_core::{
+    daemon::start::Step,
+    store::{FORMAT_KEY, Table, redb::Format},
+};
 use redb::{Database, ReadableTable};
 
 use super::Stress;
@@ -36,16 +39,22 @@ impl Stress {
         self.cluster.world.stats.disk_errors += 1;
         data.mem.set_capacity(0);
         meta.set_full(true);
-        let mut booted = self.boot(host);
-        if booted.as_ref().is_err_and(|refusal| refusal.contains("The journal keeps them")) {
+        let mut booted = self.try_boot(host);
+        if booted
+            .as_ref()
+            .is_err_and(|failed| matches!(failed.step.as_deref(), Some(Step::RewriteBlocks { .. })))
+        {
             self.add_trace_line(&format!("host {host} gets space for blocks"));
             data.mem.set_capacity(u64::MAX);
-            booted = self.boot(host);
+            booted = self.try_boot(host);
         }
-        if booted.as_ref().is_err_and(|refusal| refusal.contains("precedes an upgrade")) {
+        if booted
+            .as_ref()
+            .is_err_and(|failed| matches!(failed.step.as_deref(), Some(Step::TakeSnapshot(_))))
+        {
             self.add_trace_line(&format!("host {host} gets space for a snapshot"));
             meta.set_full(false);
-            booted = self.boot(host);
+            booted = self.try_boot(host);
         }
         booted?;
         self.allow_requests(PHASE_OPS);

@@ -2,12 +2,19 @@
 
 use std::time::Duration;
 
-use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, SYNC_TIME, Stress};
+use mews_core::{block::disk::Disk, time::Timestamp};
+
+use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, SYNC_TIME, Stress, holds::DAY};
 use crate::{
     client::{ClientRequest, xml_texts},
     convergence,
     host::Crash,
 };
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// The search for orphaned files begins five minutes after a start, and that for references without data earlier.
+const ORPHAN_SEARCH_TIME: Duration = Duration::from_secs(400);
 
 impl Stress {
     pub(crate) fn heal_faults(&mut self) -> Result<(), String> {
@@ -113,25 +120,44 @@ impl Stress {
             self.cluster.crash(host, how);
         }
         self.cluster.stay_down(MONTH);
+        let has_misdated_file = self.has_file_dated_today()?;
         for host in 0..self.cluster.hosts.len() {
             self.boot(host)?;
         }
         self.confirm_clock()?;
         self.confirm_clocks_of(set_back)?;
-        // The search for orphaned files begins five minutes after a start, and that for references without data
-        // earlier.
         let now = self.cluster.world.now;
-        self.run_until(now.after(Duration::from_secs(400)))?;
+        self.run_until(now.after(ORPHAN_SEARCH_TIME))?;
         if self.plan.options.has_failing_disks && self.plan.options.data_dirs > Some(1) {
             // A file that has just moved to another directory is too young for that search, but not for the next day's.
-            self.cluster.skip_time(Duration::from_secs(24 * 3600));
-            self.run_until(self.cluster.world.now.after(Duration::from_secs(400)))?;
+            self.cluster.skip_time(DAY);
+            self.run_until(self.cluster.world.now.after(ORPHAN_SEARCH_TIME))?;
+        }
+        if has_misdated_file {
+            self.cluster.skip_time(DAY + 2 * HOUR);
+            self.run_until(self.cluster.world.now.after(ORPHAN_SEARCH_TIME))?;
         }
         self.wait_for_expiry()?;
         self.converge()?;
         self.clients.errors.extend(convergence::check_idle_cluster(&self.cluster));
         self.read_listed_versions()?;
         self.read_all()
+    }
+
+    /// Whether a fast clock has dated a block file to the end of the downtime. No node can tell such a file from one that
+    /// is being written, so only a later day's search may take it for an orphan.
+    fn has_file_dated_today(&self) -> Result<bool, String> {
+        let now = self.cluster.world.true_time();
+        let today = now.before(HOUR)..now.after(DAY + HOUR);
+        for host in &self.cluster.hosts {
+            for (_, path) in host.list_block_files(None) {
+                let entry = host.disk().mem.stat(&path).map_err(|error| error.to_string())?;
+                if entry.is_some_and(|entry| today.contains(&Timestamp(entry.modified))) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Reads every key and a listing from every host with a role.

@@ -4,22 +4,23 @@
 //! Lasting damage strikes only the *victims*, which are fewer than the copies. The first victim may lose any row, because
 //! a write quorum has another host. Every other row or block is damaged only if a host that is no victim has it.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mews_core::{
     id::Hash,
-    s3::error::S3Error,
     store::{
         StoreError, Table,
         digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     },
 };
 
-use super::{NEMESIS_WAKE, Stress};
+use super::{NEMESIS_WAKE, Stress, rotten_listings::ListingEvidence};
 use crate::{
-    client::xml_texts,
     disk_faults::{self, DiskFault},
-    host::{Crash, Host, HttpResponse},
+    host::{Crash, Host, HttpResponse, PlannedDamage},
     pages::LocatedRow,
     rng::Rng,
     swarm::{Disruption, RunPlan},
@@ -45,6 +46,8 @@ pub(crate) struct FailingDisks {
     pub(super) uncopied_blocks: Vec<(usize, Hash)>,
     /// The hosts whose database has had lasting damage.
     damaged_hosts: BTreeSet<usize>,
+    /// The host of each request for a listing, and the evidence at its start.
+    pub(super) listings: BTreeMap<u64, (usize, ListingEvidence)>,
     /// Whether queued cleanup may be lost. Only the monthly repairs find its garbage.
     pub(super) has_damaged_queue: bool,
     /// Whether the run has waited for daily or monthly jobs.
@@ -64,6 +67,7 @@ impl FailingDisks {
             returning_hosts: BTreeSet::new(),
             uncopied_blocks: Vec::new(),
             damaged_hosts: BTreeSet::new(),
+            listings: BTreeMap::new(),
             has_damaged_queue: false,
             have_days_passed: false,
         }
@@ -76,6 +80,10 @@ impl FailingDisks {
 }
 
 impl Stress {
+    pub(crate) fn list_victims(&self) -> Vec<usize> {
+        self.disks.victims.clone()
+    }
+
     /// Call for each request, so that runs of any pace have the same number of faults.
     pub(super) fn fail_disks_at_random(&mut self) -> Result<(), String> {
         let mut faults = self.plan.disk_faults.clone();
@@ -175,8 +183,9 @@ impl Stress {
             return response;
         }
         let damage = StoreError::Damaged { table: Table::Object, reason: String::new() };
-        let document = String::from_utf8_lossy(&response.body);
-        if xml_texts(&document, "Message") == [S3Error::from(damage).message] {
+        // The response to a HEAD has no document that could name the cause.
+        let is_damaged_head = response.body.is_empty() && response.damaged_reads >= 2;
+        if is_damaged_head || response.is_error(damage) {
             response.head.status = 503;
         }
         response
@@ -231,11 +240,15 @@ impl Stress {
         if !is_first && !self.are_replaceable(&planned.rows)? {
             return Ok(());
         }
+        self.inflict_damage(host, planned);
+        // The cache of the running process may hide the damage until the page is written again.
+        if self.disks.rng.one_in(4) { Ok(()) } else { self.restart_host(host) }
+    }
+
+    pub(crate) fn inflict_damage(&mut self, host: usize, planned: PlannedDamage) {
         self.disks.damaged_hosts.insert(host);
         self.disks.has_damaged_queue |= planned.rows[0].table == Table::Queue;
         self.cluster.hosts[host].damage_database(&mut self.cluster.world, planned);
-        // The cache of the running process may hide the damage until the page is written again.
-        if self.disks.rng.one_in(4) { Ok(()) } else { self.restart_host(host) }
     }
 
     /// Whether each of these rows, which are of one table, is local or on a sound host.

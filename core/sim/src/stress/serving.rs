@@ -150,12 +150,14 @@ impl Stress {
         let sent = self.client.sign_request(request, s3_op, self.cluster.world.true_time());
         self.next_request += 1;
         self.request_hosts.insert(request, host);
+        self.watch_listing(request, host, s3_op);
         self.cluster.send(host, request, sent);
         request
     }
 
     pub(super) fn handle_response(&mut self, request: u64, response: Option<HttpResponse>) {
         self.request_hosts.remove(&request);
+        self.excuse_unreachable_rows(request);
         let response = response.map(|response| self.excuse_damaged_quorum(response));
         if let Some((client, result)) = self.bucket_clients.handle_response(request, &response) {
             self.clients

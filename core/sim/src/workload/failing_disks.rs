@@ -14,8 +14,9 @@ use mews_core::{
         api::{ChoiceKind, GetClusterStatusResponse, StepResp},
         call::Call,
     },
+    daemon::startup::StartupError,
     id::Hash,
-    problem::{Problem, code},
+    problem::{Code, Problem, code},
     store::Table,
     time::Instant,
     view::Consistency,
@@ -135,16 +136,19 @@ impl SingleNodeRun {
             self.sim.run_for(REPORT_TIME);
             self.check_health_claim(&written, &readable)?;
         }
-        let advice = refusal.unwrap_or_else(|| self.read_advice());
+        let is_salvage_advised = match &refusal {
+            Some(refusal) => matches!(refusal, StartupError::DamagedDatabase { .. }),
+            None => self.has_problem(&[code::DATABASE_DAMAGED, code::DAMAGED_ROWS]),
+        };
         // For a damaged row of an object, the advice begins with a new upload.
-        if fault != DiskFault::RowRot && advice.contains("`mewsd salvage") {
+        if fault != DiskFault::RowRot && is_salvage_advised {
             readable = self.salvage_database(&written, &readable)?;
             let kept = self.sim.host().list_snapshots();
             if readable != written && !snapshots.iter().any(|id| kept.contains(id)) {
                 return Err(format!("{KEEPS_READABLE}: no snapshot has the lost objects any more"));
             }
         } else if !self.sim.host().is_up() {
-            return Err(format!("{BECOMES_WHOLE}: the refusal names no remedy: {advice}"));
+            return Err(format!("{BECOMES_WHOLE}: the refusal names no remedy: {refusal:?}"));
         }
         // The bucket or the access key may be among the lost rows.
         self.sim.run_quickstart().map_err(|error| format!("{BECOMES_WHOLE}: {error}"))?;
@@ -169,7 +173,7 @@ impl SingleNodeRun {
     }
 
     /// Returns the refusal of the start, if there is one.
-    fn restart_with_damage(&mut self, fault: DiskFault) -> Result<Option<String>, String> {
+    fn restart_with_damage(&mut self, fault: DiskFault) -> Result<Option<StartupError>, String> {
         let blocks = copies::list_blocks(&self.sim.cluster, self.sim.host())?;
         let rng = &mut self.disks.rng;
         let cluster = &mut self.sim.cluster;
@@ -193,7 +197,7 @@ impl SingleNodeRun {
                 .for_each(|it| cluster.hosts[0].damage_block_file(&mut cluster.world, it, fault));
         }
         if let Err(refusal) = self.sim.boot() {
-            return Ok(Some(refusal));
+            return Ok(Some(refusal.error));
         }
         let files = select_lost_files(self.sim.host(), files);
         // Rot is unknown until a read meets it, but a copied directory must be checked first.
@@ -306,6 +310,11 @@ impl SingleNodeRun {
     fn is_healthy(&self) -> bool {
         let status = self.sim.host().status(&self.sim.cluster.world);
         status.is_some_and(|status| admin::is_healthy(&status, Consistency::Consistent))
+    }
+
+    fn has_problem(&self, codes: &[Code]) -> bool {
+        let status = self.sim.host().status(&self.sim.cluster.world);
+        status.is_some_and(|status| status.list_problems().iter().any(|it| it.is_any(codes)))
     }
 
     fn read_advice(&self) -> String {
