@@ -15,7 +15,10 @@
 //! quorum of the holders. They may have dropped the data, and forgotten that they did. The same applies to parts that are
 //! only in another completion of an upload, however young.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mews_base::{
     id::{NodeId, Position},
@@ -25,7 +28,7 @@ use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
     quorum,
-    task::Cx,
+    task::{Cx, Reason},
     view::{Replicas, View},
 };
 use mews_domain::pager::Pager;
@@ -63,6 +66,9 @@ const PARTITIONS_PER_READ: usize = 64;
 
 /// Rows per batch: at most some 1.3 MiB, with inline payloads or as pages of a manifest.
 const ROWS_PER_BATCH: usize = 32;
+
+/// A node dials again soon after a connection has broken.
+const RECONNECT_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct HandOver<'a> {
     pub cx: &'a Cx,
@@ -173,13 +179,7 @@ impl HandOver<'_> {
             let rows = super::left_out::forget_drops(self.cx, table, rows).await?;
             for chunk in self.find_underreplicated(table, &sets, rows).await.chunks(ROWS_PER_BATCH)
             {
-                let before = progress.clone();
-                let handed_over = self.hand_over_rows(table, &sets, chunk, progress).await;
-                // Also after an error, because the waiting rows are stored then, too.
-                if before.waiting == 0 && progress.waiting > 0 {
-                    self.remember_resume_point(before).await;
-                }
-                handed_over?;
+                self.hand_over_with_retry(table, &sets, chunk, progress).await?;
             }
             let Some(next) = pager.next.clone().or_else(|| until.clone()) else { break };
             progress.after.clone_from(&next);
@@ -191,9 +191,31 @@ impl HandOver<'_> {
         Ok(true)
     }
 
-    async fn remember_resume_point(&self, before: HandOverProgress) {
-        let earlier = self.cx.ask(control::Recall::<ResumePoint>::default()).await;
-        self.cx.ask(control::Remember(earlier.move_to(before, self.cx.now().mono))).await;
+    /// [`Self::hand_over_rows`]. The first rows of a pass that have to wait get a second try, and then mark its [`ResumePoint`].
+    async fn hand_over_with_retry(
+        &self,
+        table: Table,
+        sets: &[Replicas<'_>],
+        rows: &[(Vec<u8>, Stored)],
+        progress: &mut HandOverProgress,
+    ) -> Result<(), PeerError> {
+        let before = progress.clone();
+        let mut result = self.hand_over_rows(table, sets, rows, progress).await;
+        if before.waiting > 0 {
+            return result;
+        }
+        if progress.waiting > 0 || result == Err(PeerError::Unreachable) {
+            self.cx.sleep(RECONNECT_TIME, Reason("waiting for a new connection")).await;
+            progress.waiting = 0;
+            result = self.hand_over_rows(table, sets, rows, progress).await;
+        }
+        // Also after an error, because the number of waiting rows is stored then, too.
+        if progress.waiting > 0 {
+            let mut point = self.cx.ask(control::Recall::<ResumePoint>::default()).await;
+            point.record_wait(self.cx.view(), before);
+            self.cx.ask(control::Remember(point)).await;
+        }
+        result
     }
 
     /// The rows that are not the same on a write quorum.

@@ -36,7 +36,7 @@ use mews_store::{
 
 use super::{
     hand_over::HandOver,
-    progress::{OffloadRow, Phase, ResumePoint},
+    progress::{HandOverProgress, OffloadRow, Phase, ResumePoint},
 };
 use crate::{
     JobOutcome, OffloadProgress, TimeSlice,
@@ -79,6 +79,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if row.stays_ended(view, is_clean) {
         return Ok(JobOutcome::Done);
     }
+    if row.phase() == Phase::AwaitingHolders {
+        row.hand_over = rewind_pass(cx, &row.hand_over).await;
+    }
     let held = doubtful_rows::count_rows(cx).await?;
     row.begin_run(held, withheld::is_withholding(cx).await?, is_clean);
     let outcome = run_phases(cx, slice, &mut row, is_clean).await;
@@ -86,6 +89,16 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         PROGRESS_ROW.save(cx, &row).await?;
     }
     outcome
+}
+
+/// The progress from which the attempt after `ended` begins.
+async fn rewind_pass(cx: &Cx, ended: &HandOverProgress) -> HandOverProgress {
+    let point = cx.ask(control::Recall::<ResumePoint>::default()).await;
+    if let Some(before) = point.resume(cx.view(), cx.now().mono) {
+        return HandOverProgress { held: ended.held, damaged: ended.damaged, ..before };
+    }
+    cx.ask(control::Remember(ResumePoint::default())).await;
+    HandOverProgress::default()
 }
 
 /// Goes from phase to phase, until one has to wait. `is_clean` says that the run has begun without rows to offload.
@@ -105,15 +118,9 @@ async fn run_phases(
             }
             Phase::AwaitingHolders => {
                 let waiting = row.hand_over.waiting;
-                let point = cx.ask(control::Recall::<ResumePoint>::default()).await;
-                let resumed = point.resume(&row.hand_over, cx.now().mono);
-                if resumed.is_none() {
-                    cx.ask(control::Remember(ResumePoint::default())).await;
-                }
-                row.hand_over = resumed.unwrap_or_default();
-                if point.has_moved {
-                    continue;
-                }
+                let mut point = cx.ask(control::Recall::<ResumePoint>::default()).await;
+                point.record_end_of_attempt(cx.now().mono);
+                cx.ask(control::Remember(point)).await;
                 log::info!(
                     "offload: keeping {waiting} rows until enough of their new nodes have them"
                 );

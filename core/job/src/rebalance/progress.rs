@@ -1,8 +1,11 @@
 //! The stored progress of an [offload](super::offload), and the phases that follow from it.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use mews_base::time::{Instant, Timestamp};
+use mews_base::{
+    id::NodeId,
+    time::{Instant, Timestamp},
+};
 use mews_cluster::view::View;
 use mews_store::digest::{FULL_COPY_TABLES, SHARDED_TABLES};
 use serde::{Deserialize, Serialize};
@@ -182,8 +185,8 @@ pub(crate) struct HandOverProgress {
 
 mews_store::impl_decode!(HandOverProgress);
 
-/// A pass that is stuck at one page for this long begins again, because the holders may have lost earlier rows meanwhile.
-const RESUME_TIME_MAX: Duration = Duration::from_secs(3600);
+/// A pass that is stuck at one page for this long begins again. That allows three attempts at the job's longest retry delay.
+const RESUME_TIME_MAX: Duration = Duration::from_secs(16 * 60);
 
 /// The first page on which a row of the current pass had to wait. The next attempt begins there, so a pass ends although a
 /// connection breaks in each attempt. It is kept in memory, and after a restart the pass begins again.
@@ -191,31 +194,37 @@ const RESUME_TIME_MAX: Duration = Duration::from_secs(3600);
 pub struct ResumePoint {
     /// The progress before that page.
     before: HandOverProgress,
-    /// When an attempt first had to wait there.
-    since: Option<Instant>,
-    /// The attempt before did not wait at this page. The connection may be back already, so the next attempt begins at once.
-    pub(super) has_moved: bool,
+    /// The number of the start of each peer that was connected during the pass.
+    boots: BTreeMap<NodeId, u64>,
+    /// The end of the first attempt that had to wait at that page.
+    stuck_since: Option<Instant>,
 }
 
 impl ResumePoint {
-    pub(super) fn move_to(self, before: HandOverProgress, now: Instant) -> Self {
+    pub(super) fn record_wait(&mut self, view: &View, before: HandOverProgress) {
         debug_assert_eq!(before.waiting, 0, "each earlier row is judged");
-        let is_same_page = self.since.is_some()
-            && before.tables_done == self.before.tables_done
-            && before.after == self.before.after;
-        let since = if is_same_page { self.since } else { Some(now) };
-        Self { before, since, has_moved: !is_same_page }
+        if (before.tables_done, &before.after) != (self.before.tables_done, &self.before.after) {
+            self.stuck_since = None;
+        }
+        self.before = before;
+        for (node, peer) in view.peers.iter().filter(|(_, peer)| peer.up) {
+            self.boots.entry(*node).or_insert(peer.boot);
+        }
     }
 
-    /// The progress from which the attempt after `ended` goes on. `None` if the pass has to begin again.
-    pub(super) fn resume(
-        &self,
-        ended: &HandOverProgress,
-        now: Instant,
-    ) -> Option<HandOverProgress> {
-        if !self.has_moved && now.since(self.since?) >= RESUME_TIME_MAX {
+    pub(super) fn record_end_of_attempt(&mut self, now: Instant) {
+        self.stuck_since.get_or_insert(now);
+    }
+
+    /// The progress from which the next attempt goes on. `None` if the pass has to begin again, because a holder may have
+    /// lost the earlier rows meanwhile.
+    pub(super) fn resume(self, view: &View, now: Instant) -> Option<HandOverProgress> {
+        let has_restarted = |(node, boot): (&NodeId, &u64)| {
+            view.peers.get(node).is_some_and(|peer| peer.up && peer.boot != *boot)
+        };
+        if now.since(self.stuck_since?) >= RESUME_TIME_MAX || self.boots.iter().any(has_restarted) {
             return None;
         }
-        Some(HandOverProgress { held: ended.held, damaged: ended.damaged, ..self.before.clone() })
+        Some(self.before)
     }
 }

@@ -70,8 +70,8 @@ fn search_is_reported_before_it_has_found_a_row() {
     assert_eq!(read_doubt(&mut cluster), DoubtState::Growing);
 }
 
-#[test]
-fn search_that_was_stuck_for_hours_compares_the_earlier_rows_again() {
+/// The holders lose a delivered row during `outage`, while the pass waits at a later one.
+fn assert_earlier_rows_are_sent_again(outage: impl FnOnce(&mut Cluster)) {
     let mut cluster = return_with_objects();
     let young = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
     cluster.hosts[0].apply_ops(vec![ref_row(young, &test_block(2))]);
@@ -82,9 +82,20 @@ fn search_that_was_stuck_for_hours_compares_the_earlier_rows_again() {
         let key = key::block_ref(test_block(2).hash(), young);
         host.apply_ops(vec![Op::Forget { table: Table::BlockRef, key }]);
     }
-    for _ in 0..2 {
-        cluster.elapse(Duration::from_secs(3600));
-        cluster.run(0, Job::Offload);
-    }
-    assert_eq!(cluster.row_counts(Table::BlockRef), [1, 0, 1, 1, 0]);
+    outage(&mut cluster);
+    cluster.set_down(&[]);
+    cluster.run(0, Job::Offload);
+    assert_eq!(cluster.row_counts(Table::BlockRef), [1, 0, 1, 1, 1]);
+}
+
+#[test]
+fn search_begins_again_after_a_long_wait() {
+    assert_earlier_rows_are_sent_again(|cluster| cluster.elapse(Duration::from_secs(3600)));
+}
+
+#[test]
+fn search_begins_again_after_the_restart_of_a_holder() {
+    assert_earlier_rows_are_sent_again(|cluster| {
+        cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).unwrap().boot += 1;
+    });
 }
