@@ -81,7 +81,7 @@ impl DataRef<'_> {
                     Err(PeerError::Unreachable) => break,
                     rows => rows?,
                 };
-                if self.may_become_version(rows).await? {
+                if self.may_become_version(holder, rows).await? {
                     return Ok(false);
                 }
             }
@@ -147,9 +147,9 @@ impl DataRef<'_> {
         self,
         permit: Permit,
         object: Option<&[u8]>,
-    ) -> Result<(), PeerError> {
+    ) -> Result<(), CleanupError> {
         match self.read_local_intent().await? {
-            Some(IntentRow::Dropped) => self.remove_local_rows(permit).await,
+            Some(IntentRow::Dropped) => Ok(self.remove_local_rows(permit).await?),
             // The hook of that row queues the remaining cleanup.
             Some(IntentRow::Done) => Ok(()),
             None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
@@ -210,7 +210,7 @@ impl DataRef<'_> {
         // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
         for holder in cx.view().ring.possible_holders(position) {
             let rows = self.list_naming_rows(holder, versions.clone()).await?;
-            if self.may_become_version(rows).await? {
+            if self.may_become_version(holder, rows).await? {
                 return Ok(true);
             }
         }
@@ -276,7 +276,7 @@ impl DataRef<'_> {
     ) -> Result<bool, CleanupError> {
         let Self { cx, position, id } = self;
         let doubt = match self.request_permit(deletion).await {
-            Ok(permit) => return Ok(self.drop_if_unused(permit, kind).await?),
+            Ok(permit) => return self.drop_if_unused(permit, kind).await,
             Err(CleanupError::Vetoed(doubt)) => doubt,
             Err(failed @ CleanupError::Failed(_)) => return Err(failed),
         };
@@ -284,10 +284,20 @@ impl DataRef<'_> {
         // the data, and the doubt would never end. A done intent lifts that refusal, and leaves the data to the repairs.
         let mut nodes = cx.view().ring.possible_holders(position);
         nodes.extend(veto::list_leaving_nodes(cx).await);
-        if doubt != Doubt::HeldRows && !self.is_used_by_any(&nodes, kind).await? {
+        let blocks_held_rows = doubt == Doubt::HeldRows && self.is_abandoned_anywhere().await?;
+        if !blocks_held_rows && !self.is_used_by_any(&nodes, kind).await? {
             return Err(CleanupError::Vetoed(doubt));
         }
         commit_quorum(cx, position, vec![intent_op(position, id, IntentRow::Done)]).await?;
+        Ok(false)
+    }
+
+    async fn is_abandoned_anywhere(self) -> Result<bool, PeerError> {
+        for holder in self.cx.view().ring.holders(self.position) {
+            if self.read_intent_at(holder).await?.is_some_and(|it| it.is_abandoned_or_dropped()) {
+                return Ok(true);
+            }
+        }
         Ok(false)
     }
 
@@ -303,7 +313,11 @@ impl DataRef<'_> {
     /// Both signs of use are needed. A done intent shows a batch that was applied a moment ago. It does so even if its row
     /// has been replaced since, and the replacement has not reached all holders. The intent is collected after a day. From
     /// then on, the row itself is the sign, and every replica that holds the current version has it.
-    async fn drop_if_unused(self, permit: Permit, kind: DataKind<'_>) -> Result<bool, PeerError> {
+    async fn drop_if_unused(
+        self,
+        permit: Permit,
+        kind: DataKind<'_>,
+    ) -> Result<bool, CleanupError> {
         let Self { cx, position, id } = self;
         debug_assert!(permit.covers(position));
         let holders = cx.view().ring.holders(position);
@@ -317,6 +331,9 @@ impl DataRef<'_> {
             }
             self.complete_proposals(&holders, kind).await?;
             in_use = self.is_used_by_any(&cx.view().ring.possible_holders(position), kind).await?;
+        }
+        if !in_use {
+            permit.renew(cx).await?;
         }
         let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
         commit_quorum(cx, position, vec![intent_op(position, id, verdict)]).await?;

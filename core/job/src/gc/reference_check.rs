@@ -96,11 +96,22 @@ impl DataRef<'_> {
     /// Whether one of these rows of a single holder can still spread, and become a version of its object.
     pub(crate) async fn may_become_version(
         self,
+        holder: NodeId,
         rows: Vec<(Vec<u8>, ObjectRow)>,
     ) -> Result<bool, PeerError> {
         for (row_key, row) in rows {
-            if !self.is_superseded(row_key, row).await? {
-                return Ok(true);
+            let id =
+                key::bucket_of(&row_key).ok_or_else(|| malformed_key(Table::Object, &row_key))?;
+            let keys = vec![(Table::Bucket, id.0.to_vec())];
+            // The holder may merge the later rows before it learns of a change of the bucket's versioning, or after.
+            let mut buckets = self.cx.read(holder, Read::Get(keys.clone())).await?.into_values();
+            buckets.extend(quorum::get_confirmed(self.cx, keys).await?);
+            buckets.dedup();
+            for value in buckets {
+                let bucket = table::decode_optional(Table::Bucket, value)?;
+                if !self.is_superseded(bucket, row_key.clone(), row.clone()).await? {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
@@ -108,12 +119,13 @@ impl DataRef<'_> {
 
     /// Whether a write quorum has later rows that leave nothing of this row, wherever the rows meet. A holder that cannot
     /// write keeps such a row for as long as its fault lasts.
-    async fn is_superseded(self, row_key: Vec<u8>, row: ObjectRow) -> Result<bool, PeerError> {
+    async fn is_superseded(
+        self,
+        bucket: Option<BucketRow>,
+        row_key: Vec<u8>,
+        row: ObjectRow,
+    ) -> Result<bool, PeerError> {
         let Self { cx, position, .. } = self;
-        let id = key::bucket_of(&row_key).ok_or_else(|| malformed_key(Table::Object, &row_key))?;
-        let mut values = quorum::get_confirmed(cx, vec![(Table::Bucket, id.0.to_vec())]).await?;
-        let bucket: Option<BucketRow> =
-            table::decode_optional(Table::Bucket, values.pop().flatten())?;
         // A replaced row may live on as the null version, and a replaced null version under its ID.
         let mut remainder = Some((row_key, row));
         while let Some((row_key, row)) = remainder {

@@ -76,7 +76,7 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
     use Verdict::{Proceed, Wait};
     match deletion {
         Deletion::GivenUpData => match doubt {
-            // The proof is a row that exists, and a client's deletion must free space however long a doubt lasts.
+            // An existing row orders the drop, and a client's deletion or abort must free space however long a doubt lasts.
             HeldRows | HandOver | Damage | Salvage | Loss => Proceed,
         },
         Deletion::UnreferencedBlock => match doubt {
@@ -165,6 +165,11 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
+    /// Call after a search for rows. A row that was held back during the search has left its table.
+    pub(crate) async fn renew(self, cx: &Cx) -> Result<Self, CleanupError> {
+        request_permit(cx, self.deletion, self.scope).await
+    }
+
     pub(crate) fn is_for(self, deletion: Deletion) -> bool {
         self.deletion == deletion
     }

@@ -20,9 +20,9 @@ use mews_store::{
 };
 
 use crate::{
-    JobOutcome,
+    JobOutcome, choose_level,
     gc::veto::{self, CleanupError, Deletion, Scope},
-    judge_error,
+    is_database_failure, judge_error,
     lifecycle::confirm_rules,
     rest_after_page,
 };
@@ -70,11 +70,16 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                     Err(CleanupError::Vetoed(doubt)) => {
                         verdict = verdict.and(JobOutcome::Stalled(doubt.describe_wait()));
                     }
-                    // The other uploads may not need that node.
-                    Err(CleanupError::Failed(error @ PeerError::Unreachable)) => {
-                        verdict = verdict.and(judge_error(cx, &error).await);
+                    Err(CleanupError::Failed(error)) if is_database_failure(&error) => {
+                        return Err(error);
                     }
-                    Err(CleanupError::Failed(error)) => return Err(error),
+                    // The other uploads may not need the node that fails.
+                    Err(CleanupError::Failed(error)) => {
+                        let outcome = judge_error(cx, &error).await;
+                        let level = choose_level(outcome, &error);
+                        log::log!(level, "cannot abort an upload in bucket {bucket} yet: {error}");
+                        verdict = verdict.and(outcome);
+                    }
                 }
             }
         }

@@ -134,16 +134,18 @@ async fn select_orphans(
         return Ok(None);
     }
     let scope = Scope::Position(position);
-    let Some(permit) = veto::find_permit(cx, Deletion::OrphanedData, scope).await? else {
+    if veto::find_permit(cx, Deletion::OrphanedData, scope).await?.is_none() {
         return Ok(None);
-    };
+    }
     for table in referrers {
         for holder in cx.view().ring.possible_holders(position) {
             let rows = (*table, key::position_range(position));
             reference_check::remove_referenced(cx, holder, rows, kind, &mut ids).await?;
         }
     }
-    Ok(Some((permit, ids)))
+    // Again, because a row that was held back during the search has left its table.
+    let permit = veto::find_permit(cx, Deletion::OrphanedData, scope).await?;
+    Ok(permit.map(|permit| (permit, ids)))
 }
 
 /// Asks all holders. `job::gc::intents` handles data with an open intent.

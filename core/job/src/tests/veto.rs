@@ -109,13 +109,7 @@ fn upload_op(row: &UploadRow) -> Op {
 }
 
 fn assert_interrupted_write_waits(doubt: Doubt) {
-    assert_data_waits(doubt, &interrupted_write_ops(), |cluster| {
-        clean_up(cluster, Job::Intents);
-        if doubt == Doubt::HeldRows {
-            // Held rows end the intent, and leave its data to the repair.
-            launch_and_clean_up(cluster, Repair::Versions);
-        }
-    });
+    assert_data_waits(doubt, &interrupted_write_ops(), |cluster| clean_up(cluster, Job::Intents));
 }
 
 fn assert_orphaned_data_waits(doubt: Doubt) {
@@ -254,6 +248,22 @@ fn waiting_job_names_its_doubt() {
         let reason = Doubt::Salvage.describe_wait();
         assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Stalled(reason));
     });
+}
+
+#[test]
+fn row_that_is_held_back_during_the_search_keeps_its_data() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas(interrupted_write_ops());
+    cluster.restart();
+    let mut job = cluster.begin_job(0, Job::Intents);
+    while !job.pending_calls().iter().any(|(_, call)| call.effect.starts_with("Commit")) {
+        assert!(job.step(&mut cluster), "the job marks the data as abandoned");
+    }
+    run_in_doubt(&mut cluster, 2, Doubt::HeldRows, |cluster| {
+        job.run(cluster);
+        clean_up(cluster, Job::Intents);
+    });
+    assert_eq!(count_live_references(&cluster), 2);
 }
 
 /// The holders refuse a row that names abandoned data.
