@@ -108,8 +108,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             HeldRows => Wait,
             // The upload may have been completed on the leaving node.
             HandOver => Wait,
-            // A completion replaces the upload's own row, and that row is sound.
-            Damage => Proceed,
+            // An active upload looks idle if the key of its newest part is damaged.
+            Damage => Wait,
             // A salvage may have taken the table of uploads from the commit before the completion.
             Salvage => Wait,
             // The later database may have the completed object, which needs these parts.

@@ -203,6 +203,7 @@ test_waits! {
     interrupted_write_waits_for_an_unconfirmed_loss: assert_interrupted_write_waits(Loss),
     stale_upload_waits_for_held_rows: assert_stale_upload_waits(HeldRows),
     stale_upload_waits_for_a_hand_over: assert_stale_upload_waits(HandOver),
+    stale_upload_waits_for_damaged_rows: assert_stale_upload_waits(Damage),
     stale_upload_waits_for_a_salvage: assert_stale_upload_waits(Salvage),
     stale_upload_waits_for_an_unconfirmed_loss: assert_stale_upload_waits(Loss),
     orphaned_data_waits_for_held_rows: assert_orphaned_data_waits(HeldRows),
