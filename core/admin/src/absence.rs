@@ -65,7 +65,13 @@ pub(super) fn is_excused(problem: &Problem, away: &[NodeId]) -> bool {
         return false;
     }
     let is_lag = problem.kind().is_some_and(|code| code.alert_delay == AlertDelay::LargeLag);
-    let waiting = [code::JOB_STALLED, code::KEPT_DATA, code::BLOCKED_LAYOUT, code::NODE_DRAINING];
+    let waiting = [
+        code::JOB_STALLED,
+        code::KEPT_DATA,
+        code::BLOCKED_LAYOUT,
+        code::NODE_DRAINING,
+        code::PENDING_SEARCH,
+    ];
     // The last report of an absent node grows stale: its certificate, for example, seems to expire.
     let is_of_absent_node = problem.node.is_some_and(|node| away.contains(&node))
         && (problem.is(code::NODE_DOWN) || problem.severity == Severity::Warning);

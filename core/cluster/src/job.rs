@@ -133,7 +133,7 @@ impl JobOutcome {
     pub fn and(self, other: Self) -> Self {
         match self {
             Self::Done | Self::Synced { .. } => other,
-            Self::Waiting if other == Self::Failed => other,
+            Self::Waiting | Self::Stalled(_) if other == Self::Failed => other,
             Self::Failed
             | Self::Waiting
             | Self::Paused

@@ -2,6 +2,7 @@
 
 use mews_base::id::NodeId;
 use mews_cluster::{
+    job::Job,
     node::{layouts::growth, status::Status},
     problem::{Cause, Problem, Severity, Subject, code},
 };
@@ -38,9 +39,19 @@ pub(crate) fn follows_from(status: &Status, problem: &Problem, cause: &Problem) 
         Cause::Own | Cause::Separation | Cause::Absence => false,
     };
     follows_by_table
+        || is_cleanup_in_doubt(problem, cause)
         || is_behind_relay(status, problem, cause)
         || (problem.is(code::SLOW_REQUESTS) && cause.is_any(&[code::DISK_SLOW, code::LINE_SLOW]))
         || (problem.is(code::LINE_CUT) && cause.is(code::ONLY_RELAY))
+}
+
+/// Whether a job keeps unused data until the other problem has ended.
+fn is_cleanup_in_doubt(problem: &Problem, cause: &Problem) -> bool {
+    let Subject::Job(name) = &problem.subject else { return false };
+    let doubts = [code::HELD_ROWS, code::NODE_DRAINING, code::DAMAGED_ROWS, code::DATA_LOSS];
+    problem.is(code::JOB_STALLED)
+        && [Job::Intents, Job::Uploads, Job::Repair].iter().any(|job| job.name() == name)
+        && cause.is_any(&doubts)
 }
 
 /// Whether a node seems to be down only because its relay is.

@@ -301,3 +301,12 @@ fn the_loss_of_the_only_complete_node_is_not_called_harmless() {
     status.nodes[2].missing = lacking(1);
     assert_eq!(health::get_health(&status).partitions_lacking_blocks, 0);
 }
+
+#[test]
+fn cleanup_that_waits_for_a_loss_causes_no_alert_of_its_own() {
+    let loss = code::DATA_LOSS.report(Subject::Node, "Seen.");
+    for (job, is_symptom) in [("intents", true), ("scrub", false)] {
+        let stall = code::JOB_STALLED.report(Subject::Job(job.to_owned()), "Seen.");
+        assert_eq!(crate::remedy::follows_from(&three_nodes(), &stall, &loss), is_symptom, "{job}");
+    }
+}

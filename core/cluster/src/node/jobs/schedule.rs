@@ -170,7 +170,10 @@ impl Schedule {
         let JobState { timing, interval, rerun, retries, status } = self.state_mut(job);
         status.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
         let wait = match outcome {
-            JobOutcome::Stalled(_) => timing.retry.min(*interval),
+            JobOutcome::Stalled(_) => {
+                status.failures = 0;
+                timing.retry.min(*interval)
+            }
             JobOutcome::Done | JobOutcome::Synced { .. } => {
                 status.failures = 0;
                 *retries = 0;
