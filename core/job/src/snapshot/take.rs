@@ -21,6 +21,9 @@ use super::{
 };
 use crate::repair;
 
+/// Bounds the list of snapshots if a script moves each one out of a directory whose listing proves nothing.
+const MISSING_SNAPSHOTS_MAX: usize = 1000;
+
 /// Makes a snapshot, and removes the oldest snapshots of its kind beyond the limit. Fails with [`PeerError::Busy`] while
 /// another snapshot of its kind is being made.
 pub async fn take(cx: &Cx, is_daily: bool) -> Result<SnapshotId, PeerError> {
@@ -76,9 +79,10 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
         own.push(complete);
     })
     .await?;
-    for other in earlier {
+    let missing = earlier.into_iter().filter(|other| !listing.ids.contains(other));
+    for (newer, other) in missing.rev().enumerate() {
         // An operator has deleted the file, or a crash has interrupted the copy.
-        if listing.proves_absence(other) {
+        if listing.proves_absence(other) || newer >= MISSING_SNAPSHOTS_MAX {
             forget_snapshot(cx, other).await?;
         }
     }

@@ -133,7 +133,13 @@ impl Snapshots {
         }
         let Search { found, failure } = self.search_dirs(is_daily);
         let ids = found.into_iter().map(|(id, _)| id).collect();
-        Ok(SnapshotListing { ids, is_complete: failure.is_none() })
+        Ok(SnapshotListing { ids, is_complete: failure.is_none() && self.has_markers() })
+    }
+
+    /// Whether a missing disk would show. A directory outside those of the node looks empty while its disk is not mounted.
+    fn has_markers(&self) -> bool {
+        self.dir.starts_with(disk::parent_dir(&self.database))
+            || self.find_data_dir(&self.dir).is_some()
     }
 
     /// Performs a [`PeerEffect::ReadSnapshot`](mews_core::effect::PeerEffect::ReadSnapshot). Blocks.

@@ -132,6 +132,18 @@ fn listing_of_snapshots_is_incomplete_while_a_disk_is_unplugged_or_unreadable() 
 }
 
 #[test]
+fn listing_of_a_directory_without_a_marker_proves_no_absence() {
+    let home = TestHome::new("unmarked");
+    let mut setup = home.setup();
+    setup.snapshots_dir = Some(home.0.join("usb").display().to_string());
+    let (_, node) = open_node(&setup).unwrap();
+    let first = take_daily(&node, 1);
+    fs::rename(home.0.join("usb"), home.0.join("away")).unwrap();
+    take_daily(&node, 2);
+    assert!(!list_daily(&node).proves_absence(first));
+}
+
+#[test]
 fn snapshots_from_before_and_during_a_start_without_their_disk_stay_known() {
     let home = TestHome::new("unplugged-at-start");
     let first = take_daily(&home.open_ok(), 1);
