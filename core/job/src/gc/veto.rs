@@ -59,6 +59,8 @@ pub(crate) enum Deletion {
     StaleUpload,
     /// Drops data, parts or references that no row names.
     OrphanedData,
+    /// Lowers the count of a block to the references that a recount finds.
+    SurplusCount,
     /// Sets a block file aside that no row counts.
     Quarantine,
     /// Deletes such a file at the end of its quarantine.
@@ -126,6 +128,12 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Salvage => Wait,
             // The later database may have the row that names the data.
             Loss => Wait,
+        },
+        Deletion::SurplusCount => match doubt {
+            // A count covers only this database. A reference that arrives later raises the count itself.
+            HeldRows | HandOver | Salvage | Loss => Proceed,
+            // The recount misses a reference whose key is damaged.
+            Damage => Wait,
         },
         Deletion::Quarantine => match doubt {
             // A read brings the file back, so a row that appears later loses nothing.

@@ -11,7 +11,11 @@ use mews_store::{
 };
 
 use super::{Repair, RepairRow, RepairRun, is_running};
-use crate::{commit_local, malformed_key};
+use crate::{
+    commit_local,
+    gc::veto::{self, Deletion, Scope},
+    malformed_key,
+};
 
 const BLOCKS_PER_RECOUNT: usize = 64;
 
@@ -81,8 +85,9 @@ impl RepairRun<'_> {
         let answer = quorum::read_local(cx, Read::Recount(question)).await?;
         let mut recounted = answer.into_recounted();
         let frees_block = |it: &Correction| matches!(it, Correction::Block { refs: ..0, .. });
-        if recounted.corrections.iter().any(frees_block) && meta::DAMAGED_COUNT.exists(cx).await? {
-            // The recount misses a reference whose key is damaged, so its block would be deleted.
+        if recounted.corrections.iter().any(frees_block)
+            && veto::find_permit(cx, Deletion::SurplusCount, Scope::Node).await?.is_none()
+        {
             recounted.corrections.retain(|it| !frees_block(it));
         }
         self.row.checked += recounted.counts;
