@@ -48,6 +48,7 @@ fn key_may_use_bucket_whose_creation_arrives_during_request() {
     put_object(&mut cluster, 0, "k", "hello");
     let id = KEY_ID.as_bytes();
     let granted = cluster.hosts[0].store.get(Table::AccessKey, id).expect("a map").expect("a key");
+    let granted = granted.sound().expect("no damage");
     forget_full_copies(&mut cluster, 2);
     for host in &mut cluster.hosts {
         host.store.delete(Table::AccessKey, id).expect("a map");

@@ -395,13 +395,14 @@ fn invalid_batches_are_errors() {
 const UNKNOWN_ROW_VERSION: u8 = table::ROW_VERSION + 1;
 
 #[test]
-fn counter_underflow_is_an_error() {
+fn counter_stops_at_zero_and_requests_a_recount() {
     let mut store = MapStore::default();
     apply_ops(&mut store, vec![object_op(1, Content::Inline(sized_meta(1)))]);
     store.delete(Table::Counter, &BUCKET.0).expect("a map");
-    let batch = Batch::new(NOW, vec![object_op(2, Content::Deleted)]);
-    let error = apply_batch(&batch, &mut store, &DELAYS).expect_err("one object less than none");
-    assert!(error.to_string().contains("counter"), "{error}");
+    assert_eq!(recount::is_pending(&store), Ok(false));
+    apply_ops(&mut store, vec![object_op(2, Content::Deleted)]);
+    assert_eq!(read_counters(&store), CounterRow::default());
+    assert_eq!(recount::is_pending(&store), Ok(true));
 }
 
 fn open_upload_row() -> UploadRow {
