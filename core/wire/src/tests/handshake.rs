@@ -137,8 +137,8 @@ fn foreign_protocols_and_unsupported_versions_are_refused() {
     let mut request = BytesMut::from(&b"GET / HTTP/1.1\r\n\r\n"[..]);
     assert_eq!(pair.acceptor.handle_input(pair.now, &mut request), Err(WireError::NotMews));
     let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
-    let mut future = BytesMut::from(&b"MEWS\x07\x09\x03\x00"[..]);
-    let error = Err(WireError::Version { ours: PROTOCOL_VERSIONS.1, theirs: (7, 9) });
+    let mut future = BytesMut::from(&b"MEWS\x64\x66\x03\x00"[..]);
+    let error = Err(WireError::Version { ours: PROTOCOL_VERSIONS.1, theirs: (100, 102) });
     assert_eq!(pair.acceptor.handle_input(pair.now, &mut future), error);
 }
 
