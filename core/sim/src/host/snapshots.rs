@@ -6,7 +6,10 @@ use mews_core::{
     block::disk::Disk,
     effect::{PeerError, SnapshotCommand, SnapshotId, SnapshotListing},
     job::snapshot,
-    store::{Answer, Batch, DAMAGED_COUNT_KEY, Op, Read, Table, copy, read::answer_read},
+    store::{
+        Answer, Batch, COUNTER_REPAIR_KEY, DAMAGED_COUNT_KEY, Op, RECOUNT_DUE_KEY, Read, Snapshot,
+        StoreError, Table, copy, read::answer_read,
+    },
     task::Task,
     time::Timestamp,
 };
@@ -148,6 +151,7 @@ impl Host {
             if is_damaged(&self.database_disk)
                 && is_sound(removed)
                 && !self.snapshots.values().any(is_sound)
+                && !self.inspect(|rows| is_being_recounted(rows, *table))?
             {
                 return Err(format!(
                     "{KEEPS_READABLE}: host {} removes the last snapshot in which row {} of {} is \
@@ -159,5 +163,32 @@ impl Host {
             }
         }
         Ok(())
+    }
+}
+
+/// Whether the rows of a table follow from other rows, and the node is about to compute them anew. Their old values are of no use.
+fn is_being_recounted(rows: &dyn Snapshot, table: Table) -> Result<bool, StoreError> {
+    if ![Table::BlockCount, Table::Counter, Table::OpenUpload].contains(&table) {
+        return Ok(false);
+    }
+    Ok(rows.get(Table::Meta, RECOUNT_DUE_KEY)?.is_some()
+        || rows.get(Table::Meta, COUNTER_REPAIR_KEY)?.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_core::store::{Writer, map::MapStore};
+
+    use super::*;
+
+    #[test]
+    fn only_a_count_with_a_pending_recount_needs_no_snapshot() {
+        for record in [RECOUNT_DUE_KEY, COUNTER_REPAIR_KEY] {
+            let mut rows = MapStore::default();
+            assert_eq!(is_being_recounted(&rows, Table::OpenUpload), Ok(false));
+            rows.put(Table::Meta, record, b"due").unwrap();
+            assert_eq!(is_being_recounted(&rows, Table::OpenUpload), Ok(true));
+            assert_eq!(is_being_recounted(&rows, Table::Upload), Ok(false));
+        }
     }
 }
