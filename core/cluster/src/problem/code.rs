@@ -264,7 +264,7 @@ codes! {
         meaning: "A background job makes no progress.",
         summary: "The job {name} makes no progress on {node}.",
         way: Wait("It continues once all nodes run, and the other problems have ended. `mews \
-            worker list` on {node} shows the reason.");
+            status -v` on {node} shows the reason.");
 
     // Layouts and releases.
     STAGED_LAYOUT = "staged-layout": Warning, Hours, Absence, Sound,
