@@ -40,7 +40,7 @@ fn sorted_outcomes(a: &Session, b: &Session) -> Vec<String> {
 fn assert_one_bucket(cluster: &mut Cluster, nodes: &[usize]) {
     let alias = |cluster: &Cluster, at: usize| {
         let value = cluster.hosts[at].store.get(Table::Alias, b"wanted").expect("a map");
-        let row: AliasRow = table::decode(Table::Alias, &value.expect("an alias")).expect("a row");
+        let row: AliasRow = table::decode(Table::Alias, value.expect("an alias")).expect("a row");
         row.bucket.value.expect("a bucket")
     };
     let bucket = alias(cluster, nodes[0]);

@@ -355,7 +355,7 @@ mod tests {
         let later = NOW.after(WRITE_DURATION_MAX);
         let claim: ClaimRow = table::decode(
             Table::Claim,
-            &store.get(Table::Claim, KEY).expect("sound").expect("a promise"),
+            store.get(Table::Claim, KEY).expect("sound").expect("a promise"),
         )
         .expect("sound");
         assert_eq!(claim.state_at(later, None, DAY), Ok(ClaimState::Unfinished));

@@ -347,7 +347,7 @@ impl SyncRun<'_> {
             return Ok(differing);
         }
         // A damaged row reads as empty.
-        let empty = |key: RowKey| (key.clone(), RowHash::of(&key, &[]));
+        let empty = |key: RowKey| (key.clone(), RowHash::of(&key, []));
         self.find_mismatches(table, differing.into_iter().map(empty).collect()).await
     }
 

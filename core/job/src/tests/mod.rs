@@ -273,7 +273,7 @@ impl HostJobs for Host {
         }
         for (hash, refs) in refs {
             let value = self.store.get(Table::BlockCount, &key::block_count(hash)).unwrap();
-            let count: BlockCountRow = table::decode(Table::BlockCount, &value.unwrap()).unwrap();
+            let count: BlockCountRow = table::decode(Table::BlockCount, value.unwrap()).unwrap();
             assert_eq!(count.refs, refs, "{hash:?}");
             assert!(self.is_block_intact(hash), "{hash:?} is referred to");
         }

@@ -154,7 +154,7 @@ fn abandoned_intent_keeps_its_referrer() {
     assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Failed);
     let value =
         cluster.hosts[1].store.get(Table::Intent, &key::intent(shard_position(), test_id(5)));
-    let row: IntentRow = table::decode(Table::Intent, &value.unwrap().unwrap()).unwrap();
+    let row: IntentRow = table::decode(Table::Intent, value.unwrap().unwrap()).unwrap();
     assert!(row.is_abandoned_or_dropped());
     assert!(matches!(row, IntentRow::Writing { referrer, .. } if referrer == object_referrer()));
     cluster.set_down(&[]);

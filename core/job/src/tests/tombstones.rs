@@ -90,7 +90,7 @@ fn returning_replica_does_not_revive_deleted_object() {
     cluster.down.clear();
     cluster.sync_all();
     let value = cluster.hosts[2].store.get(Table::Object, &key::object(BUCKET, 0, b"key"));
-    let row: ObjectRow = table::decode(Table::Object, &value.unwrap().unwrap()).unwrap();
+    let row: ObjectRow = table::decode(Table::Object, value.unwrap().unwrap()).unwrap();
     assert_eq!(row.content, Content::Deleted);
     cluster.run_jobs_for_days();
     cluster.assert_empty();

@@ -98,7 +98,7 @@ fn build_call(host: &Host, req: Req) -> S3Call {
     let verified = claim.verify(&key.secret, &request).expect("a good signature");
     let name = request.bucket.clone().expect("a bucket");
     let alias: AliasRow =
-        table::decode(Table::Alias, &row(Table::Alias, name.as_bytes())).expect("an alias");
+        table::decode(Table::Alias, row(Table::Alias, name.as_bytes())).expect("an alias");
     let id = alias.bucket.value.expect("a bucket of that name");
     let bucket = row(Table::Bucket, &id.0);
     let permissions = key.buckets.get(&id).map(|each| each.value).unwrap_or_default();

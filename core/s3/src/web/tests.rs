@@ -45,10 +45,10 @@ fn set_website_access(host: &mut Host, website: &serde_json::Value) {
 fn store_website(host: &mut Host, website: Website) {
     let row = |table, key: &[u8]| host.store.get(table, key).expect("a map").expect("a row");
     let alias: AliasRow =
-        table::decode(Table::Alias, &row(Table::Alias, b"bucket")).expect("a name");
+        table::decode(Table::Alias, row(Table::Alias, b"bucket")).expect("a name");
     let id = alias.bucket.value.expect("a bucket");
     let mut bucket: BucketRow =
-        table::decode(Table::Bucket, &row(Table::Bucket, &id.0)).expect("a bucket");
+        table::decode(Table::Bucket, row(Table::Bucket, &id.0)).expect("a bucket");
     bucket.website =
         Lww { at: Stamp::later_than(host.now.wall, bucket.website.at), value: Some(website) };
     host.merge(Table::Bucket, &id.0, table::encode(&bucket));
