@@ -248,15 +248,21 @@ fn nodes_with_few_shards_send_their_share_of_a_page() {
 }
 
 /// The second replica has missed a write, and the row of that write is damaged on the first.
-fn list_beside_damaged_row(write: Req) -> Vec<String> {
+fn damage_latest_row(earlier: Req, write: Req) -> Cluster {
     let mut cluster = Cluster::replicated(3);
-    put_object(&mut cluster, 0, "key", "old");
+    put_object(&mut cluster, 0, "key", "first");
+    assert!(cluster.send(0, earlier).status < 300);
     cluster.set_down(&[1]);
     assert!(cluster.send(0, write).status < 300);
     cluster.set_down(&[]);
     let damaged = &mut cluster.hosts[0].store;
     let row_key = damaged.rows(Table::Object).next().expect("the row").0.to_vec();
     damaged.put(Table::Object, &row_key, b"").expect("in memory");
+    cluster
+}
+
+fn list_beside_damaged_row(write: Req) -> Vec<String> {
+    let mut cluster = damage_latest_row(Req::put("/bucket/key", "old"), write);
     cluster.set_network(|call| match call.to {
         2 => Delivery::Slow(Duration::from_secs(5)),
         _ => Delivery::Answered,
@@ -270,4 +276,16 @@ fn list_beside_damaged_row(write: Req) -> Vec<String> {
 fn listing_asks_a_further_replica_in_place_of_a_damaged_row() {
     assert_eq!(list_beside_damaged_row(Req::put("/bucket/key", "newer")), ["5"]);
     assert_eq!(list_beside_damaged_row(Req::new("DELETE", "/bucket/key")), Vec::<String>::new());
+}
+
+#[test]
+fn listing_fails_if_only_a_stale_copy_could_replace_a_damaged_row() {
+    for earlier in [Req::put("/bucket/key", "old"), Req::new("DELETE", "/bucket/key")] {
+        let mut cluster = damage_latest_row(earlier, Req::put("/bucket/key", "newer"));
+        cluster.set_down(&[2]);
+        assert_eq!(cluster.send(0, Req::get("/bucket")).status, 503);
+        assert_eq!(cluster.send(0, Req::get("/bucket?prefix=other")).status, 200);
+        cluster.set_down(&[]);
+        assert_eq!(cluster.send(0, Req::get("/bucket")).elements("Size"), ["5"]);
+    }
 }

@@ -4,7 +4,8 @@
 //! list is either new or deleted, and one more call decides on all such rows of a page.
 //!
 //! A damaged row may have been the only one in the read quorum that knew the latest write. So for each page with a
-//! placeholder, a further replica is asked, as long as there is one.
+//! placeholder, a further replica is asked, as long as there is one. If that replica fails, too few sound copies cannot
+//! replace the placeholder: the page fails, as a read of the row does.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +157,15 @@ async fn read_merged_page(
 ) -> Result<pages::MergedPage, PeerError> {
     let mut reader = ShardReader::new(cx, list, among, by_share)?;
     let answered = reader.read_pages().await?;
-    pages::merge_pages(list, answered, |shard| reader.quorum_of(shard)).map_err(PeerError::Store)
+    let page = pages::merge_pages(list, answered, |shard| reader.quorum_of(shard));
+    let page = page.map_err(PeerError::Store)?;
+    if page.has_unproven_stand_in
+        && reader.shards.iter().any(ShardProgress::lacks_sound_quorum)
+        && let Some(failure) = reader.failure
+    {
+        return Err(failure);
+    }
+    Ok(page)
 }
 
 /// Reads the uncertain rows of a page again, now with their tombstones, and keeps those that are live.
@@ -269,6 +278,11 @@ impl ShardProgress {
         counted >= self.needed
     }
 
+    /// Whether a replica has failed that should have answered in place of a damaged one.
+    fn lacks_sound_quorum(&self) -> bool {
+        self.answered < self.asked && self.answered - self.damaged < self.needed
+    }
+
     /// The number of further replicas to ask, after a failure or a damaged row.
     fn count_unasked(&self) -> usize {
         self.needed.saturating_sub(self.answered - self.damaged + self.pending)
@@ -324,6 +338,8 @@ struct ShardReader<'a> {
     by_share: bool,
     /// Calls in flight: the node, and the indices of the `shards`.
     pending: PendingCalls<(NodeId, Vec<usize>), PendingPage>,
+    /// The most telling error of the replicas that have failed.
+    failure: Option<PeerError>,
 }
 
 impl<'a> ShardReader<'a> {
@@ -337,7 +353,7 @@ impl<'a> ShardReader<'a> {
         let shards =
             numbers.map(|number| ShardProgress::new(cx.view(), *number, list.bucket, among));
         let shards = shards.collect::<Result<_, _>>()?;
-        Ok(Self { cx, list, shards, by_share, pending: PendingCalls::new() })
+        Ok(Self { cx, list, shards, by_share, pending: PendingCalls::new(), failure: None })
     }
 
     fn quorum_of(&self, number: u16) -> usize {
@@ -348,11 +364,10 @@ impl<'a> ShardReader<'a> {
 
     async fn read_pages(&mut self) -> Result<Vec<Listing>, PeerError> {
         let mut pages = Vec::new();
-        let mut failure = None;
         self.ask_replicas(|shard| shard.needed);
         while self.shards.iter().any(|shard| !shard.is_covered()) {
             if self.shards.iter().any(|shard| shard.answered + shard.pending < shard.needed) {
-                return Err(failure.unwrap_or(PeerError::Unreachable));
+                return Err(self.failure.take().unwrap_or(PeerError::Unreachable));
             }
             let Some(event) = self.next_response().await else {
                 // Slow answers: ask one more replica for each shard that is not covered.
@@ -373,7 +388,7 @@ impl<'a> ShardReader<'a> {
                     return Err(PeerError::Malformed);
                 }
                 Ok(page) => pages.push(page),
-                Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
+                Err(error) => self.failure = Some(prefer_temporary(self.failure.take(), error)),
             }
             self.ask_replicas(ShardProgress::count_unasked);
         }

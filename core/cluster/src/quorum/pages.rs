@@ -24,6 +24,8 @@ pub(super) struct MergedPage {
     pub entries: Vec<MergedEntry>,
     /// The start of the next page, if there may be more.
     pub next: Option<ListStart>,
+    /// Whether fewer sound copies than a read quorum stand in for a damaged row. These copies may all be stale.
+    pub has_unproven_stand_in: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -67,21 +69,26 @@ pub(super) fn merge_pages(
     }
     let mut entries = Vec::with_capacity(all.len());
     // An entry does not name its shard, so it needs the largest quorum.
+    let quorum = list.shards.iter().map(|shard| need(*shard)).max().unwrap_or(1);
     let copies_needed = match list.filter {
-        ListFilter::Live { .. } => list.shards.iter().map(|shard| need(*shard)).max().unwrap_or(1),
+        ListFilter::Live { .. } => quorum,
         // Pages with tombstones decide on every row, also on a placeholder that no replica has replaced.
         ListFilter::All | ListFilter::Only(_) => 0,
     };
     let placeholder = placeholder_row();
     let count_sound = |entry: &ListEntry| usize::from(!has_value(entry, &placeholder));
     let mut uncertain_rows = 0;
+    let mut has_unproven_stand_in = false;
     let mut all = all.into_iter().peekable();
     while let Some(mut entry) = all.next() {
+        let mut copies = 1;
         let mut sound_copies = count_sound(&entry);
         while let Some(other) = all.next_if(|other| sort_key(other) == sort_key(&entry)) {
+            copies += 1;
             sound_copies += count_sound(&other);
             entry = merge_entries(list.table, entry, other)?;
         }
+        has_unproven_stand_in |= sound_copies < copies && (1..quorum).contains(&sound_copies);
         let certain = match &mut entry {
             ListEntry::Row { value, .. } if is_listable(list.table, value)? => {
                 uncertain_rows += usize::from(sound_copies < copies_needed);
@@ -109,7 +116,7 @@ pub(super) fn merge_pages(
         Some(upload) => ListStart::AfterUpload(key, upload),
         None => ListStart::After(key),
     });
-    Ok(MergedPage { entries, next })
+    Ok(MergedPage { entries, next, has_unproven_stand_in })
 }
 
 /// Merges two entries with the same sort key. A prefix keeps the witnesses of both.
