@@ -17,7 +17,10 @@ use mews_domain::{
     },
 };
 use mews_s3::undo::{Restoration, RestoreOutcome, SeenRow, UndoWriter, convert_error};
-use mews_store::table::object::{Meta, ObjectRow, VersionSlot};
+use mews_store::table::{
+    access::BucketRow,
+    object::{MarkValues, Meta, ObjectRow, VersionSlot},
+};
 
 use super::{bucket::UndoTarget, cursor::Cursor, overwrite};
 
@@ -69,6 +72,19 @@ pub(super) enum Progress {
     Failed(Omission),
 }
 
+/// The rows that the target has of a key.
+#[derive(Default)]
+struct TargetState {
+    current: Option<ObjectRow>,
+    /// See [`Arrival::hidden_null`].
+    hidden_null: Option<Meta>,
+}
+
+enum Plan {
+    Write { marks: MarkValues, is_made_private: bool, seen: SeenRow },
+    Skip(ObjectOutcome),
+}
+
 impl ObjectUndo<'_> {
     pub(super) async fn undo_object(&self, wanted: &WantedObject<'_>) -> ObjectOutcome {
         let mut writer = self.writer.clone();
@@ -92,84 +108,119 @@ impl ObjectUndo<'_> {
         mut writer: Option<&mut UndoWriter>,
         wanted: &WantedObject<'_>,
     ) -> Result<Option<ObjectOutcome>, Omission> {
+        let state = self.read_target(writer.as_deref_mut(), wanted).await?;
+        let bucket = match &writer {
+            Some(writer) if !self.request.dry_run => &*writer.bucket().row,
+            // A dry run has the settings that a new bucket will get only in its own row.
+            Some(_) | None => &self.target.row,
+        };
+        let (marks, is_made_private, seen) = match self.plan_object(wanted, bucket, &state) {
+            Plan::Write { marks, is_made_private, seen } => (marks, is_made_private, seen),
+            Plan::Skip(outcome) => return Ok(Some(outcome)),
+        };
+        let writer = writer.expect("a change has created its target");
+        let progress = self.write_object(writer, wanted, marks, seen).await;
+        Ok(progress.map(|progress| ObjectOutcome::Accepted { is_made_private, progress }))
+    }
+
+    async fn read_target(
+        &self,
+        writer: Option<&mut UndoWriter>,
+        wanted: &WantedObject<'_>,
+    ) -> Result<TargetState, Omission> {
+        let Some(writer) = writer else { return Ok(TargetState::default()) };
         let cx = self.cx;
         let key = &wanted.record.key[..];
-        let mut current = wanted.present.as_deref().cloned();
-        if !self.target.is_source() {
-            current = None;
+        if !self.request.dry_run {
+            writer.wait_for_key(cx, key).await?;
         }
-        let mut hidden_null = None;
-        if let Some(writer) = &mut writer {
-            if !self.request.dry_run {
-                writer.wait_for_key(cx, key).await?;
-            }
-            let target = writer.bucket().target(key);
-            if self.first_target_key.as_deref().is_some_and(|first| first <= key) {
-                current = read_live_row(cx, &target).await?;
-            }
-            hidden_null = find_hidden_null(cx, &target, current.as_ref()).await?;
-        }
-        if let Some(current) = &current
+        let target = writer.bucket().target(key);
+        let current = if self.target.is_source() {
+            wanted.present.as_deref().cloned()
+        } else if self.first_target_key.as_deref().is_some_and(|first| first <= key) {
+            read_live_row(cx, &target).await?
+        } else {
+            None
+        };
+        let hidden_null = find_hidden_null(cx, &target, current.as_ref()).await?;
+        Ok(TargetState { current, hidden_null })
+    }
+
+    /// `bucket` is the newest row of the target.
+    fn plan_object(
+        &self,
+        wanted: &WantedObject<'_>,
+        bucket: &BucketRow,
+        state: &TargetState,
+    ) -> Plan {
+        if let Some(current) = &state.current
             && !self.target.is_source()
         {
             if current.content.meta() == Some(wanted.candidate.meta()) {
-                return Ok(Some(ObjectOutcome::AlreadyBack));
+                return Plan::Skip(ObjectOutcome::AlreadyBack);
             }
             let message = "the target has another object with this key";
-            return Err(Omission::new(OmissionKind::Occupied, message));
+            let omission = Omission::new(OmissionKind::Occupied, message);
+            return Plan::Skip(ObjectOutcome::Rejected(Judgement::Omitted(omission)));
         }
-
         let audience = wanted.candidate.audience.map(|index| &self.rule.snapshots[index]);
-        let bucket = writer.as_ref().map_or(&self.target.row, |writer| &writer.bucket().row);
         let arrival = Arrival {
-            key,
-            // A dry run has the settings that a new bucket will get only in its own row.
-            target: if self.request.dry_run { &self.target.row } else { bucket },
+            key: &wanted.record.key,
+            target: bucket,
             is_foreign: !self.target.is_source() && !self.target.is_new(),
             audience: audience.and_then(|snapshot| snapshot.bucket.as_ref()),
-            hidden_null: hidden_null.as_ref(),
+            hidden_null: state.hidden_null.as_ref(),
             allows_access: self.request.allow_access,
-            config: &cx.view().config,
+            config: &self.cx.view().config,
             now: self.rule.now,
         };
         let judgement = judge_candidate(&wanted.candidate, &arrival);
         let Judgement::Accepted { marks, is_made_private } = judgement else {
-            return Ok(Some(ObjectOutcome::Rejected(judgement)));
+            return Plan::Skip(ObjectOutcome::Rejected(judgement));
         };
-        let accept = |progress| Ok(Some(ObjectOutcome::Accepted { is_made_private, progress }));
+        let skip = |progress| Plan::Skip(ObjectOutcome::Accepted { is_made_private, progress });
         let is_reversible = |present: &ObjectRow| {
             let snapshots = self.rule.snapshots;
             overwrite::is_reversible(self.cursor, snapshots, bucket, wanted.record, present)
         };
-        let seen = match &current {
-            _ if self.request.dry_run => return accept(Progress::Planned),
+        let seen = match &state.current {
+            _ if self.request.dry_run => return skip(Progress::Planned),
             Some(present) if is_reversible(present) => SeenRow::Live(present.version),
-            Some(_) => return accept(Progress::Failed(Omission::changed())),
+            Some(_) => return skip(Progress::Failed(Omission::changed())),
             None => SeenRow::Missing,
         };
-        let writer = writer.expect("a change has created its target");
+        Plan::Write { marks, is_made_private, seen }
+    }
+
+    /// `None` if the bucket has changed.
+    async fn write_object(
+        &self,
+        writer: &mut UndoWriter,
+        wanted: &WantedObject<'_>,
+        marks: MarkValues,
+        seen: SeenRow,
+    ) -> Option<Progress> {
         let sighting = &wanted.candidate.sighting;
         let reader = SourceReader {
-            cx,
+            cx: self.cx,
             snapshots: self.rule.snapshots,
             origin: sighting.origin,
             position: Position::of_shard(self.source, sighting.shard),
         };
-        let WantedObject { candidate, upload, deadline, .. } = wanted;
         let restoration = Restoration {
-            key,
-            candidate,
+            key: &wanted.record.key,
+            candidate: &wanted.candidate,
             reader,
             marks,
             seen,
-            upload: *upload,
-            deadline: *deadline,
+            upload: wanted.upload,
+            deadline: wanted.deadline,
         };
-        match writer.restore_object(cx, restoration).await {
-            RestoreOutcome::Restored => accept(Progress::Restored),
-            RestoreOutcome::Unfinished(upload) => accept(Progress::Unfinished(upload)),
-            RestoreOutcome::Omitted(omission) => accept(Progress::Failed(omission)),
-            RestoreOutcome::BucketChanged => Ok(None),
+        match writer.restore_object(self.cx, restoration).await {
+            RestoreOutcome::Restored => Some(Progress::Restored),
+            RestoreOutcome::Unfinished(upload) => Some(Progress::Unfinished(upload)),
+            RestoreOutcome::Omitted(omission) => Some(Progress::Failed(omission)),
+            RestoreOutcome::BucketChanged => None,
         }
     }
 }
