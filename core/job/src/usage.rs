@@ -34,7 +34,7 @@ const VERSIONS_SAMPLED: u64 = 10_000;
 pub struct Usage {
     pub old_versions: u64,
     /// No row has the length of a block without references, so it counts with the full block size. Only daily
-    /// snapshots know the size of their files.
+    /// snapshots and the trash know the size of their files.
     pub held_by_snapshots: u64,
     pub free_soon: u64,
     /// Old versions are extrapolated.
@@ -115,7 +115,7 @@ impl Measurement<'_> {
     async fn add_deleted(&mut self) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
         let hold = SnapshotHold::load(cx).await?;
-        self.usage.held_by_snapshots = hold.count_daily_bytes();
+        self.usage.held_by_snapshots = hold.count_waiting_bytes(cx).await?;
         let through = |due: Timestamp| Some(key::queue_from(due.after(Duration::from_millis(1))));
         let held = hold.list_ends().into_iter().map(|end| (key::queue_from(end), through(end)));
         let soon = (Vec::new(), through(cx.now().wall.after(cx.view().config.block_delay)));

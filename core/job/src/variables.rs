@@ -147,7 +147,10 @@ impl Variable {
                 tuning.snapshots_kept =
                     kept.ok_or_else(|| format!("{name} must be a number from 0 to {most}"))?;
             }
-            Self::SnapshotHold => tuning.snapshot_hold = time(Duration::ZERO, 366 * DAY)?,
+            Self::SnapshotHold => {
+                tuning.snapshot_hold = time(Duration::ZERO, 366 * DAY)?;
+                tuning.is_hold_set = true;
+            }
             Self::OrphansMax => {
                 let percent = value.parse().ok().filter(|percent| *percent <= 100);
                 tuning.orphans_max =
@@ -216,6 +219,9 @@ async fn store_value(
     if matches!(variable, Variable::DailySnapshot | Variable::SnapshotsKept) {
         // The job ends its problem, or makes the first daily snapshot.
         cx.ask(control::StartJob(Job::Snapshot)).detach();
+    }
+    if tuning.trash_lifetime() != cx.view().config.tuning.trash_lifetime() {
+        cx.ask(control::StartJob(Job::Trash)).detach();
     }
     Ok(Some(removed))
 }

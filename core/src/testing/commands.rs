@@ -66,9 +66,13 @@ impl Host {
                 self.problems.extend(problems);
             },
             |MergeDiskErrors(stored)| stored,
+            |MeasureMetadataRoom| self.faults.metadata_room,
             |MeasureShortage| self.faults.shortage,
             |ReportFreed(bytes)| {
                 self.faults.shortage.bytes = self.faults.shortage.bytes.saturating_sub(bytes);
+                if let Some(available) = &mut self.faults.shortage.available {
+                    *available += bytes;
+                }
             },
             |ReportUndo| self.faults.shortage.is_undo_running = true,
             |ReportRefusedSnapshot| self.faults.shortage.bytes = self.faults.shortage.bytes.max(1),

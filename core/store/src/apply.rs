@@ -12,7 +12,7 @@ use super::{
     digest::{self, Fingerprint, RowHash},
     events, guard, hook, kept, key_use,
     read::{read_count, read_sound},
-    recount, reshard, versions,
+    recount, reshard, trash, versions,
 };
 use crate::table::{
     self,
@@ -182,6 +182,7 @@ impl<'a> BatchApplier<'a> {
             Table::Bucket => {
                 let merged = self.merge_row::<BucketRow>(key, value)?;
                 reshard::track_unfinished(self.writer, key, &merged.after)?;
+                trash::hook::keep_deleted_bucket(self, key, &merged)?;
                 if merged.after.deleted { self.delete_settings(key) } else { Ok(()) }
             }
             Table::AccessKey => self.merge_access_key(key, value),
@@ -319,7 +320,11 @@ impl<'a> BatchApplier<'a> {
             keys.push(cursor.key().to_vec());
         }
         drop(cursor);
-        keys.iter().try_for_each(|key| self.delete_row(Table::Setting, key))
+        for key in keys {
+            trash::hook::keep_row(self, Table::Setting, &key)?;
+            self.delete_row(Table::Setting, &key)?;
+        }
+        Ok(())
     }
 
     /// Removes entries of deleted buckets from the key's list of buckets, also when another node sends them again.
@@ -394,8 +399,14 @@ impl<'a> BatchApplier<'a> {
                 let reason = "the format marker and the boot counter stay";
                 return Err(invalid_row_error(table, reason));
             }
-            Table::BlockList => kept::keep_row(self.writer, (table, kept::LIST_PREFIX), key)?,
-            Table::Manifest => kept::keep_row(self.writer, (table, kept::MANIFEST_PREFIX), key)?,
+            Table::BlockList => {
+                kept::keep_row(self.writer, (table, kept::LIST_PREFIX), key)?;
+                trash::hook::keep_row(self, table, key)?;
+            }
+            Table::Manifest => {
+                kept::keep_row(self.writer, (table, kept::MANIFEST_PREFIX), key)?;
+                trash::hook::keep_row(self, table, key)?;
+            }
             Table::Event => events::on_event_removed(self, key)?,
             Table::Part => {
                 if let Some(value) = self.writer.get(table, key)? {
@@ -430,6 +441,9 @@ impl<'a> BatchApplier<'a> {
             && !digest::is_recent_tombstone(table, value, self.at, self.delays.tombstone)?
         {
             self.replace_row(table, key, Some(value), None)?;
+            if table == Table::Object {
+                trash::hook::keep_tombstone(self, key, value)?;
+            }
             let count = self.writer.get(Table::Meta, super::COLLECTED_COUNT_KEY)?;
             let count =
                 count.and_then(|count| Some(u64::from_be_bytes(count.sound()?.try_into().ok()?)));
@@ -453,16 +467,16 @@ impl<'a> BatchApplier<'a> {
             return self.writer.put(Table::Fetch, &key::block_count(*block), &table::encode(&row));
         }
         let value = table::encode(job);
-        let hash = blake3::hash(&value);
         if let QueueItem::Reap { block } = job
-            && due >= key::PARKED_FROM
+            && due >= key::TRASHED_FROM
         {
             let count_key = key::block_count(*block);
             let count = read_sound::<BlockCountRow>(self.writer, Table::BlockCount, &count_key)?;
-            if let Some(last_data) = count.and_then(|count| count.last_data) {
-                return self.writer.put(Table::Queue, &key::parked(due, last_data, &hash), &value);
-            }
+            let last_data = count.and_then(|count| count.last_data);
+            let key = table::queue::to_waiting_key(due, *block, last_data);
+            return self.writer.put(Table::Queue, &key, &value);
         }
+        let hash = blake3::hash(&value);
         // It is not running yet. And the end of a snapshot's hold finds its blocks by their exact due time.
         let is_waiting_reap = matches!(job, QueueItem::Reap { .. }) && due > self.at;
         loop {

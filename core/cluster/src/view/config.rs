@@ -19,9 +19,11 @@ pub struct Tuning {
     pub daily_snapshot: bool,
     /// The number of other snapshots to keep. With 0, there is no daily one either.
     pub snapshots_kept: u32,
-    /// How long after a snapshot the blocks of deleted data stay on disk. The newest daily snapshot holds them for as
+    /// How long after a daily snapshot the blocks of deleted data stay on disk. The newest one holds them for as
     /// long as it is the newest, unless this is zero.
     pub snapshot_hold: Duration,
+    /// The operator has chosen that duration, so it applies to the [other snapshots](Self::firm_hold) too.
+    pub is_hold_set: bool,
     /// The highest percentage of blocks that may be orphans for their deletion. Above it, the database is probably the
     /// wrong one.
     pub orphans_max: u8,
@@ -35,6 +37,23 @@ pub struct Tuning {
     pub traffic_hours: Option<DailyHours>,
 }
 
+impl Tuning {
+    /// The duration of the holds that never yield. Their default is shorter, because they can fill a disk.
+    pub fn firm_hold(self) -> Duration {
+        const DEFAULT: Duration = Duration::from_secs(3 * 24 * 3600);
+        if self.is_hold_set { self.snapshot_hold } else { self.snapshot_hold.min(DEFAULT) }
+    }
+
+    /// How long the trash keeps a deletion: as long as the daily holds do at least. `None` if the settings turn it off.
+    pub fn trash_lifetime(self) -> Option<Duration> {
+        const DAY: Duration = Duration::from_secs(24 * 3600);
+        if !self.daily_snapshot || self.snapshots_kept == 0 || self.snapshot_hold <= DAY {
+            return None;
+        }
+        Some(self.snapshot_hold.saturating_sub(DAY))
+    }
+}
+
 impl Default for Tuning {
     fn default() -> Self {
         const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -44,7 +63,8 @@ impl Default for Tuning {
             scrub_hours: None,
             daily_snapshot: true,
             snapshots_kept: 2,
-            snapshot_hold: 3 * DAY,
+            snapshot_hold: 5 * DAY,
+            is_hold_set: false,
             orphans_max: 50,
             background_rate: None,
             background_hours: None,
@@ -171,6 +191,8 @@ pub struct Config {
     pub block_delay: Duration,
     /// How long closed uploads and tombstones are kept.
     pub tombstone_delay: Duration,
+    /// The bytes of the database that the trash's rows may take.
+    pub trash_budget: u64,
     pub consistency: Consistency,
     pub tuning: Tuning,
     /// The interval between automatic snapshots that hold blocks; `None` disables them.
@@ -232,6 +254,7 @@ impl Default for Config {
             resharding: Some(Resharding::default()),
             block_delay: Duration::from_secs(600),
             tombstone_delay: Duration::from_secs(24 * 3600),
+            trash_budget: 64 << 20,
             consistency: Consistency::Consistent,
             tuning: Tuning::default(),
             snapshot_interval: None,

@@ -138,8 +138,8 @@ pub(super) const TOP_LEVEL: Section = Section {
             "\"6h\"",
             "Interval of automatic snapshots of the metadata database that keep their blocks for \
              three days, from 10s to 366d. Together with `metadata_snapshots_dir`, they replace \
-             the daily snapshot. The newest two are kept; to change that, use `mews worker set \
-             metadata-snapshots-kept N`.",
+             the daily snapshot, which turns the trash off. The newest two are kept; to change \
+             that, use `mews worker set metadata-snapshots-kept N`.",
         ),
         key(
             "metadata_snapshots_dir",

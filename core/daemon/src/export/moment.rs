@@ -1,7 +1,7 @@
 //! `mewsd export --at`: the choice of a snapshot, and of a target that leaves its blocks alone.
 
 use mews_base::{date, time::Timestamp};
-use mews_store::block::disk::is_nearly_full;
+use mews_store::block::disk::count_missing_bytes;
 
 use crate::moment::Moment;
 
@@ -42,7 +42,8 @@ pub const HOLD_ADVICE: &str = "If data is missing: a node deletes that of a snap
 /// Whether an export of this size would fill a data disk, or make it so full that the snapshot gives up blocks.
 pub fn would_fill_disk(used: u64, available: u64, bytes: u64) -> bool {
     available.checked_sub(bytes).is_none_or(|left| {
-        is_nearly_full(used.saturating_add(bytes), left) && !is_nearly_full(used, available)
+        count_missing_bytes(used.saturating_add(bytes), left) > 0
+            && count_missing_bytes(used, available) == 0
     })
 }
 

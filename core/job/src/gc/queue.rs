@@ -61,7 +61,7 @@ const CLOCK_SLACK: Duration = Duration::from_secs(24 * 3600);
 /// A queued job, with the key of its row.
 type QueueEntry = (Vec<u8>, QueueItem);
 
-/// Processes the jobs that are due, and then deletes the parked blocks that need not stay.
+/// Processes the jobs that are due, and then deletes the trashed and parked blocks that need not stay.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let processed = process_due_jobs(cx).await;
     // Also after an error, which a full disk may have caused.
@@ -85,10 +85,10 @@ async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // was off.
     let config = &cx.view().config;
     let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::BACKOFF.max);
-    let longest = longest.max(config.tuning.snapshot_hold);
+    let longest = longest.max(config.tuning.firm_hold());
     let beyond = now.after(longest).after(CLOCK_SLACK);
-    // The due times of parked blocks are no dates.
-    let misdated = (key::queue_from(beyond), Some(key::queue_from(key::PARKED_FROM)));
+    // The due times of trashed and parked blocks are no dates.
+    let misdated = (key::queue_from(beyond), Some(key::queue_from(key::TRASHED_FROM)));
     Ok(due.and(process_range(cx, misdated).await?))
 }
 
@@ -256,7 +256,7 @@ async fn remove_repeated_promotions(
     Ok(others)
 }
 
-/// Deletes the blocks that no snapshot holds, and postpones the others.
+/// Deletes the blocks that neither a snapshot nor the trash keeps, and postpones the others.
 async fn reap_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<(), PeerError> {
     let reaped = reap_unheld_blocks(cx, entries).await?;
     for ((row_key, block), error) in reaped.failed {

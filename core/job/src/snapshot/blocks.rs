@@ -1,4 +1,4 @@
-//! Decides whether a hold keeps a block whose deletion is due, and postpones the blocks that are held.
+//! Decides whether a hold or the trash keeps a block whose deletion is due, and postpones such blocks.
 //!
 //! Each deletion of a block passes this check, so no snapshot loses a block unnoticed.
 
@@ -14,8 +14,9 @@ use mews_store::{
 };
 
 use super::{
-    entries::{read_counts, reschedule_ops, to_parked_due},
+    entries::{WaitingRange, read_counts, reschedule_ops},
     hold::{StoredHold, list_holds, select_daily_holds},
+    trashed::{TrashLedger, TrashWindow, prepare_admission},
 };
 use crate::{
     commit_local,
@@ -38,6 +39,8 @@ pub(crate) struct SnapshotHold {
     firm_holds: Vec<HoldRow>,
     /// Oldest first. Each lasts until the job `watch` removes its row.
     pub(super) daily_holds: Vec<StoredHold>,
+    /// `None` if the settings turn the trash off.
+    trash: Option<TrashWindow>,
     /// `None` while a doubt keeps every block.
     permit: Option<Permit>,
     /// How long a firm hold lasts.
@@ -54,6 +57,8 @@ pub(super) struct Cover {
     pub(super) firm_until: Option<Timestamp>,
     /// The newest daily hold that keeps the block, as an index into [`SnapshotHold::daily_holds`].
     pub(super) newest_daily: Option<usize>,
+    /// The trash keeps the block if no hold does.
+    pub(super) is_in_window: bool,
 }
 
 impl SnapshotHold {
@@ -61,7 +66,7 @@ impl SnapshotHold {
     pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
         let view = cx.view();
         let now = cx.now();
-        let duration = view.config.tuning.snapshot_hold;
+        let duration = view.config.tuning.firm_hold();
         let corrected = view.corrected_time(now);
         let stored = list_holds(cx).await?;
         let mut firm_holds = Vec::new();
@@ -80,8 +85,9 @@ impl SnapshotHold {
             }
         }
         let daily_holds = select_daily_holds(stored);
+        let trash = TrashWindow::load(cx).await?;
         let permit = veto::find_permit(cx, Deletion::UnreferencedBlock, Scope::Node).await?;
-        Ok(Self { firm_holds, daily_holds, permit, duration, now: now.wall, corrections })
+        Ok(Self { firm_holds, daily_holds, trash, permit, duration, now: now.wall, corrections })
     }
 
     /// Deletes blocks that none of these holds keeps. During a doubt, their entries are postponed instead.
@@ -104,19 +110,42 @@ impl SnapshotHold {
         self.firm_holds.iter().map(|hold| hold.since.after(self.duration)).collect()
     }
 
-    /// An estimate of the bytes of the parked blocks.
-    pub(crate) fn count_daily_bytes(&self) -> u64 {
-        self.daily_holds.iter().map(|hold| hold.daily().bytes).fold(0, u64::saturating_add)
+    /// An estimate of the bytes of the trashed and the parked blocks.
+    pub(crate) async fn count_waiting_bytes(&self, cx: &Cx) -> Result<u64, PeerError> {
+        let trashed = TrashLedger::load(cx).await?.count_bytes();
+        let parked = self.daily_holds.iter().map(|hold| hold.daily().bytes);
+        Ok(parked.fold(trashed, u64::saturating_add))
     }
 
     pub(crate) fn is_holding(&self, count: &BlockCountRow) -> bool {
+        let cover = self.find_new_cover(count);
+        cover.firm_until.is_some() || cover.newest_daily.is_some() || cover.is_in_window
+    }
+
+    fn is_trash_open(&self) -> bool {
+        self.trash.is_some_and(|trash| trash.is_open)
+    }
+
+    /// The cover of a block that is not in the trash yet.
+    fn find_new_cover(&self, count: &BlockCountRow) -> Cover {
         let cover = self.find_cover(count);
-        cover.firm_until.is_some() || cover.newest_daily.is_some()
+        Cover { is_in_window: cover.is_in_window && self.is_trash_open(), ..cover }
     }
 
     pub(super) fn find_cover(&self, count: &BlockCountRow) -> Cover {
         let newest_daily = self.daily_holds.iter().rposition(|hold| hold.row.covers(count));
-        Cover { firm_until: self.find_firm_end(count), newest_daily }
+        Cover {
+            firm_until: self.find_firm_end(count),
+            newest_daily,
+            is_in_window: self.is_in_window(count),
+        }
+    }
+
+    fn is_in_window(&self, count: &BlockCountRow) -> bool {
+        let Some((trash, deleted_at)) = self.trash.zip(count.unreferenced_at) else { return false };
+        let epoch = count.last_epoch.unwrap_or(0);
+        let before = self.daily_holds.iter().rfind(|hold| hold.row.first_epoch <= epoch);
+        trash.keeps(deleted_at, before.map(|hold| hold.at))
     }
 
     fn find_firm_end(&self, count: &BlockCountRow) -> Option<Timestamp> {
@@ -137,8 +166,10 @@ impl SnapshotHold {
 enum BlockVerdict {
     /// The block has references again, so only its entry is removed. Its next deletion queues a new entry.
     InUse,
-    /// No hold keeps the block.
+    /// Nothing keeps the block.
     Free,
+    /// Only the trash keeps the block.
+    Trashed,
     /// A hold that never yields keeps the block until this time.
     WaitsUntil(Timestamp),
     /// Only daily holds keep the block. Its bytes count for the newest of them, which has this index.
@@ -152,11 +183,12 @@ fn judge_block(count: &BlockCountRow, cover: Cover) -> BlockVerdict {
     match (cover.firm_until, cover.newest_daily) {
         (Some(until), _) => BlockVerdict::WaitsUntil(until),
         (None, Some(hold)) => BlockVerdict::Parked { hold },
+        (None, None) if cover.is_in_window => BlockVerdict::Trashed,
         (None, None) => BlockVerdict::Free,
     }
 }
 
-/// Postpones the entries of held blocks, and deletes the other blocks.
+/// Postpones the entries of the blocks that a hold or the trash keeps, and deletes the other blocks.
 pub(crate) async fn reap_unheld_blocks(
     cx: &Cx,
     entries: Vec<ReapEntry>,
@@ -168,11 +200,13 @@ pub(crate) async fn reap_unheld_blocks(
     // Dates are corrected only when a deletion is due. Under a clock that is behind, every hold seems to be from the future,
     // and its new date would end it as soon as the clock is right. But no earlier deletion is due under such a clock.
     commit_local(cx, std::mem::take(&mut held.corrections)).await?;
-    if held.firm_holds.is_empty() && held.daily_holds.is_empty() && held.permit.is_some() {
+    let has_holds = !held.firm_holds.is_empty() || !held.daily_holds.is_empty();
+    if !has_holds && !held.is_trash_open() && held.permit.is_some() {
         return held.reap_free_blocks(cx, entries).await;
     }
     let counts = read_counts(cx, &entries).await?;
     let mut free = Vec::new();
+    let mut trashed = Vec::new();
     let mut batch = Batch::new(held.now, Vec::new());
     let mut parked_by_hold: Vec<Vec<Hash>> = vec![Vec::new(); held.daily_holds.len()];
     for ((row_key, block), count) in entries.into_iter().zip(counts) {
@@ -180,19 +214,22 @@ pub(crate) async fn reap_unheld_blocks(
             free.push((row_key, block));
             continue;
         };
-        match judge_block(&count, held.find_cover(&count)) {
+        match judge_block(&count, held.find_new_cover(&count)) {
             // A reap would delete this block without a look at the holds, if the block lost its references meanwhile.
             BlockVerdict::InUse => batch.ops.push(remove_op(Table::Queue, row_key)),
             BlockVerdict::Free => free.push((row_key, block)),
+            BlockVerdict::Trashed => trashed.push(((row_key, block), count)),
             BlockVerdict::WaitsUntil(due) => {
                 batch.ops.extend(reschedule_ops((row_key, block), due));
             }
             BlockVerdict::Parked { hold } => {
                 parked_by_hold[hold].push(block);
-                batch.ops.extend(reschedule_ops((row_key, block), to_parked_due(&count)));
+                let due = WaitingRange::Parked.to_due(&count);
+                batch.ops.extend(reschedule_ops((row_key, block), due));
             }
         }
     }
+    batch.ops.extend(prepare_admission(cx, trashed).await?);
     for (hold, parked) in held.daily_holds.iter().zip(parked_by_hold) {
         if parked.is_empty() {
             continue;
@@ -219,12 +256,19 @@ async fn estimate_bytes(cx: &Cx, mut blocks: Vec<Hash>) -> u64 {
     measure_files(cx, blocks).await.unwrap_or(0).saturating_mul(count) / sampled.max(1)
 }
 
+/// The size of the files of these blocks, or their greatest size if their disk fails. With a size of 0, a failing disk
+/// would let all blocks yield.
+pub(super) async fn measure_or_assume(cx: &Cx, blocks: Vec<Hash>) -> u64 {
+    let greatest = blocks.len() as u64 * u64::from(cx.view().config.block_size);
+    measure_files(cx, blocks).await.unwrap_or(greatest)
+}
+
 /// The size of the files of these blocks. `None` if their disk fails.
-pub(super) async fn measure_files(cx: &Cx, blocks: Vec<Hash>) -> Option<u64> {
+async fn measure_files(cx: &Cx, blocks: Vec<Hash>) -> Option<u64> {
     match cx.run_chore(BlockChore::Measure(blocks)).await {
         Ok(ChoreReport::Bytes(bytes)) => Some(bytes),
         other => {
-            log::debug!("cannot measure the blocks that a snapshot holds: {other:?}");
+            log::debug!("cannot measure the blocks of deleted data: {other:?}");
             None
         }
     }
@@ -245,7 +289,10 @@ mod tests {
             (0, None, Some(2), BlockVerdict::Parked { hold: 2 }),
         ] {
             let count = BlockCountRow { refs, ..BlockCountRow::default() };
-            assert_eq!(judge_block(&count, Cover { firm_until, newest_daily }), verdict);
+            let cover = Cover { firm_until, newest_daily, is_in_window: false };
+            assert_eq!(judge_block(&count, cover), verdict);
+            let young = if verdict == BlockVerdict::Free { BlockVerdict::Trashed } else { verdict };
+            assert_eq!(judge_block(&count, Cover { is_in_window: true, ..cover }), young);
         }
     }
 }

@@ -3,6 +3,7 @@
 //! The hold of an explicit snapshot has a known end, which is the due time of its blocks. The end of a daily hold is not
 //! known in advance. So its blocks are *parked*: their due times are beyond any real date, in the order of the deletions.
 //! Both the end of a hold and a tight disk then delete blocks from the front of the parked range.
+//! The blocks of the trash wait in the same way, in a range of their own.
 
 use std::time::Duration;
 
@@ -25,16 +26,44 @@ use crate::{commit_local, gc::unlink::ReapEntry, remove_op};
 /// that one day are then out of order.
 const TIME_BITS: u32 = 39;
 
-/// The greatest epoch that fits between the top bit and the time of the deletion.
-const EPOCH_MAX: u64 = (1 << (63 - TIME_BITS)) - 1;
+/// The greatest epoch that fits between the two bits of the ranges and the time of the deletion.
+const EPOCH_MAX: u64 = (1 << (62 - TIME_BITS)) - 1;
 
-/// The due time of a parked block: the top bit, then the epoch of the deletion, then the time of the deletion.
-///
-/// The epoch comes first, so no wrong clock moves a block past a snapshot.
-pub(super) fn to_parked_due(count: &BlockCountRow) -> Timestamp {
-    let epoch = count.last_epoch.unwrap_or(0).min(EPOCH_MAX);
-    let time = count.unreferenced_at.unwrap_or_default().0 % (1 << TIME_BITS);
-    Timestamp(key::PARKED_FROM.0 | (epoch << TIME_BITS) | time)
+/// A range of the queue whose entries are never due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WaitingRange {
+    /// The blocks that only the trash keeps.
+    Trashed,
+    /// The blocks that daily snapshots hold.
+    Parked,
+}
+
+impl WaitingRange {
+    /// The due time of a block: the bit of the range, then the epoch of the deletion, then the time of the deletion.
+    ///
+    /// The epoch comes first, so no wrong clock moves a block past a snapshot.
+    pub(super) fn to_due(self, count: &BlockCountRow) -> Timestamp {
+        let from = match self {
+            Self::Trashed => key::TRASHED_FROM,
+            Self::Parked => key::PARKED_FROM,
+        };
+        let epoch = count.last_epoch.unwrap_or(0).min(EPOCH_MAX);
+        let time = count.unreferenced_at.unwrap_or_default().0 % (1 << TIME_BITS);
+        Timestamp(from.0 | (epoch << TIME_BITS) | time)
+    }
+
+    pub(super) fn to_rows(self) -> RowRange {
+        let parked_from = key::queue_from(key::PARKED_FROM);
+        match self {
+            Self::Trashed => (key::queue_from(key::TRASHED_FROM), Some(parked_from)),
+            Self::Parked => (parked_from, None),
+        }
+    }
+}
+
+/// The epoch in the key of a trashed block.
+pub(super) fn parse_trashed_epoch(row_key: &[u8]) -> u64 {
+    key::parse_queue_due(row_key).map_or(0, |due| (due.0 >> TIME_BITS) & EPOCH_MAX)
 }
 
 /// Whether the entry with this key is due at exactly this time.
@@ -42,13 +71,9 @@ pub(super) fn is_due_at(row_key: &[u8], due: Timestamp) -> bool {
     row_key.starts_with(&key::queue_from(due))
 }
 
-/// The entries of all parked blocks.
-pub(super) fn to_parked_range() -> RowRange {
-    (key::queue_from(key::PARKED_FROM), None)
-}
-
-pub(super) async fn has_parked_blocks(cx: &Cx) -> Result<bool, PeerError> {
-    Pager::local(cx, Table::Queue, to_parked_range()).has_rows().await
+/// Whether any block is trashed or parked.
+pub(super) async fn has_waiting_blocks(cx: &Cx) -> Result<bool, PeerError> {
+    Pager::local(cx, Table::Queue, (key::queue_from(key::TRASHED_FROM), None)).has_rows().await
 }
 
 /// The changes that give the entry of a block another due time.
@@ -117,7 +142,11 @@ mod tests {
             [(None, present), (Some(2), 0), (Some(2), present), (Some(3), 0), (Some(u64::MAX), 0)];
         let dues = oldest_first.map(|(last_epoch, time)| {
             let unreferenced_at = Some(Timestamp(time));
-            to_parked_due(&BlockCountRow { last_epoch, unreferenced_at, ..Default::default() })
+            WaitingRange::Parked.to_due(&BlockCountRow {
+                last_epoch,
+                unreferenced_at,
+                ..Default::default()
+            })
         });
         assert!(dues[0] >= key::PARKED_FROM);
         assert!(dues.windows(2).all(|pair| pair[0] < pair[1]), "{dues:?}");

@@ -1,14 +1,16 @@
 //! Decides when the hold of a daily snapshot ends, and how far back the status promises an undo.
 //!
-//! A hold lasts until two days (the setting, less a day) after the next snapshot. So the newest snapshot always holds its
-//! blocks, however late the next one is. A tight disk ends no hold: it deletes single blocks, in the module `parked`.
+//! A hold lasts until four days (the setting, less a day) after the next snapshot. So the newest snapshot always holds its
+//! blocks, however late the next one is. A tight disk deletes single blocks, in the module `parked`.
 //!
-//! **Invariant:** the status stops offering a snapshot before its hold ends. So the job `watch` first reports the summary
+//! A hold is *extended* once it has outlasted the duration of the holds that never yield. Only such a hold ends for room.
+//!
+//! **Invariant:** the status stops offering a snapshot before its hold expires. So the job `watch` first reports the summary
 //! of a [`HoldReview`], and then removes the rows of the ended holds. After a crash in between, the review is repeated.
 
 use std::time::Duration;
 
-use mews_base::time::Timestamp;
+use mews_base::{date::to_iso8601, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     node::{control, gossip::HoldSummary},
@@ -18,15 +20,19 @@ use mews_store::snapshots::{DailyHold, OwnSnapshot};
 
 use super::{
     DAY, SnapshotKind,
-    entries::has_parked_blocks,
+    entries::has_waiting_blocks,
     hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
     own::list_own,
+    trashed::{TrashLedger, read_evicted_until},
     wants_daily_holds,
 };
 use crate::{
-    Job,
+    Job, trash,
     watch::{ClockState, assess_clock},
 };
+
+/// The status rounds the moving start of the trash's window to this, because each change causes gossip.
+const WINDOW_STEP_MILLIS: u64 = 3_600_000;
 
 /// The facts that decide whether the hold of a daily snapshot has ended.
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +80,44 @@ fn judge_hold(facts: HoldFacts) -> HoldVerdict {
     } else {
         HoldVerdict::Lasts
     }
+}
+
+/// The number of extended holds at the front of these daily holds.
+pub(super) async fn count_extended(cx: &Cx, holds: &[StoredHold]) -> Result<usize, PeerError> {
+    let view = cx.view();
+    let clock = assess_clock(cx).await?;
+    let is_extended = |hold: &&StoredHold| {
+        let facts = HoldFacts {
+            is_replaced: hold.daily().replaced_at.is_some(),
+            replaced_at: hold.daily().replaced_at,
+            since: hold.row.since,
+            duration: view.config.tuning.firm_hold(),
+            clock,
+            corrected_time: view.corrected_time(cx.now()),
+            agreed_time: view.agreed_time(cx.now()),
+        };
+        judge_hold(facts) == HoldVerdict::Ended && !hold.needs_adoption()
+    };
+    Ok(holds.iter().take_while(is_extended).count())
+}
+
+/// Ends the oldest hold if it is extended, so that the job `snapshot` removes its file. Returns whether a hold has ended.
+pub(super) async fn end_extended_hold(cx: &Cx) -> Result<bool, PeerError> {
+    let holds = list_daily_holds(cx).await?;
+    let [oldest, next, ..] = &holds[..] else { return Ok(false) };
+    if count_extended(cx, &holds).await? == 0 {
+        return Ok(false);
+    }
+    log::warn!("giving up the daily snapshot of {}: a disk is nearly full", to_iso8601(oldest.at));
+    let until = oldest.daily().shortened_until.max(Some(next.at));
+    edit_daily(cx, next.at, |daily| {
+        daily.shortened_until = daily.shortened_until.max(until);
+        daily.removed_until = daily.removed_until.max(oldest.daily().replaced_at);
+    })
+    .await?;
+    remove_daily(cx, oldest.at).await?;
+    cx.ask(control::StartJob(Job::Snapshot)).detach();
+    Ok(true)
 }
 
 /// A hold that lasts, as the status sees it.
@@ -172,14 +216,30 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
         lasting.push(LastingHold { at: hold.at, daily: hold.daily(), has_file });
     }
     let mut summary = summarize_holds(&lasting, view.ring.version(), corrected_time);
+    add_trash(cx, &mut summary, corrected_time).await?;
     if cx.ask(control::MeasureShortage).await.bytes > 0 {
         summary.is_yielding = true;
-        if !has_parked_blocks(cx).await? {
+        if !has_waiting_blocks(cx).await? {
             // The disk is tight without any held block, so the blocks of the next deletion would yield at once.
             summary.since = None;
+            summary.trash_since = None;
         }
     }
     Ok(HoldReview { summary, withdrawn })
+}
+
+/// Adds the size and the reach of the trash.
+async fn add_trash(cx: &Cx, summary: &mut HoldSummary, now: Timestamp) -> Result<(), PeerError> {
+    let Some(window) = cx.view().config.tuning.trash_lifetime() else { return Ok(()) };
+    let rows = trash::read_summary(cx).await?;
+    let block_bytes = TrashLedger::load(cx).await?.count_bytes();
+    summary.bytes = summary.bytes.saturating_add(block_bytes);
+    summary.trash_bytes = rows.bytes.saturating_add(block_bytes);
+    let Some(complete_since) = rows.complete_since else { return Ok(()) };
+    let expired_until = Timestamp(now.before(window).0.next_multiple_of(WINDOW_STEP_MILLIS));
+    let evicted_until = read_evicted_until(cx).await?.max(rows.evicted_until).unwrap_or_default();
+    summary.trash_since = Some(complete_since.max(expired_until).max(evicted_until).min(now));
+    Ok(())
 }
 
 fn is_complete(own: &[OwnSnapshot], at: Timestamp) -> bool {
@@ -195,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn hold_ends_two_days_after_its_replacement_by_a_trusted_clock() {
+    fn hold_of_three_days_ends_two_days_after_its_replacement_by_a_trusted_clock() {
         let on_day = |number| HoldFacts {
             is_replaced: true,
             replaced_at: Some(day(5)),

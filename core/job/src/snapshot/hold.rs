@@ -213,5 +213,5 @@ pub(super) async fn recheck_explicit_holds(cx: &Cx) -> Result<(), PeerError> {
 
 /// Makes the blocks due that wait for the end of the hold that began at `since`. That end is the due time of all of them.
 async fn recheck_blocks(cx: &Cx, since: Timestamp) -> Result<(), PeerError> {
-    advance_blocks(cx, since.after(cx.view().config.tuning.snapshot_hold)).await
+    advance_blocks(cx, since.after(cx.view().config.tuning.firm_hold())).await
 }

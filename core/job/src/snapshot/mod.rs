@@ -11,6 +11,7 @@
 //! | `hold`, `expiry` | when a hold begins, and when it ends |
 //! | `blocks` | whether a hold keeps an unreferenced block |
 //! | `entries`, `parked` | where held blocks wait in the queue, and which of them a tight disk deletes |
+//! | [`trashed`] | how long the trash keeps the blocks that no hold covers, and how many |
 //! | `earlier` | how the holds of release 0.5.0 continue |
 //! | [`offer`] | which snapshots an undo may read |
 
@@ -25,6 +26,7 @@ pub(crate) mod parked;
 mod renewal;
 mod rotation;
 mod take;
+pub mod trashed;
 
 use std::time::Duration;
 
@@ -241,8 +243,25 @@ async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
         // A disk that refuses writes first loses held blocks, and an undo may be reading the file. A later run tries again.
         return Ok(JobOutcome::Done);
     }
+    if has_cheaper_room(cx, oldest.at, shortage.step).await? {
+        cx.ask(control::ReportRefusedSnapshot).await;
+        return Ok(JobOutcome::Done);
+    }
     rotation::remove_for_room(cx, oldest).await?;
     Ok(JobOutcome::Paused)
+}
+
+/// Whether extended holds or the trash should yield `step` bytes before the daily snapshot named `at` gives up its file.
+async fn has_cheaper_room(cx: &Cx, at: Timestamp, step: u64) -> Result<bool, PeerError> {
+    let holds = hold::list_daily_holds(cx).await?;
+    let extended = &holds[..expiry::count_extended(cx, &holds).await?];
+    if cx.view().config.has_snapshots_dir || extended.iter().any(|hold| hold.at == at) {
+        return Ok(false);
+    }
+    let trashed = trashed::TrashLedger::load(cx).await?.count_bytes();
+    let bytes = extended.iter().map(|hold| hold.daily().bytes).fold(trashed, u64::saturating_add);
+    // With fewer bytes, other held blocks would yield too, and steady deletions could delay the snapshot for ever.
+    Ok(bytes > step)
 }
 
 fn describe_failure(kind: SnapshotKind, error: &PeerError) -> Problem {

@@ -10,6 +10,7 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_domain::meta;
+use mews_store::table::key;
 
 use super::{
     can_serve_request,
@@ -55,10 +56,36 @@ pub async fn list_held(cx: &Cx) -> Result<(Vec<HeldSnapshot>, bool), PeerError> 
     Ok((held, is_requested))
 }
 
+/// The time up to which an undo may miss deletions, because a daily snapshot was removed for room. The trash has skipped
+/// the rows of that snapshot.
+pub async fn read_removed_until(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
+    let holds = hold::list_daily_holds(cx).await?;
+    let until = holds.iter().filter_map(|hold| hold.daily().removed_until).max();
+    Ok(until.min(Some(cx.view().corrected_time(cx.now()))))
+}
+
+/// The beginning of the newest complete daily snapshot with a hold. `None` if that snapshot may lack a present partition.
+pub(crate) async fn find_newest_daily(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
+    let (own, _) = own::load_own(cx).await?;
+    let Some(newest) = own.iter().rfind(|own| own.is_daily && own.is_complete) else {
+        return Ok(None);
+    };
+    let row = meta::SNAPSHOT_HOLDS.at(key::daily_snapshot(newest.at));
+    let Some(hold) = row.read_sound(cx).await? else { return Ok(None) };
+    let daily = hold.daily.unwrap_or_default();
+    let has_partitions =
+        daily.has_all_partitions || daily.layout_version == cx.view().ring.version();
+    if !has_partitions || daily.ended_at.is_some() {
+        return Ok(None);
+    }
+    // Only the date of the hold is corrected after a clock was ahead.
+    Ok(Some(newest.at.min(hold.since)))
+}
+
 /// The row of a daily hold is removed at its end. That of an explicit one stays as long as its snapshot.
 fn is_lasting(cx: &Cx, hold: &StoredHold) -> bool {
     let view = cx.view();
-    let duration = view.config.tuning.snapshot_hold;
+    let duration = view.config.tuning.firm_hold();
     if duration.is_zero() || hold.has_ended() {
         return false;
     }

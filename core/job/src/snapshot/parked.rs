@@ -1,10 +1,11 @@
-//! Decides which parked blocks are deleted: those whose holds have ended, and as many others as a tight disk needs.
+//! Decides which parked and trashed blocks are deleted: those whose time is over, and as many others as a tight disk needs.
 //!
 //! A block that only daily snapshots hold is *parked* at the far end of the queue, in the order of the deletions. The blocks of
 //! an ended hold are the oldest, so they are in front. A tight disk takes further blocks from the front, which is called a
-//! *yield*. So a yield costs a few old objects as a whole, and not a few blocks of every object.
+//! *yield*. So a yield costs a few old objects as a whole, and not a few blocks of every object. The range of the trash
+//! works in the same way.
 //!
-//! **Invariant:** a yield ends no hold. Before a block yields, each hold on the block records the time of the block's
+//! **Invariant:** a yield ends only extended holds, after their last block. Before a block yields, each hold on the block records the time of the block's
 //! deletion in `shortened_until`, and the status then promises only later deletions.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -22,9 +23,11 @@ use mews_store::{
 };
 
 use super::{
-    blocks::{Cover, SnapshotHold, measure_files},
-    entries::{is_due_at, read_counts, reschedule_ops, to_parked_due, to_parked_range},
+    blocks::{Cover, SnapshotHold, measure_or_assume},
+    entries::{WaitingRange, is_due_at, read_counts, reschedule_ops},
+    expiry::{count_extended, end_extended_hold},
     hold::{edit_daily, list_daily_holds},
+    trashed::{self, TrashLedger},
 };
 use crate::{
     JobOutcome, TimeSlice, commit_local, gc::unlink::ReapEntry, remove_op, rest_after_page,
@@ -36,7 +39,25 @@ const GROUP_LEN: usize = 16;
 /// The wait of a block whose deletion has met a damaged row. A repair may replace the row meanwhile.
 const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
-/// What happens to the entry at the front of the parked range.
+/// The blocks that may yield, in the order in which a tight disk takes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tier {
+    /// The blocks that only [extended](super::expiry) holds keep.
+    Extended,
+    Trashed,
+    Held,
+}
+
+impl Tier {
+    fn range(self) -> WaitingRange {
+        match self {
+            Self::Extended | Self::Held => WaitingRange::Parked,
+            Self::Trashed => WaitingRange::Trashed,
+        }
+    }
+}
+
+/// What happens to the entry at the front of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     /// The block is gone, or has references again, so only its entry is removed. Its next deletion queues a new entry.
@@ -46,49 +67,79 @@ enum Verdict {
     Delay,
     /// A hold that never yields keeps the block until this time.
     WaitUntil(Timestamp),
-    /// The holds on the block have ended, so the block is deleted.
+    /// The block belongs in the other range, so it is judged again at once. For example, its snapshot has failed.
+    Move,
+    /// Nothing keeps the block any more, so the block is deleted.
     Release,
-    /// A daily hold keeps the block, but a disk needs the room, so the block is deleted.
+    /// A daily hold or the trash keeps the block, but its room is needed, so the block is deleted.
     Yield,
-    /// A daily hold keeps the block. The blocks behind it were deleted later, so they stay too.
+    /// A daily hold or the trash keeps the block. The blocks behind it were deleted later, so they stay too.
     Stop,
 }
 
-/// `is_short` says that the disks need more room than the blocks in front of this one free.
-fn judge_parked(
+/// `may_yield` says that the block's tier must free more room than the blocks in front of this one do.
+fn judge_entry(
+    range: WaitingRange,
     row_key: &[u8],
     count: Option<BlockCountRow>,
     cover: Cover,
-    is_short: bool,
+    may_yield: bool,
 ) -> Verdict {
     let Some(count) = count else { return Verdict::Forget };
     if count.refs > 0 {
         return Verdict::Forget;
     }
-    if !is_due_at(row_key, to_parked_due(&count)) {
+    if !is_due_at(row_key, range.to_due(&count)) {
         return Verdict::Delay;
     }
     let has_daily_hold = cover.newest_daily.is_some();
-    if has_daily_hold && !is_short {
+    let is_kept = has_daily_hold || cover.is_in_window;
+    let home = if has_daily_hold { WaitingRange::Parked } else { WaitingRange::Trashed };
+    if is_kept && home != range {
+        return Verdict::Move;
+    }
+    if is_kept && !may_yield {
         return Verdict::Stop;
     }
     match cover.firm_until {
         Some(until) => Verdict::WaitUntil(until),
-        None if has_daily_hold => Verdict::Yield,
+        None if is_kept => Verdict::Yield,
         None => Verdict::Release,
     }
 }
 
-/// Deletes blocks from the front of the parked range, until the first block that may stay.
+/// Deletes the parked and trashed blocks that need not stay.
 ///
 /// Call only after the queue has parked all blocks that are due. Blocks that become due together are parked in the order of
 /// their hashes, so a yield in between would take blocks of many objects.
 pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    // The shortage never rises during a run. Otherwise a later tier could yield before an earlier one.
+    let mut shortage = read_shortage(cx).await;
+    let mut outcome = free_tier(cx, Tier::Extended, &mut shortage).await?;
+    if shortage > 0 && end_extended_hold(cx).await? {
+        let is_refusing = cx.ask(control::MeasureShortage).await.refusing_for.is_some();
+        if !is_refusing {
+            // The size of the snapshot's file is unknown. It counts as enough until the disks were measured again.
+            cx.ask(control::ReportFreed(shortage)).await;
+            shortage = 0;
+        }
+    }
+    outcome = outcome.and(free_tier(cx, Tier::Trashed, &mut shortage).await?);
+    if shortage > 0 {
+        outcome = outcome.and(free_tier(cx, Tier::Held, &mut shortage).await?);
+    }
+    trashed::correct_gap(cx).await?;
+    Ok(outcome)
+}
+
+/// Deletes blocks from the front of the tier's range, until the first block that may stay. Lowers `shortage` to the bytes
+/// that the next tier must free.
+async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx);
     let mut outcome = JobOutcome::Done;
     let mut has_found_entries = false;
     // The queue runs each second, and usually the first block stays. So the first page has only one row.
-    let mut pager = Pager::local(cx, Table::Queue, to_parked_range()).limit(1);
+    let mut pager = Pager::local(cx, Table::Queue, tier.range().to_rows()).limit(1);
     while let Some(rows) = pager.next_page().await? {
         if rows.is_empty() {
             break;
@@ -99,15 +150,24 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
             outcome = JobOutcome::Failed;
         }
         commit_local(cx, page.repairs).await?;
-        let bytes_needed = read_bytes_needed(cx).await;
+        *shortage = read_shortage(cx).await.min(*shortage);
+        let bytes_needed = match tier {
+            Tier::Extended | Tier::Held => *shortage,
+            Tier::Trashed => trashed::read_excess(cx).await?.max(*shortage),
+        };
         let held = SnapshotHold::load(cx).await?;
-        let plan = plan_page(cx, &held, page.entries, bytes_needed).await?;
+        let mut plan = plan_page(cx, &held, tier, page.entries, bytes_needed).await?;
+        if tier == Tier::Trashed {
+            add_ledger_change(cx, &held, &mut plan).await?;
+        }
+        *shortage = shortage.saturating_sub(plan.bytes);
         let has_stopped = plan.has_stopped;
         carry_out(cx, &held, plan).await?;
         if has_stopped {
             return Ok(outcome);
         }
         if pager.has_more() && slice.is_over(cx) {
+            *shortage = 0;
             return Ok(outcome.and(JobOutcome::Paused));
         }
         if bytes_needed == 0 {
@@ -115,23 +175,22 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
         }
         pager = pager.limit(PAGE_ROWS);
     }
-    if has_found_entries {
-        // No block is parked any more.
+    // The range is empty now.
+    if tier == Tier::Trashed {
+        trashed::clear_bytes(cx).await?;
+    } else if has_found_entries {
         clear_estimates(cx).await?;
     }
     Ok(outcome)
 }
 
 /// The bytes that a yield must free now.
-///
-/// While an undo runs, only a refusal of writes counts. After a mass overwrite, the disk stays at the limit, and the undo's
-/// own rows would evict the blocks that the undo needs next.
-async fn read_bytes_needed(cx: &Cx) -> u64 {
+async fn read_shortage(cx: &Cx) -> u64 {
     let shortage = cx.ask(control::MeasureShortage).await;
-    if shortage.is_undo_running && shortage.refusing_for.is_none() { 0 } else { shortage.bytes }
+    if shortage.pauses_eviction() { 0 } else { shortage.bytes }
 }
 
-/// The rows of one page of the parked range.
+/// The rows of one page of a range.
 #[derive(Default)]
 struct ParkedPage {
     entries: Vec<ReapEntry>,
@@ -164,56 +223,72 @@ fn decode_page(rows: Rows, now: Timestamp) -> ParkedPage {
     page
 }
 
-/// A parked block that is to be deleted.
-struct Deletion {
+/// A block whose entry leaves its range.
+struct Departure {
     entry: ReapEntry,
     count: BlockCountRow,
-    /// The size of its file. It is measured only while the disks need room, and is 0 otherwise.
+    /// The size of its file. A parked block is measured only if it is deleted for room, and has 0 otherwise.
     bytes: u64,
 }
 
 /// The verdicts on one page.
 #[derive(Default)]
 struct Plan {
-    /// The changes that remove or move the entries of the blocks that stay.
+    /// The changes that precede the deletions.
     ops: Vec<Op>,
-    deletions: Vec<Deletion>,
+    deletions: Vec<Departure>,
+    /// The sum of the deletions.
+    bytes: u64,
+    /// The blocks that stay, and whose entries `ops` removes or moves.
+    survivors: Vec<Departure>,
     /// A block has got [`Verdict::Stop`], so no later page needs a look.
     has_stopped: bool,
 }
 
-/// Judges the entries in their order. Held blocks yield until the deletions add up to `bytes_needed`.
+/// Judges the entries in their order. The blocks of the tier yield until the deletions add up to `bytes_needed`.
 async fn plan_page(
     cx: &Cx,
     held: &SnapshotHold,
+    tier: Tier,
     entries: Vec<ReapEntry>,
     bytes_needed: u64,
 ) -> Result<Plan, PeerError> {
+    let yielding_holds = match tier {
+        Tier::Extended if bytes_needed > 0 => count_extended(cx, &held.daily_holds).await?,
+        Tier::Extended | Tier::Trashed => 0,
+        Tier::Held => held.daily_holds.len(),
+    };
     let counts = read_counts(cx, &entries).await?;
     let blocks: Vec<(ReapEntry, Option<BlockCountRow>)> = entries.into_iter().zip(counts).collect();
-    let after_delay = cx.now().wall.after(cx.view().config.block_delay);
+    let now = cx.now().wall;
+    let after_delay = now.after(cx.view().config.block_delay);
     let mut plan = Plan::default();
-    let mut bytes_planned = 0_u64;
     for group in blocks.chunks(GROUP_LEN) {
-        let is_short = bytes_planned < bytes_needed;
+        let is_short = plan.bytes < bytes_needed;
         let mut deletions = Vec::new();
         for (entry, count) in group.iter().cloned() {
             let row = count.unwrap_or_default();
-            match judge_parked(&entry.0, count, held.find_cover(&row), is_short) {
+            let cover = held.find_cover(&row);
+            let may_yield = is_short && cover.newest_daily.is_none_or(|hold| hold < yielding_holds);
+            let departure = Departure { entry: entry.clone(), count: row, bytes: 0 };
+            match judge_entry(tier.range(), &entry.0, count, cover, may_yield) {
                 Verdict::Forget => plan.ops.push(remove_op(Table::Queue, entry.0)),
                 Verdict::Delay => plan.ops.extend(reschedule_ops(entry, after_delay)),
                 Verdict::WaitUntil(due) => plan.ops.extend(reschedule_ops(entry, due)),
+                Verdict::Move => plan.ops.extend(reschedule_ops(entry, now)),
                 Verdict::Release | Verdict::Yield => {
-                    deletions.push(Deletion { entry, count: row, bytes: 0 });
+                    deletions.push(departure);
+                    continue;
                 }
                 Verdict::Stop => {
                     plan.has_stopped = true;
                     break;
                 }
             }
+            plan.survivors.push(departure);
         }
-        if is_short && !deletions.is_empty() {
-            bytes_planned += measure_deletions(cx, &mut deletions).await;
+        if is_short || tier == Tier::Trashed {
+            plan.bytes += measure_departures(cx, &mut deletions).await;
         }
         plan.deletions.extend(deletions);
         if plan.has_stopped {
@@ -223,23 +298,41 @@ async fn plan_page(
     Ok(plan)
 }
 
-/// Gives each of these deletions the average size of their files, and returns the sum. `deletions` must not be empty.
-async fn measure_deletions(cx: &Cx, deletions: &mut [Deletion]) -> u64 {
-    let blocks: Vec<Hash> = deletions.iter().map(|deletion| deletion.entry.1).collect();
+/// Gives each of these blocks the average size of their files, and returns the sum.
+async fn measure_departures(cx: &Cx, departures: &mut [Departure]) -> u64 {
+    if departures.is_empty() {
+        return 0;
+    }
+    let blocks: Vec<Hash> = departures.iter().map(|departure| departure.entry.1).collect();
     let count = blocks.len() as u64;
-    let average = match measure_files(cx, blocks).await {
-        Some(bytes) => bytes.div_ceil(count),
-        // With a size of 0, a failing disk would let all blocks yield.
-        None => u64::from(cx.view().config.block_size),
-    };
-    for deletion in deletions {
-        deletion.bytes = average;
+    let average = measure_or_assume(cx, blocks).await.div_ceil(count);
+    for departure in departures {
+        departure.bytes = average;
     }
     average * count
 }
 
+/// Lets a plan for the trashed range record the bytes that leave the trash, and its evictions.
+async fn add_ledger_change(cx: &Cx, held: &SnapshotHold, plan: &mut Plan) -> Result<(), PeerError> {
+    if plan.deletions.is_empty() && plan.survivors.is_empty() {
+        return Ok(());
+    }
+    measure_departures(cx, &mut plan.survivors).await;
+    let mut ledger = TrashLedger::load(cx).await?;
+    for departure in plan.deletions.iter().chain(&plan.survivors) {
+        ledger.subtract_entry(&departure.entry.0, departure.bytes);
+    }
+    for Departure { count, .. } in &plan.deletions {
+        if held.find_cover(count).is_in_window {
+            ledger.record_eviction(count.unreferenced_at);
+        }
+    }
+    plan.ops.push(ledger.set_op());
+    Ok(())
+}
+
 async fn carry_out(cx: &Cx, held: &SnapshotHold, plan: Plan) -> Result<(), PeerError> {
-    for Deletion { count, .. } in &plan.deletions {
+    for Departure { count, .. } in &plan.deletions {
         debug_assert_eq!(count.refs, 0, "a block in use never yields");
         debug_assert_eq!(held.find_cover(count).firm_until, None, "a firm hold never yields");
     }
@@ -272,7 +365,7 @@ async fn carry_out(cx: &Cx, held: &SnapshotHold, plan: Plan) -> Result<(), PeerE
 async fn shorten_holds(
     cx: &Cx,
     held: &SnapshotHold,
-    deletions: &[Deletion],
+    deletions: &[Departure],
 ) -> Result<(), PeerError> {
     let now = cx.view().corrected_time(cx.now());
     for (index, hold) in held.daily_holds.iter().enumerate() {
@@ -323,12 +416,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn trashed_block_is_never_deleted_under_a_hold() {
+        let count = BlockCountRow { unreferenced_at: Some(Timestamp(1)), ..Default::default() };
+        let row_key = key::queue_from(WaitingRange::Trashed.to_due(&count));
+        let until = Timestamp(9);
+        let young = Cover { is_in_window: true, ..Cover::default() };
+        for (cover, may_yield, verdict) in [
+            (Cover::default(), false, Verdict::Release),
+            (young, false, Verdict::Stop),
+            (young, true, Verdict::Yield),
+            (Cover { newest_daily: Some(0), ..young }, true, Verdict::Move),
+            (Cover { firm_until: Some(until), ..young }, true, Verdict::WaitUntil(until)),
+        ] {
+            let judged =
+                judge_entry(WaitingRange::Trashed, &row_key, Some(count), cover, may_yield);
+            assert_eq!(judged, verdict, "{cover:?}, may yield: {may_yield}");
+        }
+    }
+
+    #[test]
     fn parked_block_is_deleted_only_without_a_hold_or_for_room() {
         let dropped =
             BlockCountRow { unreferenced_at: Some(Timestamp(1)), ..BlockCountRow::default() };
         let dropped_again = BlockCountRow { unreferenced_at: Some(Timestamp(2)), ..dropped };
         let in_use = BlockCountRow { refs: 1, ..BlockCountRow::default() };
-        let row_key = key::queue_from(to_parked_due(&dropped));
+        let row_key = key::queue_from(WaitingRange::Parked.to_due(&dropped));
         let until = Timestamp(9);
         let free = Cover::default();
         let daily = Cover { newest_daily: Some(0), ..free };
@@ -340,13 +452,14 @@ mod tests {
             (Some(dropped_again), free, false, Verdict::Delay),
             (Some(dropped_again), daily, true, Verdict::Delay),
             (Some(dropped), free, false, Verdict::Release),
+            (Some(dropped), Cover { is_in_window: true, ..free }, false, Verdict::Move),
             (Some(dropped), daily, false, Verdict::Stop),
             (Some(dropped), daily, true, Verdict::Yield),
             (Some(dropped), firm, false, Verdict::WaitUntil(until)),
             (Some(dropped), both, false, Verdict::Stop),
             (Some(dropped), both, true, Verdict::WaitUntil(until)),
         ] {
-            let judged = judge_parked(&row_key, count, cover, is_short);
+            let judged = judge_entry(WaitingRange::Parked, &row_key, count, cover, is_short);
             assert_eq!(judged, verdict, "{count:?} under {cover:?}, short: {is_short}");
         }
     }

@@ -117,7 +117,7 @@ pub(super) async fn remove_daily_surplus(cx: &Cx) -> Result<(), PeerError> {
     let refusal_max = cx.view().config.block_delay.saturating_mul(2);
     let refusing_for = cx.ask(control::MeasureShortage).await.refusing_for;
     if refusing_for.is_some_and(|time| time >= refusal_max)
-        && !entries::has_parked_blocks(cx).await?
+        && !entries::has_waiting_blocks(cx).await?
         && let Some(oldest) = find_oldest_removable(cx).await?
     {
         remove_for_room(cx, oldest).await?;
@@ -138,8 +138,11 @@ pub(super) async fn remove_for_room(cx: &Cx, id: SnapshotId) -> Result<(), PeerE
     let own = list_own(cx, SnapshotKind::Daily).await?;
     let next_at = find_next_complete(&own, id);
     log::warn!("removing the daily snapshot of {}: its disk lacks room", date::to_iso8601(id.at));
-    hold::edit_daily(cx, id.at, |daily| daily.shortened_until = daily.shortened_until.max(next_at))
-        .await?;
+    hold::edit_daily(cx, id.at, |daily| {
+        daily.shortened_until = daily.shortened_until.max(next_at);
+        daily.removed_until = daily.replaced_at.max(next_at);
+    })
+    .await?;
     remove_snapshot(cx, id).await
 }
 
@@ -159,7 +162,7 @@ pub async fn apply_settings(cx: &Cx, tuning: Tuning) -> Result<Vec<SnapshotId>, 
             removed.extend(remove_surplus(cx, tuning, kind).await?);
         }
     }
-    if tuning.snapshot_hold < before.snapshot_hold {
+    if tuning.firm_hold() < before.firm_hold() {
         hold::recheck_explicit_holds(cx).await?;
     }
     // The job `watch` ends the holds of daily snapshots.

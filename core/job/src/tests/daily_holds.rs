@@ -40,7 +40,7 @@ pub(super) fn pass_time(host: &mut Host, time: Duration) -> (usize, usize) {
 }
 
 #[test]
-fn daily_snapshot_holds_until_two_days_after_the_next_one_however_late_that_is() {
+fn daily_snapshot_holds_until_four_days_after_the_next_one_however_late_that_is() {
     let mut host = host_after_days(1);
     let first = host.snapshots[0];
     let size = host.files.run_chore(
@@ -56,9 +56,11 @@ fn daily_snapshot_holds_until_two_days_after_the_next_one_however_late_that_is()
     assert_eq!(size, Ok(mews_store::block::chore::ChoreReport::Bytes(summary.bytes)));
     host.faults.snapshot = None;
     assert_eq!(pass_time(&mut host, HOUR), (2, 1));
-    assert_eq!(pass_time(&mut host, DAY), (3, 1));
-    assert_eq!(pass_time(&mut host, DAY - HOUR), (3, 1));
-    assert_eq!(pass_time(&mut host, 2 * HOUR), (3, 0));
+    for offered in 3..=5 {
+        assert_eq!(pass_time(&mut host, DAY), (offered, 1));
+    }
+    assert_eq!(pass_time(&mut host, DAY - HOUR), (5, 1));
+    assert_eq!(pass_time(&mut host, 2 * HOUR), (5, 0));
     run_jobs(&mut host);
     assert!(!host.snapshots.contains(&first), "{:?}", host.snapshots);
 }
@@ -84,7 +86,7 @@ fn clock_that_jumps_ahead_ends_no_hold() {
     assert_eq!(pass_time(&mut host, HOUR), (3, 2));
     host.set_date(right.after(HOUR));
     assert_eq!(pass_time(&mut host, HOUR).1, 2);
-    for _ in 0..4 {
+    for _ in 0..6 {
         pass_time(&mut host, DAY);
     }
     assert_eq!(host.blocks(), BTreeSet::new());

@@ -32,6 +32,8 @@ mod sync;
 mod sync_cost;
 mod tight_disks;
 mod tombstones;
+mod trash_rows;
+mod trashed_blocks;
 mod unchanged_days;
 mod unlink;
 mod uploads;

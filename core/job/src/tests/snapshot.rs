@@ -263,7 +263,7 @@ fn missing_disk_stops_no_rotation_and_loses_its_old_snapshot_when_it_returns() {
     host.faults.hidden_snapshots = vec![first];
     let second = run_job_after(&mut host, DAY)[1];
     assert_eq!(list_offered(&mut host), [first, second]);
-    for _ in 0..5 {
+    for _ in 0..7 {
         run_job_after(&mut host, DAY);
     }
     assert!(!list_offered(&mut host).contains(&first), "its hold has ended");

@@ -22,11 +22,11 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const BLOCKS_PER_OBJECT: u64 = 20;
 
 /// The IDs fall as the numbers rise, so that only the time can put the deletions in the order of their numbers.
-fn data_id(object: u8) -> VersionId {
+pub(super) fn data_id(object: u8) -> VersionId {
     VersionId::new(Stamp::from_wall(Timestamp(1)), [u8::MAX - object; 8])
 }
 
-fn list_blocks(object: u8) -> Vec<Payload> {
+pub(super) fn list_blocks(object: u8) -> Vec<Payload> {
     let first = u64::from(object) * BLOCKS_PER_OBJECT;
     (first..first + BLOCKS_PER_OBJECT).map(test_block).collect()
 }
@@ -53,13 +53,13 @@ fn host_with_deletions(count: u8) -> Host {
 }
 
 /// The numbers of the objects that still have all their blocks.
-fn list_whole_objects(host: &Host, count: u8) -> Vec<u8> {
+pub(super) fn list_whole_objects(host: &Host, count: u8) -> Vec<u8> {
     let stored = host.blocks();
     let is_whole = |object: &u8| list_blocks(*object).iter().all(|it| stored.contains(&it.hash()));
     (0..count).filter(is_whole).collect()
 }
 
-fn measure_blocks(host: &Host) -> u64 {
+pub(super) fn measure_blocks(host: &Host) -> u64 {
     let measure = BlockChore::Measure(host.blocks().into_iter().collect());
     let Ok(ChoreReport::Bytes(bytes)) = host.files.run_chore(&measure, &|_| Ok(false)) else {
         panic!("a disk in memory does not fail");
@@ -266,6 +266,8 @@ fn snapshot_without_room_takes_older_files_before_held_blocks() {
     let summary = host.watch_report.clone().unwrap().notices.holds;
     assert_eq!((summary.since, summary.is_yielding), (Some(newest.at), true));
     assert_eq!(host.blocks().len(), 2, "the hold outlasts the file");
+    let gap = host.run_flow(|cx| async move { offer::read_removed_until(&cx).await.unwrap() });
+    assert!(gap >= Some(newest.at), "{gap:?}");
 
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Failed);
     assert!(host.find_problem(code::SNAPSHOT_FAILING).is_some());

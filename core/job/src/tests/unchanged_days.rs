@@ -36,7 +36,7 @@ fn count_new_snapshots(host: &mut Host, days: u32) -> usize {
 
 #[test]
 fn only_days_with_a_change_make_a_snapshot() {
-    for hold in [3 * DAY, Duration::ZERO] {
+    for hold in [5 * DAY, Duration::ZERO] {
         let mut host = host_with_snapshot();
         host.view_mut().config.tuning.snapshot_hold = hold;
         assert_eq!(count_new_snapshots(&mut host, 10), 0);
@@ -92,7 +92,7 @@ fn unchanged_days_shorten_no_hold() {
         if is_early {
             host.run_flow(|cx| async move { crate::snapshot::take(&cx, true).await.unwrap() });
         }
-        for hour in 0..72 {
+        for hour in 0..120 {
             let since = run_jobs(&mut host).since;
             assert_eq!((since, host.blocks().len()), (Some(START), 1), "after {hour} hours");
             host.elapse(HOUR);

@@ -75,10 +75,7 @@ impl Host {
                         used: space.total.saturating_sub(space.available),
                         writable: true,
                         lacks_inodes: false,
-                        is_nearly_full: mews_core::block::disk::is_nearly_full(
-                            space.total.saturating_sub(space.available),
-                            space.available,
-                        ),
+                        has_few_inodes: false,
                     })
                 });
             }
@@ -96,7 +93,7 @@ impl Host {
                 used: space.total - available,
                 writable: true,
                 lacks_inodes: false,
-                is_nearly_full: false,
+                has_few_inodes: false,
             };
             let is_hung = fault == Some(DirFault::Hung);
             let mut status = describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, is_hung);

@@ -44,7 +44,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     }
 }
 
-/// All objects are deleted or overwritten. For two days, whatever happens to the hosts, an export brings them back.
+/// All objects are deleted or overwritten. For four days, whatever happens to the hosts, an export brings them back.
 fn undo_deletion(stress: &mut Stress) -> Result<(), String> {
     stress.waits_for_days = true;
     let objects = write_objects(stress, 0, Duration::ZERO)?;
@@ -61,14 +61,14 @@ fn undo_deletion(stress: &mut Stress) -> Result<(), String> {
     let mut mishaps: Vec<ScriptFn> =
         vec![cut_power, set_clock_ahead, set_clock_back, replace_member, cut_power];
     // With its waits, each step takes a little longer.
-    let step = (2 * DAY - 6 * HOUR) / 5;
+    let step = (4 * DAY - 6 * HOUR) / 5;
     while !mishaps.is_empty() {
         let mishap = mishaps.swap_remove(stress.rng.index(mishaps.len()));
         mishap(stress)?;
         pass_time(stress, step)?;
         check_export(stress, &objects, written_at..deleted_at)?;
     }
-    let rest = deleted_at.after(2 * DAY - SYNC_TIME).since(stress.cluster.world.now);
+    let rest = deleted_at.after(4 * DAY - SYNC_TIME).since(stress.cluster.world.now);
     pass_time(stress, rest)?;
     check_export(stress, &objects, written_at..deleted_at)?;
     stress.wait_for_end_of_holds()?;
@@ -93,12 +93,12 @@ fn restart_hosts(stress: &mut Stress, how: Crash) -> Result<(), String> {
 }
 
 fn set_clock_ahead(stress: &mut Stress) -> Result<(), String> {
-    let days = stress.rng.pick(&[2, 5, 400]);
+    let days = stress.rng.pick(&[2, 7, 400]);
     run_with_wrong_clock(stress, days)
 }
 
 fn set_clock_back(stress: &mut Stress) -> Result<(), String> {
-    let days = stress.rng.pick(&[-2, -5, -400]);
+    let days = stress.rng.pick(&[-2, -7, -400]);
     run_with_wrong_clock(stress, days)
 }
 
@@ -158,7 +158,7 @@ fn check_export(
     Ok(())
 }
 
-/// All objects are overwritten each day. The disks have room for two generations of them, and holds would keep four.
+/// All objects are overwritten each day. The disks have room for two generations of them, and holds would keep six.
 fn fill_small_disks(stress: &mut Stress) -> Result<(), String> {
     stress.waits_for_days = true;
     let generation_len = KEYS * content_of_blocks(stress, 4).len as u64;

@@ -20,8 +20,8 @@ pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The average number of snapshots that each host makes while the clients work.
 const SNAPSHOTS_PER_HOST: u64 = 3;
 
-/// A hold ends three days after its snapshot. A wrong clock may cost a day, and so may each wait for a daily job.
-const HOLD_DAYS_MAX: u32 = 7;
+/// A hold ends five days after its snapshot. A wrong clock may cost a day, and so may each wait for a daily job.
+const HOLD_DAYS_MAX: u32 = 9;
 
 impl RunPlan {
     /// Lets the daily snapshots hold their blocks, and checks that.
@@ -38,7 +38,10 @@ impl RunPlan {
             self.enable_holds();
             // With the short one, holds end while the clients work.
             self.options.config.tuning.snapshot_hold =
-                rng.pick(&[3 * DAY, 3 * DAY, Duration::from_secs(20)]);
+                rng.pick(&[5 * DAY, 5 * DAY, Duration::from_secs(20)]);
+            // With the small one, the trash evicts rows while the clients work.
+            let config = &mut self.options.config;
+            config.trash_budget = rng.pick(&[config.trash_budget, 32 << 10]);
         }
     }
 }
@@ -73,6 +76,7 @@ impl Stress {
         if !self.plan.options.checks_holds {
             return Ok(());
         }
+        self.check_trash_budgets()?;
         if self.rng.one_in(3) {
             self.check_offers();
             self.wait_for_end_of_holds()?;
@@ -95,7 +99,8 @@ impl Stress {
         }
         // A clock that was days ahead has dated some deletions.
         let days_max = if self.plan.disasters.is_empty() { 0 } else { HOLD_DAYS_MAX };
-        self.wait_for_deletion(&held, days_max)
+        self.wait_for_deletion(&held, days_max)?;
+        self.wait_for_empty_trash()
     }
 
     /// From now on, the host converges only when its queue is empty.

@@ -26,8 +26,8 @@ pub struct FileSystemInfo {
     pub writable: bool,
     /// Too few inodes are free for another block.
     pub lacks_inodes: bool,
-    /// Its bytes or its inodes are [nearly used up](super::disk::is_nearly_full).
-    pub is_nearly_full: bool,
+    /// Its inodes are [nearly used up](super::disk::is_nearly_full).
+    pub has_few_inodes: bool,
 }
 
 impl BlockStore {

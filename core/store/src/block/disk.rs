@@ -56,10 +56,19 @@ const RESERVE_FLOOR_MAX: u64 = 16 << 20;
 /// A block needs a file, and perhaps two new folders.
 pub const INODES_PER_BLOCK: u64 = 3;
 
-/// Below this share of free bytes or inodes, a node deletes blocks that daily snapshots hold.
-pub const FREE_PERCENT_MIN: u8 = 15;
+/// Below this share of free bytes or inodes, a node deletes blocks that it keeps only for an undo.
+const FREE_PERCENT_MIN: u8 = 15;
 
-/// Whether less than [`FREE_PERCENT_MIN`] is free. As in `df`, the part that only root may use does not count.
+/// This much free space is enough on a disk of any size: a client with 10 Gbit/s needs four measurements to fill it.
+const FREE_BYTES_ENOUGH: u64 = 50 << 30;
+
+/// The bytes that a disk must free so that it is no longer *tight*: below both 15 % and 50 GiB of free space.
+pub fn count_missing_bytes(used: u64, available: u64) -> u64 {
+    let share = used.saturating_add(available).saturating_mul(FREE_PERCENT_MIN.into()) / 100;
+    share.min(FREE_BYTES_ENOUGH).saturating_sub(available)
+}
+
+/// Whether less than 15 % is free. As in `df`, the part that only root may use does not count.
 pub fn is_nearly_full(used: u64, available: u64) -> bool {
     let all = u128::from(used) + u128::from(available);
     u128::from(available) * 100 < all * u128::from(FREE_PERCENT_MIN)

@@ -277,10 +277,14 @@ pub fn queue(due: Timestamp, job: &blake3::Hash) -> Vec<u8> {
     concat_parts(&[&due.0.to_be_bytes(), &job.as_bytes()[..8]])
 }
 
-/// Entries of `Queue` with this due time or a later one are never due. They are the blocks that daily snapshots hold.
+/// Entries of `Queue` with this due time or a later one are never due. Up to [`PARKED_FROM`], they are the blocks of the
+/// trash. Release 0.6.0 takes those for misdated entries, and so frees them.
+pub const TRASHED_FROM: Timestamp = Timestamp(1 << 62);
+
+/// Entries of `Queue` with this due time or a later one are the blocks that daily snapshots hold.
 pub const PARKED_FROM: Timestamp = Timestamp(1 << 63);
 
-/// `Queue`, for a parked block: two bytes of its last data replace the beginning of the job's hash. So the blocks of one
+/// `Queue`, for a parked or trashed block: two bytes of its last data replace the beginning of the job's hash. So the blocks of one
 /// object are neighbours, also among the drops of one millisecond.
 pub fn parked(due: Timestamp, last_data: u16, job: &blake3::Hash) -> Vec<u8> {
     concat_parts(&[&due.0.to_be_bytes(), &last_data.to_be_bytes(), &job.as_bytes()[2..8]])
@@ -289,6 +293,11 @@ pub fn parked(due: Timestamp, last_data: u16, job: &blake3::Hash) -> Vec<u8> {
 /// The lower bound of the keys in `Queue` that are due at this time or later.
 pub fn queue_from(due: Timestamp) -> Vec<u8> {
     due.0.to_be_bytes().to_vec()
+}
+
+/// The due time in a key of `Queue`.
+pub fn parse_queue_due(row_key: &[u8]) -> Option<Timestamp> {
+    Some(Timestamp(u64::from_be_bytes(*row_key.first_chunk()?)))
 }
 
 /// The smallest key that is greater than this one.
@@ -324,7 +333,7 @@ pub fn escape_prefix(prefix: &[u8]) -> Vec<u8> {
     escaped
 }
 
-fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
     let escaped = escaped.strip_suffix(&[0, 0])?;
     let mut key = Vec::with_capacity(escaped.len());
     let mut bytes = escaped.iter();

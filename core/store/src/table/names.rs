@@ -85,6 +85,8 @@ key_table! {
         SnapshotRequest = "requested-snapshot",
         /// The snapshots that this database has made.
         OwnSnapshots = "own-snapshots",
+        /// The size of the trash's blocks, and their last eviction.
+        TrashBlocks = "trashed-blocks",
         /// Exists while this node keeps replaced and deleted data.
         KeepSwitch = "keep",
         /// The state of the job that keeps data.
@@ -93,6 +95,12 @@ key_table! {
         KeepRequest = "keep-request",
         /// The progress of the sync and fetch that precede a release of kept data.
         KeepCatchUp = "keep-catch-up",
+        /// The weight of all entries that were added to the trash.
+        TrashAdded = "trash-added",
+        /// The period that the trash covers.
+        TrashState = "trash-state",
+        /// Exists while replaced rows go to the trash.
+        TrashSwitch = "trash-switch",
         /// The state of the checks for missing block files.
         BlockCheck = "block-check",
         /// Requests a quick check for missing block files.
@@ -161,6 +169,10 @@ key_table! {
         BlockPin = "kept/pb/",
         /// A pin of data, by its ID and a hash of the value.
         DataPin = "kept/pd/",
+        /// All entries and gap records of the trash.
+        Trash = "trash/",
+        /// The date up to which the trash has lost entries, by bucket.
+        TrashGap = "trash/g/",
     }
 }
 
@@ -221,9 +233,23 @@ mod tests {
             let intended = match prefix {
                 "kept/" => "kept/o/ kept/l/ kept/m/ kept/b/ kept/p kept/pb/ kept/pd/",
                 "kept/p" => "kept/pb/ kept/pd/",
+                "trash/" => "trash/g/",
                 _ => "",
             };
             assert_eq!(list_covered(&entries, prefix).join(" "), intended, "{prefix}");
+        }
+    }
+
+    #[test]
+    fn range_of_the_trash_has_no_other_rows() {
+        let (from, until) = crate::trash::full_range();
+        let range = from..until.unwrap();
+        let prefixes = MetaPrefix::ALL.iter().map(|prefix| prefix.bytes());
+        for key in MetaKey::ALL.iter().map(|key| key.bytes()).chain(prefixes) {
+            assert_eq!(
+                range.contains(&key.to_vec()),
+                crate::trash::is_trash_row(crate::Table::Meta, key)
+            );
         }
     }
 

@@ -7,6 +7,17 @@ use mews_base::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::key;
+
+/// The key of the entry of a parked or trashed block. `last_data` is from the block's count.
+pub fn to_waiting_key(due: Timestamp, block: Hash, last_data: Option<u16>) -> Vec<u8> {
+    let job = blake3::hash(&super::encode(&QueueItem::Reap { block }));
+    match last_data {
+        Some(last_data) => key::parked(due, last_data, &job),
+        None => key::queue(due, &job),
+    }
+}
+
 /// A queued job: the value of a row in [`Table::Queue`](crate::Table::Queue), keyed by (due time, hash of the job).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueItem {

@@ -192,10 +192,9 @@ pub(crate) fn stat_file_system(dir: &str) -> io::Result<FileSystemInfo> {
     let (space, stat) = read_space(Path::new(dir))?;
     let lacks_inodes = subtract_inode_reserve(stat.f_files, stat.f_favail) < disk::INODES_PER_BLOCK;
     let writable = !stat.f_flag.contains(StatVfsMountFlags::RDONLY);
-    let is_nearly_full =
-        disk::is_nearly_full(stat.f_blocks.saturating_sub(stat.f_bfree), stat.f_bavail)
-            || disk::is_nearly_full(stat.f_files.saturating_sub(stat.f_ffree), stat.f_favail);
+    let has_few_inodes =
+        disk::is_nearly_full(stat.f_files.saturating_sub(stat.f_ffree), stat.f_favail);
     let device = found.dev();
     let used = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize);
-    Ok(FileSystemInfo { device, change_stamp, space, used, writable, lacks_inodes, is_nearly_full })
+    Ok(FileSystemInfo { device, change_stamp, space, used, writable, lacks_inodes, has_few_inodes })
 }

@@ -56,7 +56,7 @@ mod tests {
             used: used_gib << 30,
             writable: true,
             lacks_inodes: false,
-            is_nearly_full: false,
+            has_few_inodes: false,
         };
         let disks = [("/data", false), ("/meta", true)].map(|(path, is_metadata)| {
             let Space { total, available } = space;

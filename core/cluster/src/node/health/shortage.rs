@@ -1,4 +1,4 @@
-//! How many bytes a node must free, from the blocks that its daily snapshots hold.
+//! How many bytes a node must free, from the blocks of its trash and its daily snapshots.
 //!
 //! The data disks count as a sum, because a new block passes a full disk by, and each object has blocks on all of them. A
 //! single full disk counts only if it has the database: any other may be full of live data for good.
@@ -10,10 +10,7 @@ use std::{
 
 use mews_base::time::Instant;
 use mews_store::block::{
-    checks::FileSystemInfo,
-    disk::{FREE_PERCENT_MIN, is_nearly_full},
-    status::DiskStatus,
-    watch::REFUSAL_SECONDS,
+    checks::FileSystemInfo, disk::count_missing_bytes, status::DiskStatus, watch::REFUSAL_SECONDS,
 };
 
 /// The least shortage if a write has found no room, in percent of the smallest disk. The bytes alone do not show that.
@@ -34,6 +31,18 @@ pub struct Shortage {
     pub refusing_for: Option<Duration>,
     /// An undo may be about to need held blocks.
     pub is_undo_running: bool,
+    /// The free bytes of the data disks. `None` if no disk that takes blocks was measured.
+    pub available: Option<u64>,
+    /// The least shortage after a write or a snapshot has found no room.
+    pub step: u64,
+}
+
+impl Shortage {
+    /// While an undo runs, only a refusal of writes evicts deleted data. After a mass overwrite, the disk stays at the
+    /// limit, and the undo's own rows would evict the data that the undo needs next.
+    pub fn pauses_eviction(self) -> bool {
+        self.is_undo_running && self.refusing_for.is_none()
+    }
 }
 
 /// The lack of room in one measurement of the disks.
@@ -43,6 +52,7 @@ pub struct MeasuredShortage {
     /// See [`STEP_PERCENT`].
     step: u64,
     is_refusing: bool,
+    available: Option<u64>,
 }
 
 /// The data directories on one device.
@@ -67,21 +77,18 @@ pub(super) fn find_shortage(disks: &[(DiskStatus, Option<FileSystemInfo>)]) -> M
     let Some(smallest) = devices.values().map(size_of).min() else {
         return MeasuredShortage::default();
     };
-    let size = devices.values().map(size_of).fold(0, u64::saturating_add);
+    let used = devices.values().map(|it| it.info.used).fold(0, u64::saturating_add);
     let available = devices.values().map(|it| it.info.space.available).fold(0, u64::saturating_add);
-    let mut bytes = take_percent(size, FREE_PERCENT_MIN.into()).saturating_sub(available);
+    let mut bytes = count_missing_bytes(used, available);
 
     let database_disk = database_device.and_then(|device| devices.get(&device));
     let is_refusing = devices.values().all(|device| device.lacks_room)
         || database_disk.is_some_and(|device| device.lacks_room);
-    let is_short_of_inodes = |Device { info, .. }: &Device| {
-        info.is_nearly_full && !is_nearly_full(info.used, info.space.available)
-    };
     let step = take_percent(smallest, STEP_PERCENT).max(1);
-    if is_refusing || devices.values().all(is_short_of_inodes) {
+    if is_refusing || devices.values().all(|device| device.info.has_few_inodes) {
         bytes = bytes.max(step);
     }
-    MeasuredShortage { bytes, step, is_refusing }
+    MeasuredShortage { bytes, step, is_refusing, available: Some(available) }
 }
 
 fn take_percent(bytes: u64, percent: u64) -> u64 {
@@ -132,6 +139,8 @@ impl ShortageWatch {
             bytes: bytes.saturating_sub(freed),
             refusing_for: self.refusing_since.map(|since| now.since(since)),
             is_undo_running: self.undo_seen_at.is_some_and(|at| now.since(at) < UNDO_LIFETIME),
+            available: self.measured.available.map(|available| available.saturating_add(freed)),
+            step: self.measured.step,
         }
     }
 }
@@ -155,7 +164,7 @@ mod tests {
             used,
             writable: true,
             lacks_inodes: false,
-            is_nearly_full: is_nearly_full(used, available),
+            has_few_inodes: false,
         };
         (DiskStatus { lacks_room: available == 0, ..create_disk("/data") }, Some(info))
     }
@@ -174,7 +183,7 @@ mod tests {
         let disk = measure_disk;
         let read_only = (DiskStatus { is_read_only: true, ..disk(2, 0).0 }, disk(2, 0).1);
         let mut few_inodes = disk(1, 100);
-        few_inodes.1.as_mut().unwrap().is_nearly_full = true;
+        few_inodes.1.as_mut().unwrap().has_few_inodes = true;
         let cases = [
             (vec![], 0, false),
             (vec![disk(1, 850)], 0, false),
@@ -195,11 +204,25 @@ mod tests {
     }
 
     #[test]
+    fn large_disk_is_tight_only_below_50_gib_or_with_few_inodes() {
+        for (free_gib, has_few_inodes, missing_gib) in
+            [(1100, false, 0), (50, false, 0), (49, false, 1), (1100, true, 160)]
+        {
+            let (disk, info) = measure_disk(1, 0);
+            let space = Space { total: 8000 << 30, available: free_gib << 30 };
+            let used = space.total - space.available;
+            let info = info.map(|info| FileSystemInfo { space, used, has_few_inodes, ..info });
+            assert_eq!(find_shortage(&[(disk, info)]).bytes, missing_gib << 30, "{free_gib} GiB");
+        }
+    }
+
+    #[test]
     fn each_report_of_freed_bytes_counts_for_half_a_minute() {
         let mut watch = ShortageWatch::default();
         watch.record_measurement(at(0), find_shortage(&[measure_disk(1, 950)]));
         watch.record_freed(at(0), 60);
         watch.record_freed(at(20), 10);
+        assert_eq!(watch.measure(at(20)).available, Some(120));
         assert_eq!([29, 30, 50].map(|second| watch.measure(at(second)).bytes), [30, 90, 100]);
     }
 

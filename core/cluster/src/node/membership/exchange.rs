@@ -208,6 +208,10 @@ impl Membership {
         if level < Feature::DoubtStates.level() {
             info.notices.doubt = DoubtState::default();
         }
+        if level < Feature::Trash.level() {
+            info.notices.holds.trash_since = None;
+            info.notices.holds.trash_bytes = 0;
+        }
         if level < Feature::DailyHolds.level() {
             info.notices.holds = HoldSummary::default();
         }

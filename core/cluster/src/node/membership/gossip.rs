@@ -229,7 +229,7 @@ pub enum DoubtState {
     Unrestorable,
 }
 
-/// The deleted data that the daily snapshots of a node hold.
+/// The deleted data that the daily snapshots and the trash of a node keep.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldSummary {
     /// The times in the names of the daily snapshots whose blocks stay, oldest first. Only its own node knows.
@@ -244,6 +244,12 @@ pub struct HoldSummary {
     /// A disk has lacked room, so some held blocks or snapshots are gone.
     #[serde(rename = "y", default, skip_serializing_if = "is_default")]
     pub is_yielding: bool,
+    /// From this time on, the trash has the deletions of all buckets.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub trash_since: Option<Timestamp>,
+    /// An estimate of the trash's rows and blocks. `bytes` counts those blocks too.
+    #[serde(rename = "z", default, skip_serializing_if = "is_default")]
+    pub trash_bytes: u64,
 }
 
 mews_base::named_enum! {

@@ -122,6 +122,11 @@ fn round_figures(mut info: NodeInfo, announced: &NodeInfo) -> NodeInfo {
     info.condition.metadata =
         keep_similar_space(announced.condition.metadata, info.condition.metadata);
     info.notices.holds.bytes /= SPACE_GRANULARITY;
+    info.notices.holds.trash_bytes /= SPACE_GRANULARITY;
+    if let Some(since) = &mut info.notices.holds.trash_since {
+        // A trash at its budget moves this time with each deletion, so only another minute is news.
+        since.0 /= 60_000;
+    }
     for disk in &mut info.disks {
         disk.total = 0;
         disk.available = 0;

@@ -38,7 +38,7 @@ fn check_state(files: &BlockStore, dir: usize) -> DiskState {
             used: 1 << 39,
             writable: true,
             lacks_inodes: false,
-            is_nearly_full: false,
+            has_few_inodes: false,
         })
     });
     files.list_disks()[dir].0.state

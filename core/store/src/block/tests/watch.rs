@@ -62,7 +62,7 @@ fn directory_without_room_for_a_whole_block_is_full() {
                 used: 1 << 30,
                 writable: true,
                 lacks_inodes: false,
-                is_nearly_full: true,
+                has_few_inodes: false,
             })
         });
         assert_eq!(files.list_disks()[0].0.state, state);
