@@ -142,9 +142,12 @@ function describeCopies({ wanted, complete, beingChecked, reachable }) {
 
 function describeUndo(undo, nameOf) {
   const full = (undo?.nearlyFullNodes ?? []).map((id) => nameOf(id)).join(", ");
-  if (!undo?.since) return full !== "" && h("p", { class: "hint" }, `Deletions cannot be undone: a disk of ${full} is nearly full.`);
+  const since = undo?.trashSince ?? undo?.since;
+  if (!since) return full !== "" && h("p", { class: "hint" }, `Deletions cannot be undone: a disk of ${full} is nearly full.`);
   const way = undo.isAvailable ? ", on the page of their bucket." : formatCommands(" with `mewsd export --at`. `mews undo` needs 0.6.0 on all nodes.");
-  return h("p", { class: "hint" }, `Deletions since ${time(undo.since)} can be undone`, way, full && ` A nearly full disk of ${full} has shortened that.`);
+  const earlier = undo.since && undo.since < since ? ` Daily snapshots reach back to ${time(undo.since)}.` : "";
+  const trash = undo.trashSince ? `${earlier} The trash takes ${bytes(undo.trashBytes)}.` : " Objects that were less than a day old may not come back.";
+  return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone`, way, full && ` A nearly full disk of ${full} has shortened that.`, trash);
 }
 
 function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo }, stored, context) {

@@ -29,6 +29,7 @@ mod safety;
 mod sessions;
 mod undo;
 mod undo_buckets;
+mod undo_trash;
 mod uploads;
 mod websites;
 
@@ -183,7 +184,10 @@ fn single_node_status_has_the_expected_json() {
         "nodes": [only_node],
         "jobs": [],
         "backups": [],
-        "undo": { "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true },
+        "undo": {
+            "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true,
+            "trashSince": null, "trashBytes": 0,
+        },
         "wantedCopies": 1, "goneNodes": [],
         "problems": [], "acceptedProblems": [],
         "advice": [

@@ -9,6 +9,7 @@ use mews_admin_api::{
     node_names::NodeNames,
 };
 use mews_base::shell;
+use mews_cluster::placement::explain::BinarySize;
 
 use super::deletions::{find_since, list_groups, may_be_accident};
 use crate::admin::{Client, find::fetch_status, value::format_time};
@@ -23,13 +24,13 @@ pub struct Accident<'a> {
     pub prefix: Option<&'a str>,
 }
 
-/// The line of `mews status`. There is none before the first snapshot, or if the operator has switched this off.
+/// The line of `mews status`. There is none if neither a daily snapshot nor the trash keeps deleted data.
 pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
     let undo = status.undo.as_ref()?;
     let names = NodeNames::from_answer(status);
     let full: Vec<String> = undo.nearly_full_nodes.iter().map(|id| names.get(id)).collect();
     let full = full.join(", ");
-    let Some(since) = &undo.since else {
+    let Some(since) = undo.trash_since.as_ref().or(undo.since.as_ref()) else {
         if full.is_empty() {
             return None;
         }
@@ -44,6 +45,13 @@ pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
     if !full.is_empty() {
         line += &format!(" A nearly full disk of {full} has shortened that.");
     }
+    if undo.trash_since.is_none() {
+        return Some(line + " Objects that were less than a day old may not come back.");
+    }
+    if let Some(earlier) = undo.since.as_ref().filter(|earlier| *earlier < since) {
+        line += &format!(" Daily snapshots reach back to {}.", format_time(earlier));
+    }
+    line += &format!(" The trash takes {}.", BinarySize(undo.trash_bytes));
     Some(line)
 }
 
@@ -65,7 +73,7 @@ pub fn advise_after_history(
     let groups = list_groups(client, ListHistoryRequest { until, ..filter.clone() });
     // A node before 0.6.0 makes no groups.
     let groups = groups.unwrap_or_else(|_| shown.to_vec());
-    let oldest = reach.as_ref().and_then(|undo| undo.since.as_deref());
+    let oldest = reach.as_ref().and_then(find_oldest_time);
     let Some(group) = select_largest(&groups, oldest) else { return Vec::new() };
     let (Some(bucket_id), Some(since)) = (&group.bucket_id, find_since(group)) else {
         return Vec::new();
@@ -84,15 +92,19 @@ fn fetch_reach(client: &Client) -> Option<UndoResp> {
     fetch_status(client).ok()?.undo
 }
 
+/// Deletions from this time on are in a snapshot or in the trash.
+fn find_oldest_time(reach: &UndoResp) -> Option<&str> {
+    [&reach.since, &reach.trash_since].into_iter().flatten().map(String::as_str).min()
+}
+
 /// The last deletion is often harmless, such as that of a lock file. Of equal groups, the first is
 /// chosen, because its undo covers the later ones.
 fn select_largest<'a>(
     groups: &'a [HistoryEntry],
-    oldest_snapshot: Option<&str>,
+    oldest_time: Option<&str>,
 ) -> Option<&'a HistoryEntry> {
     // The times have one format, so their texts sort like them.
-    let is_reached =
-        |group: &HistoryEntry| oldest_snapshot.is_none_or(|at| at <= group.time.as_str());
+    let is_reached = |group: &HistoryEntry| oldest_time.is_none_or(|at| at <= group.time.as_str());
     let candidates = groups.iter().filter(|group| may_be_accident(group) && is_reached(group));
     candidates.rev().max_by_key(|group| group.count.unwrap_or(1))
 }
@@ -168,10 +180,14 @@ mod tests {
             describe_reach(&sample(&json!({ "nodes": nodes, "undo": undo }))).unwrap_or_default()
         };
         assert_eq!(
-            describe(json!({ "since": OLDEST, "isAvailable": true })),
-            "Deletions since 2026-03-02T03:00:00Z can be undone: `mews undo BUCKET`."
+            describe(json!({ "trashSince": OLDEST, "trashBytes": 12, "isAvailable": true })),
+            "Deletions since 2026-03-02T03:00:00Z can be undone: `mews undo BUCKET`. The trash \
+             takes 12 B."
         );
+        let later = "2026-03-03T00:00:00.000Z";
         for (undo, part) in [
+            (json!({ "since": OLDEST, "trashSince": later }), "reach back to 2026-03-02T03:00:00Z"),
+            (json!({ "since": OLDEST, "isAvailable": true }), "less than a day old may not"),
             (json!({ "since": OLDEST }), "with `mewsd export --at`. `mews undo` needs 0.6.0"),
             (json!({ "since": OLDEST, "nearlyFullNodes": ["aa"] }), "of attic has shortened"),
             (json!({ "nearlyFullNodes": ["aa"] }), "cannot be undone: a disk of attic"),

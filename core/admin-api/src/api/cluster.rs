@@ -61,6 +61,13 @@ pub struct UndoResp {
     /// All nodes support `UndoDeletions`. Otherwise, only `mewsd export --at` brings objects back.
     #[serde(default)]
     pub is_available: bool,
+    /// From this time on, the trash also has the objects that are too young for a snapshot. Null if it keeps none.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub trash_since: Option<String>,
+    /// An estimate of the space that the trash takes on all running nodes together.
+    #[serde(default)]
+    pub trash_bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -398,7 +405,7 @@ pub struct SpaceUsage {
     pub current_objects: u64,
     pub old_versions: u64,
     pub open_uploads: u64,
-    /// Deleted data that snapshots keep. An estimate, which errs on the high side.
+    /// Deleted data that snapshots and the trash keep. An estimate, which errs on the high side.
     pub held_by_snapshots: u64,
     /// Data that was deleted in the last minutes. A block without references counts with the full block size.
     pub free_soon: u64,

@@ -84,6 +84,19 @@ fn undo_reaches_as_far_as_the_snapshots_of_running_nodes() {
     }
 }
 
+#[test]
+fn status_shows_the_trash_of_running_nodes() {
+    let mut status = three_nodes();
+    for (node, seconds) in status.nodes.iter_mut().zip([3, 2, 1]) {
+        node.notices.holds.trash_since = Some(mews_base::time::Timestamp(seconds * 1000));
+        node.notices.holds.trash_bytes = 100;
+    }
+    status.nodes[2].up = false;
+    let undo = crate::undo::describe_reach(&status);
+    assert_eq!(undo.trash_since.as_deref(), Some("1970-01-01T00:00:02.000Z"));
+    assert_eq!(undo.trash_bytes, 200);
+}
+
 pub(super) fn lacking(queued: u64) -> Option<MissingBlocks> {
     Some(MissingBlocks { version: 1, queued, failed: 0, bytes: queued << 20 })
 }

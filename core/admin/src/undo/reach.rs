@@ -1,11 +1,13 @@
-//! How far back the daily snapshots can undo a deletion.
+//! How far back the daily snapshots and the trash can undo a deletion.
 
 use mews_admin_api::api;
 use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
 use mews_cluster::node::{gossip::HoldSummary, status::Status};
 
 pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
-    let since = find_reach(status);
+    let since = find_reach(status, |holds| holds.since);
+    let running = status.nodes.iter().filter(|node| node.up);
+    let trash_sizes = running.map(|node| node.notices.holds.trash_bytes);
     let list_nodes = |is_listed: &dyn Fn(&HoldSummary) -> bool| -> Vec<String> {
         let nodes = status.nodes.iter().filter(|node| node.up && is_listed(&node.notices.holds));
         nodes.map(|node| node.id.to_string()).collect()
@@ -15,13 +17,19 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         nodes: list_nodes(&|holds| holds.since.is_some() && holds.since <= since),
         nearly_full_nodes: list_nodes(&|holds| holds.is_yielding),
         is_available: status.history.level() >= Feature::Undo.level(),
+        trash_since: find_reach(status, |holds| holds.trash_since).map(date::to_iso8601),
+        trash_bytes: trash_sizes.fold(0, u64::saturating_add),
     }
 }
 
-/// An undo needs one snapshot of each partition.
-fn find_reach(status: &Status) -> Option<Timestamp> {
+/// An undo needs one source for each partition.
+fn find_reach(
+    status: &Status,
+    read_since: fn(&HoldSummary) -> Option<Timestamp>,
+) -> Option<Timestamp> {
     let layout = status.history.current()?;
-    let find_oldest = |id: NodeId| status.find_node(id).filter(|it| it.up)?.notices.holds.since;
+    let find_oldest =
+        |id: NodeId| read_since(&status.find_node(id).filter(|it| it.up)?.notices.holds);
     let mut reach = None;
     for partition in 0..layout.partitions() {
         let oldest = layout.replicas(partition).into_iter().filter_map(find_oldest).min()?;

@@ -201,6 +201,7 @@ families! {
     TABLE_SENT = "table_sync_items_sent" Counter ["table_name"] "Rows sent to other replicas by \
          anti-entropy.";
     QUEUE_LENGTH = "mews_queue_length" Gauge [] "Queued tasks, such as deleting data and blocks.";
+    TRASH_BYTES = "mews_trash_bytes" Gauge [] "Estimated space that the trash takes on this node.";
 
     EVENTS_WAITING = "mews_events_waiting" Gauge ["webhook"] "Events on this node that wait for \
          their delivery to a webhook.";
