@@ -28,8 +28,8 @@ use mews_domain::{
 use mews_store::{
     Table,
     table::{
-        access::{AccessKeyRow, Quotas, Versioning},
-        object::VersionSlot,
+        access::{AccessKeyRow, BucketRow, Quotas, Versioning},
+        object::{ObjectRow, VersionSlot},
     },
     weight,
 };
@@ -180,14 +180,8 @@ impl<'a> QuotaCheck<'a> {
         }
         Box::pin(async {
             let replaced = row::read(cx, target, false).await?;
-            let replaced = replaced.and_then(|stored| {
-                let is_kept = match self.call.bucket().row.versioning.value {
-                    Versioning::Never => false,
-                    Versioning::Suspended => stored.row.slot == Some(VersionSlot::Id),
-                    Versioning::Enabled => true,
-                };
-                stored.row.content.meta().map(|meta| if is_kept { 0 } else { meta.size })
-            });
+            let bucket = &self.call.bucket().row;
+            let replaced = replaced.and_then(|stored| count_freed_bytes(bucket, &stored.row));
             let mut room = u64::MAX;
             for quota in &self.quotas {
                 let usage = quota.read_usage(cx, self.call).await?;
@@ -200,6 +194,21 @@ impl<'a> QuotaCheck<'a> {
             Ok(room)
         })
         .await
+    }
+
+    /// The objects and bytes that all quotas still admit.
+    pub(crate) async fn measure_room(&self, cx: &Cx) -> Result<Quotas, PeerError> {
+        let narrow = |room: Option<u64>, limit: Option<u64>, used| {
+            limit.map(|limit| limit.saturating_sub(used)).into_iter().chain(room).min()
+        };
+        let mut room = Quotas::default();
+        for quota in &self.quotas {
+            let usage = quota.read_usage(cx, self.call).await?;
+            let bytes = usage.bytes.saturating_add(usage.parts);
+            room.max_objects = narrow(room.max_objects, quota.limits.max_objects, usage.objects);
+            room.max_size = narrow(room.max_size, quota.limits.max_size, bytes);
+        }
+        Ok(room)
     }
 
     /// Fails if no more metadata may be stored.
@@ -262,6 +271,16 @@ impl<'a> QuotaCheck<'a> {
         );
         Err(S3Error::new(Code::SlowDown, message))
     }
+}
+
+/// The bytes that leave the usage when a write replaces this row. `None` if the row is no object.
+pub fn count_freed_bytes(bucket: &BucketRow, replaced: &ObjectRow) -> Option<u64> {
+    let is_kept = match bucket.versioning.value {
+        Versioning::Never => false,
+        Versioning::Suspended => replaced.slot == Some(VersionSlot::Id),
+        Versioning::Enabled => true,
+    };
+    replaced.content.meta().map(|meta| if is_kept { 0 } else { meta.size })
 }
 
 /// [`QuotaCheck::admit`] for a request without a body.

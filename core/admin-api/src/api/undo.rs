@@ -1,10 +1,10 @@
-//! Brings deleted and overwritten objects back, from the snapshots of all nodes.
+//! Brings deleted and overwritten objects back, from the trash and the snapshots of all nodes.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BucketRecord, OmissionReason, UndoTargetState};
+use super::{BucketRecord, OmissionReason, UndoGapKind, UndoTargetState};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -59,7 +59,7 @@ pub struct UndoPage {
     pub exposed: u64,
     /// Objects that stay deleted, because a lifecycle rule is due for them.
     pub expired: u64,
-    /// Objects that were written since `since`, while no snapshot has an earlier object with their key. They stay. Each is new, or has replaced an object that cannot come back.
+    /// Objects that were written since `since`, while no earlier object with their key is known. They stay. Each is new, or has replaced an object that cannot come back.
     pub written: u64,
     /// Deleted objects that were also changed after `since`. They come back as they were before.
     pub outdated: u64,
@@ -70,9 +70,9 @@ pub struct UndoPage {
     pub last_earlier_deletion: Option<String>,
     /// Why objects are `exposed`, such as `the website serves all objects to everybody`.
     pub public_settings: Vec<String>,
-    /// The objects that cannot come back, or have not come back.
+    /// The objects that cannot come back, or have not come back. One that is back only in an older version is also in `restored`.
     pub omitted: Vec<UndoOmission>,
-    /// The nodes whose snapshots are missing from this page, by their IDs, with the reason.
+    /// The nodes whose snapshots or trash are missing from this page, by their IDs, with the reason.
     pub missing_nodes: BTreeMap<String, String>,
     /// The time of the oldest snapshot that has the bucket.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
@@ -81,10 +81,67 @@ pub struct UndoPage {
     pub is_shortened: bool,
     /// The bucket has versions. Only the current version of each object comes back.
     pub has_versions: bool,
+    /// In a dry run: the objects that this request would bring back, in the order of their keys.
+    #[serde(default)]
+    pub returning: Vec<ReturningObject>,
+    /// The part of `deleted` that was created after `since`. It may include temporary files and locks.
+    #[serde(default)]
+    pub short_lived: ObjectCount,
+    /// Objects that were created after `since`, and then overwritten. Their earlier contents need a later `since`.
+    #[serde(default)]
+    pub rewritten: u64,
+    /// Such a `since`: the earliest of their last overwrites. Take the minimum of all pages.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub first_rewrite: Option<String>,
+    /// What the returning objects add to the usage of the target.
+    #[serde(default)]
+    pub growth: ObjectCount,
+    /// Only in the first page of a dry run, if the target has a quota. Compare it with the `growth` of all pages.
+    pub quota_room: Option<QuotaRoom>,
+    /// A node keeps a trash. Otherwise, only objects in snapshots and versions come back.
+    #[serde(default)]
+    pub has_trash: bool,
+    /// The periods after `since` in which the trash of a node is incomplete. A change lists them only until its first write.
+    #[serde(default)]
+    pub gaps: Vec<UndoGap>,
     /// The nodes are still making the snapshots that `overwrite` needs. Nothing has changed; continue with `next`.
     pub is_waiting: bool,
     /// The `cursor` for the next page. Null on the last page.
     pub next: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ReturningObject {
+    pub key: String,
+    pub size: u64,
+    /// When the returning version was written.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub last_modified: String,
+    /// The object was overwritten, not deleted.
+    pub is_overwritten: bool,
+    /// The object was created after `since`.
+    pub is_short_lived: bool,
+}
+
+/// How much the quotas of a bucket and of its owner still admit. Null is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct QuotaRoom {
+    pub objects: Option<u64>,
+    pub bytes: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UndoGap {
+    /// The ID of the node.
+    pub node: String,
+    pub kind: UndoGapKind,
+    /// The end of the gap. Null if the gap lasts.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub until: Option<String>,
 }
 
 /// The bucket that gets the objects.
@@ -129,6 +186,12 @@ pub struct LocalListSnapshotsResponse {
     pub snapshots: Vec<HeldSnapshotResp>,
     /// The node has not yet finished the snapshot of a `RequestSnapshot`.
     pub is_requested: bool,
+    /// Objects that were deleted up to this time may have lost their data on this node, for lack of room.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub data_evicted_until: Option<String>,
+    /// Objects that were deleted up to this time may be unknown to this node, because it has removed a snapshot for lack of room.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub metadata_evicted_until: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -185,9 +185,19 @@ words! {
         New = "new",
     }
 
+    /// Why the trash of a node lacks deletions.
+    UndoGapKind {
+        /// The trash had not begun, was off, or has expired.
+        NotKept = "not-kept",
+        /// The node has dropped entries of this bucket, for lack of room or after damage. Objects may be missing or older, and not be named.
+        RowsEvicted = "metadata-evicted",
+        /// The node has dropped deleted data of any bucket, for lack of room. The undo names each object that needs such data.
+        BlocksEvicted = "data-evicted",
+    }
+
     /// Why an undo leaves an object out.
     OmissionReason {
-        /// No snapshot has the object that was deleted or replaced.
+        /// Neither the trash nor a snapshot has the object that was deleted or replaced.
         TooNew = "too-new",
         /// The object would get new readers.
         Exposed = "exposed",

@@ -47,7 +47,7 @@ impl Store {
         self.send_ok(Req::put(&format!("/bucket/{key}"), body));
     }
 
-    fn put_parts(&mut self, key: &str, parts: &[Vec<u8>]) {
+    pub(super) fn put_parts(&mut self, key: &str, parts: &[Vec<u8>]) {
         let created = self.send_ok(Req::new("POST", &format!("/bucket/{key}?uploads")));
         let path = format!("/bucket/{key}?uploadId={}", created.element("UploadId").unwrap());
         let mut list = String::new();

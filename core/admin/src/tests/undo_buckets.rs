@@ -10,16 +10,16 @@ use super::{
     *,
 };
 
-fn publish_bucket(store: &mut Store) {
+pub(super) fn publish_bucket(store: &mut Store) {
     let public = json!({ "publicRead": { "enabled": true } });
     store.cluster.admin(0, &format!("UpdateBucket?id={}", store.id), &public).ok();
 }
 
-fn read_unsigned(store: &mut Store, path: &str) -> u16 {
+pub(super) fn read_unsigned(store: &mut Store, path: &str) -> u16 {
     store.cluster.send(0, Req::get(path).anonymous()).status
 }
 
-fn allow_key(store: &mut Store, bucket: Option<&String>) {
+pub(super) fn allow_key(store: &mut Store, bucket: Option<&String>) {
     let grant =
         json!({ "bucketId": bucket, "accessKeyId": KEY_ID, "permissions": { "read": true } });
     store.cluster.admin(0, "AllowBucketKey", &grant).ok();

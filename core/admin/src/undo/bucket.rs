@@ -3,9 +3,9 @@
 //! A deleted bucket comes back as a new one: private, and without permissions. The undo never changes the settings of any
 //! other bucket.
 
-use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
+use std::{cmp::Reverse, ops::Range};
 
-use mews_admin_api::api::{self, BucketRecord, ErrorCode, Refusal, UndoRequest, UndoTargetState};
+use mews_admin_api::api::{self, ErrorCode, Refusal, UndoRequest, UndoTargetState};
 use mews_base::{
     id::{BucketId, Position},
     time::{Instant, Timestamp},
@@ -19,22 +19,19 @@ use mews_domain::{
         name,
     },
     index::{self, ListKind},
-    pager::{PAGE_ROWS, RowPage},
-    undo::source::SnapshotSource,
 };
 use mews_s3::undo::UndoWriter;
 use mews_store::{
-    Answer, ListQuery, ListStart, Read, Rows,
+    ListQuery, ListStart,
     table::{
-        self,
-        access::{AccessKeyRow, BucketRow, Lww, SettingRow, is_internal_alias},
-        key::{self, RowRange},
+        access::{BucketRow, Lww, Quotas, SettingRow, is_internal_alias},
+        key,
         lock::ObjectLock,
         merge::Row,
     },
 };
 
-use crate::{error::AdminError, record::describe_bucket, row::parse_bucket_id};
+use crate::{error::AdminError, row::parse_bucket_id};
 
 /// The setting of a bucket that an undo has created. It has the ID of the source, so that a repeated undo continues.
 const SOURCE_SETTING: &str = "undo-of";
@@ -250,10 +247,20 @@ impl UndoTarget {
     }
 
     /// Lets a dry run judge by the settings that the new bucket will have.
-    pub(super) fn plan_settings(&mut self, former: &SnapshotSource) {
-        if let Some(former) = &former.bucket {
-            self.row = merge_harmless_settings(&self.row, former);
+    pub(super) fn plan_settings(&mut self, former: &BucketRow) {
+        self.row = merge_harmless_settings(&self.row, former);
+    }
+
+    /// `None` without a quota.
+    pub(super) async fn measure_room(&self, cx: &Cx) -> Result<Option<api::QuotaRoom>, AdminError> {
+        let room = match self.create_writer(cx) {
+            Some(writer) => writer.measure_room(cx).await?,
+            None => self.row.quotas.value,
+        };
+        if room == Quotas::default() {
+            return Ok(None);
         }
+        Ok(Some(api::QuotaRoom { objects: room.max_objects, bytes: room.max_size }))
     }
 
     /// Creates the new bucket, or completes one that an interrupted undo has created.
@@ -261,7 +268,7 @@ impl UndoTarget {
         &mut self,
         cx: &Cx,
         source: BucketId,
-        former: &SnapshotSource,
+        former: &BucketRow,
     ) -> Result<(), AdminError> {
         let id = match self.id {
             Some(id) => id,
@@ -269,9 +276,7 @@ impl UndoTarget {
         };
         self.id = Some(id);
         let change = |row: &mut BucketRow| {
-            if let Some(former) = &former.bucket {
-                *row = merge_harmless_settings(row, former);
-            }
+            *row = merge_harmless_settings(row, former);
             Ok::<_, AdminError>(())
         };
         self.read_at = cx.now().mono;
@@ -291,58 +296,4 @@ impl UndoTarget {
             CreateOutcome::NameTaken(_) => Err(describe_taken_name(&self.name)),
         }
     }
-}
-
-/// The settings of a bucket in a snapshot, with the permissions of the access keys that still exist.
-pub(super) async fn describe_former(
-    cx: &Cx,
-    id: BucketId,
-    snapshot: &SnapshotSource,
-) -> Result<BucketRecord, AdminError> {
-    let mut settings = BTreeMap::new();
-    let add_setting = |name: &[u8], row: SettingRow| {
-        let name = String::from_utf8_lossy(name.strip_prefix(&id.0).unwrap_or(name));
-        settings.insert(name.into_owned(), row);
-    };
-    scan_snapshot(cx, snapshot, key::prefix_range(id.0), add_setting).await?;
-
-    let mut keys = BTreeMap::new();
-    let add_key = |key_id: &[u8], key: AccessKeyRow| {
-        let has_alias = key.local_aliases(id).next().is_some();
-        if has_alias || key.buckets.contains_key(&id) || key.prefixes.contains_key(&id) {
-            keys.insert(String::from_utf8_lossy(key_id).into_owned(), key);
-        }
-    };
-    scan_snapshot(cx, snapshot, key::ALL, add_key).await?;
-    let present_keys = mews_domain::key::list_all(cx).await?;
-    keys.retain(|key_id, _| present_keys.contains_key(key_id));
-
-    let row = snapshot.bucket.clone().unwrap_or_default();
-    Ok(describe_bucket(id, &row, &settings, &keys)?)
-}
-
-/// Visits the sound rows of a range.
-async fn scan_snapshot<R: Row>(
-    cx: &Cx,
-    snapshot: &SnapshotSource,
-    (from, until): RowRange,
-    mut visit: impl FnMut(&[u8], R),
-) -> Result<(), PeerError> {
-    let mut next = Some(from);
-    while let Some(from) = next {
-        let read = Read::Scan { table: R::TABLE, from, until: until.clone(), limit: PAGE_ROWS };
-        let page = RowPage::new(into_rows(snapshot.read(cx, read).await?)?, PAGE_ROWS);
-        for (row_key, value) in page.rows {
-            match table::decode(R::TABLE, &value) {
-                Ok(row) => visit(&row_key, row),
-                Err(error) => log::warn!("an undo skips a row of a snapshot: {error}"),
-            }
-        }
-        next = page.next;
-    }
-    Ok(())
-}
-
-fn into_rows(answer: Answer) -> Result<Rows, PeerError> {
-    if let Answer::Rows(rows) = answer { Ok(rows) } else { Err(PeerError::Malformed) }
 }

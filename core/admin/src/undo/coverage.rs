@@ -45,10 +45,12 @@ pub(super) fn has_quorums(ring: &Ring, shards: &[Position], nodes: &[NodeId]) ->
 }
 
 /// The replicas of the shards that are in no snapshot. A day after a deletion in such a shard, nothing even names the object.
+/// A shard needs no snapshot if one of its holders is among `with_trash`.
 pub(super) fn list_uncovered_nodes(
     ring: &Ring,
     shards: &[Position],
     snapshots: &[SnapshotSource],
+    with_trash: &[NodeId],
 ) -> BTreeSet<NodeId> {
     let mut uncovered = BTreeSet::new();
     for position in shards {
@@ -56,7 +58,8 @@ pub(super) fn list_uncovered_nodes(
         let has_shard = |snapshot: &SnapshotSource| {
             snapshot.bucket.is_some() && sources.contains(&snapshot.node)
         };
-        if !snapshots.iter().any(has_shard) {
+        if !snapshots.iter().any(has_shard) && !with_trash.iter().any(|node| sources.contains(node))
+        {
             uncovered.extend(ring.replicas(*position).nodes);
         }
     }
@@ -121,8 +124,12 @@ mod tests {
         let without_bucket = SnapshotSource { bucket: None, ..build_snapshot(0, 2, 40) };
         let mut snapshots = vec![without_bucket, build_snapshot(3, 2, 40)];
         let replicas = BTreeSet::from([node_id(0), node_id(1)]);
-        assert_eq!(list_uncovered_nodes(&ring, &[Position(0)], &snapshots), replicas);
+        assert_eq!(
+            list_uncovered_nodes(&ring, &[Position(0)], &snapshots, &[node_id(3)]),
+            replicas
+        );
+        assert!(list_uncovered_nodes(&ring, &[Position(0)], &snapshots, &[node_id(1)]).is_empty());
         snapshots.push(build_snapshot(1, 2, 40));
-        assert!(list_uncovered_nodes(&ring, &[Position(0)], &snapshots).is_empty());
+        assert!(list_uncovered_nodes(&ring, &[Position(0)], &snapshots, &[]).is_empty());
     }
 }

@@ -25,11 +25,14 @@ pub(super) struct UnfinishedUpload {
     pub key: Vec<u8>,
     /// In hexadecimal.
     id: String,
+    /// The upload is for the older version, because the chosen one is incomplete.
+    #[serde(default)]
+    pub is_fallback: bool,
 }
 
 impl UnfinishedUpload {
-    pub(super) fn new(key: &[u8], id: VersionId) -> Self {
-        Self { key: key.to_vec(), id: id.to_string() }
+    pub(super) fn new(key: &[u8], id: VersionId, is_fallback: bool) -> Self {
+        Self { key: key.to_vec(), id: id.to_string(), is_fallback }
     }
 
     pub(super) fn id(&self) -> Option<VersionId> {

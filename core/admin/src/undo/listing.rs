@@ -1,4 +1,4 @@
-//! Reads a page of a bucket's keys, with their tombstones, from all snapshots and all present replicas.
+//! Reads a page of a bucket's keys, with their tombstones, from all snapshots, all present replicas and each trash.
 //!
 //! The page ends where the first truncated list ends. So each source has answered for each of its keys, and its memory does
 //! not depend on the size of the bucket.
@@ -8,7 +8,10 @@ use std::{
     ops::Range,
 };
 
-use mews_base::id::{BucketId, NodeId, Position};
+use mews_base::{
+    id::{BucketId, NodeId, Position, VersionId},
+    time::Timestamp,
+};
 use mews_cluster::{
     effect::PeerError,
     flow::{self, BoxFuture},
@@ -22,14 +25,21 @@ use mews_domain::{
     undo::{
         rule::{KeyRecord, Origin, Sighting},
         source::SnapshotSource,
+        trash::TrashOrigin,
     },
 };
 use mews_store::{
     Answer, ListEntry, ListQuery, ListStart, Listing, Read, Table,
-    table::{self, access::BucketRow, key},
+    table::{
+        self,
+        access::BucketRow,
+        key,
+        object::{Content, Meta, ObjectRow},
+    },
+    trash::{TrashEntry, TrashPage, TrashQuery},
 };
 
-use super::{bucket::UndoSource, coverage::has_quorums, snapshots::Offers};
+use super::{bucket::UndoSource, coverage::has_quorums, gaps::TrashSource, snapshots::Offers};
 use crate::error::AdminError;
 
 /// The rows of all lists of a page together: some megabytes.
@@ -48,6 +58,8 @@ pub(super) struct KeyPage {
     pub last_key: Option<Vec<u8>>,
     /// Those that have answered.
     pub snapshots: Vec<SnapshotSource>,
+    /// Those that have answered.
+    pub trashes: Vec<TrashSource>,
     pub missing_nodes: BTreeMap<String, String>,
 }
 
@@ -73,11 +85,12 @@ pub(super) async fn read_keys(
     cx: &Cx,
     source: &UndoSource,
     offers: Offers,
+    since: Timestamp,
     prefix: &[u8],
     after: Option<&[u8]>,
 ) -> Result<KeyPage, AdminError> {
-    let Offers { snapshots: offered, missing, .. } = offers;
-    let reader = ListReader::new(cx, source, offered.len(), prefix, after);
+    let Offers { snapshots: offered, trashes, missing, .. } = offers;
+    let reader = ListReader::new(cx, source, offered.len() + trashes.len(), prefix, after);
     let positions = source.list_positions();
     let replicas = list_replicas(cx.view(), &positions);
     let snapshot_reads = offered.iter().map(|snapshot| reader.read_snapshot(snapshot)).collect();
@@ -85,7 +98,7 @@ pub(super) async fn read_keys(
     let (of_snapshots, of_replicas) =
         flow::join(join_all(snapshot_reads), join_all(replica_reads)).await;
 
-    // The replicas whose snapshots have all answered, or can never answer.
+    // The replicas whose snapshots and trash have all answered, or can never answer.
     let mut complete_nodes = replicas.clone();
     complete_nodes.retain(|node| !missing.contains_key(&node.to_string()));
     let mut missing_nodes = missing;
@@ -120,14 +133,94 @@ pub(super) async fn read_keys(
     if !has_quorums(&cx.view().ring, &positions, &present_nodes) {
         return Err(PeerError::Unreachable.into());
     }
+    let (records, last_key) = merge_lists(lists)?;
+    let mut page = KeyPage { records, last_key, snapshots, trashes: Vec::new(), missing_nodes };
+    // After the replicas: a row that leaves one in between is then in its trash.
+    let query = TrashQuery::List {
+        bucket: source.id,
+        prefix: prefix.to_vec(),
+        after: after.map(<[u8]>::to_vec),
+        through: page.last_key.clone(),
+        since,
+        limit: reader.query.limit,
+    };
+    let silent_nodes = page.add_trashes(cx, trashes, &query).await;
+    complete_nodes.retain(|node| !silent_nodes.contains(node));
     // Otherwise a timeout would choose an older version, which a repeated undo takes for a later write.
     if !has_quorums(&cx.view().ring, &positions, &complete_nodes) {
-        let message = "the snapshots with a part of this bucket have not answered; see `mews \
-                       status`, then retry";
+        let message = "the snapshots or the trash with a part of this bucket have not answered; \
+                       see `mews status`, then retry";
         return Err(AdminError::unavailable(message));
     }
-    let (records, last_key) = merge_lists(lists)?;
-    Ok(KeyPage { records, last_key, snapshots, missing_nodes })
+    Ok(page)
+}
+
+impl KeyPage {
+    /// Returns the nodes that have not answered, but may do so later.
+    async fn add_trashes(
+        &mut self,
+        cx: &Cx,
+        offered: Vec<TrashSource>,
+        query: &TrashQuery,
+    ) -> Vec<NodeId> {
+        let reads = offered.iter().map(|trash| list_trash(cx, trash.node, query.clone())).collect();
+        let mut silent_nodes = Vec::new();
+        for (trash, answer) in offered.into_iter().zip(join_all(reads).await) {
+            match answer {
+                Ok(listed) => self.add_trash(trash, listed),
+                Err(error) => {
+                    if error.is_temporary() {
+                        silent_nodes.push(trash.node);
+                    }
+                    let reason = format!("cannot read its trash: {error}");
+                    self.missing_nodes.insert(trash.node.to_string(), reason);
+                }
+            }
+        }
+        silent_nodes
+    }
+
+    fn add_trash(&mut self, mut trash: TrashSource, listed: TrashPage) {
+        if listed.truncated
+            && let Some(last) = listed.entries.last()
+            && self.last_key.as_ref().is_none_or(|end| last.key < *end)
+        {
+            self.last_key = Some(last.key.clone());
+        }
+        for TrashEntry { key, shard, place, row, successor } in listed.entries {
+            // The placeholder for a damaged row, as in a listing.
+            let row = table::decode(Table::Object, &row).unwrap_or_else(|_| {
+                ObjectRow::new(VersionId::default(), Content::Inline(Meta::default()))
+            });
+            let origin = Origin::Trash(TrashOrigin { node: trash.node, place, successor });
+            let index = self.records.partition_point(|record| record.key < key);
+            if self.records.get(index).is_none_or(|record| record.key != key) {
+                self.records.insert(index, KeyRecord { key, ..KeyRecord::default() });
+            }
+            self.records[index].sightings.push(Sighting { origin, shard, row });
+        }
+        if let Some(end) = &self.last_key {
+            self.records.retain(|record| record.key <= *end);
+        }
+        trash.complete_since = listed.coverage.complete_since;
+        trash.rows_evicted_until = trash.rows_evicted_until.max(listed.coverage.evicted_until);
+        match table::decode_optional(Table::Bucket, listed.bucket) {
+            Ok(bucket) => trash.bucket = bucket,
+            Err(error) => log::warn!("an undo skips a row of a former bucket: {error}"),
+        }
+        self.trashes.push(trash);
+    }
+}
+
+fn list_trash(
+    cx: &Cx,
+    node: NodeId,
+    query: TrashQuery,
+) -> BoxFuture<'_, Result<TrashPage, PeerError>> {
+    Box::pin(async move {
+        let answer = cx.read(node, Read::Trash(query)).await?;
+        if let Answer::Trash(page) = answer { Ok(page) } else { Err(PeerError::Malformed) }
+    })
 }
 
 fn list_replicas(view: &View, positions: &[Position]) -> Vec<NodeId> {
@@ -167,12 +260,12 @@ impl<'a> ListReader<'a> {
     fn new(
         cx: &'a Cx,
         source: &UndoSource,
-        snapshot_count: usize,
+        offer_count: usize,
         prefix: &[u8],
         after: Option<&[u8]>,
     ) -> Self {
         let groups = source.list_shard_groups();
-        let sources = snapshot_count + cx.view().ring.storage_nodes();
+        let sources = offer_count + cx.view().ring.storage_nodes();
         let rates = cx.view().peers.values().filter_map(|peer| peer.slow_rates.incoming);
         let limit = choose_limit(rates.min(), sources * groups.len());
         let query = ListQuery {

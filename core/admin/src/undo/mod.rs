@@ -6,6 +6,8 @@
 mod bucket;
 mod coverage;
 mod cursor;
+mod former;
+mod gaps;
 mod listing;
 mod object;
 mod overwrite;
@@ -24,7 +26,13 @@ use mews_cluster::{
 };
 use mews_domain::undo::{rule::Rule, source::SnapshotSource};
 
-use self::{bucket::UndoTarget, cursor::Cursor, listing::KeyPage, object::ObjectUndo};
+use self::{
+    bucket::{UndoSource, UndoTarget},
+    cursor::Cursor,
+    former::FormerBucket,
+    listing::KeyPage,
+    object::ObjectUndo,
+};
 pub(super) use self::{
     reach::describe_reach,
     snapshots::{list_own_snapshots, request_own_snapshot},
@@ -58,48 +66,46 @@ async fn undo_page(
     coverage::drop_superseded(ring, since, &mut offers.snapshots);
     let prefix = request.prefix.as_deref().unwrap_or_default().as_bytes();
     let after = cursor.after.as_deref();
-    let listed = Box::pin(listing::read_keys(cx, &source, offers, prefix, after));
+    let listed = Box::pin(listing::read_keys(cx, &source, offers, since, prefix, after));
     let first_target_key = Box::pin(target.find_first_key(cx, prefix, after));
     let (listed, first_target_key) = flow::join(listed, first_target_key).await;
     let first_target_key = first_target_key?;
-    let KeyPage { records, last_key, snapshots, mut missing_nodes } = listed?;
-    let now = cx.now().wall;
-    let rule =
-        Rule { since, now, node: cx.view().node, bucket: &source.row, snapshots: &snapshots };
-    let with_bucket = (0..snapshots.len()).filter(|index| snapshots[*index].bucket.is_some());
-    let Some(former) = rule.choose_snapshot(with_bucket) else {
-        return Err(describe_lack_of_snapshots(missing_nodes.len()));
-    };
-    for node in coverage::list_uncovered_nodes(ring, &source.list_positions(), &snapshots) {
-        let reason = "none of them has this bucket";
-        missing_nodes.entry(node.to_string()).or_insert_with(|| reason.to_owned());
+    let listed = listed?;
+    let mut page = describe_sources(cx, &source, &listed, since)?;
+    if !request.dry_run && cursor.after.is_some() {
+        // The rows that this undo replaces may overflow the trash, which costs it nothing.
+        page.gaps.clear();
     }
+    let KeyPage { records, last_key, snapshots, trashes, .. } = listed;
+    let now = cx.now().wall;
+    let rule = Rule {
+        since,
+        now,
+        horizon: gaps::find_horizon(cx, &trashes),
+        node: cx.view().node,
+        bucket: &source.row,
+        snapshots: &snapshots,
+    };
 
-    let mut former_bucket = None;
     if target.is_new() {
-        let former = &snapshots[former];
+        let former = FormerBucket::find(&rule, &trashes);
         if request.cursor.is_none() {
-            former_bucket = Some(Box::pin(bucket::describe_former(cx, source.id, former)).await?);
+            page.former_bucket = Some(Box::pin(former.describe(cx, source.id)).await?);
         }
         if request.dry_run {
-            target.plan_settings(former);
+            target.plan_settings(former.row);
         } else if request.cursor.is_none() || target.id.is_none() {
             principal.check_scope(Call::CreateBucket.name())?;
-            Box::pin(target.create(cx, source.id, former)).await?;
+            Box::pin(target.create(cx, source.id, former.row)).await?;
         }
     }
     let status = cluster::read_status(cx).await;
-    let mut page = UndoPage {
-        bucket_id: source.id.to_string(),
-        time: date::to_iso8601(cursor.overwrites_before.unwrap_or(now)),
-        target: target.describe(),
-        former_bucket,
-        missing_nodes,
-        oldest_snapshot: find_oldest_time(&snapshots).map(date::to_iso8601),
-        is_shortened: status.nodes.iter().any(|node| node.notices.holds.is_yielding),
-        has_versions: source.row.new_version_slot().is_some(),
-        ..UndoPage::default()
-    };
+    page.is_shortened = status.nodes.iter().any(|node| node.notices.holds.is_yielding);
+    page.time = date::to_iso8601(cursor.overwrites_before.unwrap_or(now));
+    page.target = target.describe();
+    if request.dry_run && request.cursor.is_none() {
+        page.quota_room = Box::pin(target.measure_room(cx)).await?;
+    }
     if needs_preparation(request, &target, &cursor) {
         let prepared = Box::pin(overwrite::prepare(cx, &target.row, cursor)).await?;
         page.is_waiting = prepared.overwrites_before.is_none();
@@ -115,6 +121,7 @@ async fn undo_page(
         request,
         cursor: &cursor,
         rule,
+        trashes: trashes.iter().map(|trash| trash.node).collect(),
         source: source.id,
         target: &target,
         first_target_key,
@@ -122,6 +129,39 @@ async fn undo_page(
     };
     let next = Box::pin(page::undo_keys(&undo, records, last_key, &mut page)).await?;
     page.next = next.map(|cursor| cursor.encode());
+    Ok(page)
+}
+
+/// Begins a page with the reach of its sources. Fails if no source can have a deleted object of the bucket.
+fn describe_sources(
+    cx: &Cx,
+    source: &UndoSource,
+    listed: &KeyPage,
+    since: Timestamp,
+) -> Result<UndoPage, AdminError> {
+    let KeyPage { snapshots, trashes, .. } = listed;
+    let ring = &cx.view().ring;
+    let from = since.max(source.row.created);
+    let mut page = UndoPage {
+        bucket_id: source.id.to_string(),
+        missing_nodes: listed.missing_nodes.clone(),
+        oldest_snapshot: find_oldest_time(snapshots).map(date::to_iso8601),
+        has_versions: source.row.new_version_slot().is_some(),
+        has_trash: trashes.iter().any(|trash| trash.complete_since.is_some()),
+        gaps: gaps::list_gaps(ring, trashes, from),
+        ..UndoPage::default()
+    };
+    if page.oldest_snapshot.is_some() {
+        let complete = trashes.iter().filter(|trash| trash.reaches_back_to(from));
+        let with_trash: Vec<_> = complete.map(|trash| trash.node).collect();
+        let shards = source.list_positions();
+        for node in coverage::list_uncovered_nodes(ring, &shards, snapshots, &with_trash) {
+            let reason = "none of them has this bucket";
+            page.missing_nodes.entry(node.to_string()).or_insert_with(|| reason.to_owned());
+        }
+    } else if !page.has_trash && (source.row.deleted || !page.has_versions) {
+        return Err(describe_lack_of_snapshots(page.missing_nodes.len()));
+    }
     Ok(page)
 }
 
@@ -152,9 +192,10 @@ fn find_oldest_time(snapshots: &[SnapshotSource]) -> Option<Timestamp> {
 }
 
 fn describe_lack_of_snapshots(missing_nodes: usize) -> AdminError {
-    let mut message = "no snapshot has this bucket: it is newer than the last daily snapshot, or \
-         snapshots keep no deleted data; see `mews status`"
-        .to_owned();
+    let mut message =
+        "no snapshot has this bucket, and no node keeps a trash: that needs 0.7.0 on \
+         all nodes, room, and daily snapshots that keep deleted data; see `mews status`"
+            .to_owned();
     if missing_nodes > 0 {
         message.push_str(". The snapshots of some nodes cannot be read, and may have it");
     }

@@ -2,7 +2,7 @@
 
 use mews_admin_api::api::UndoRequest;
 use mews_base::{
-    id::{BucketId, Position, VersionId},
+    id::{BucketId, NodeId, Position, VersionId},
     time::Instant,
 };
 use mews_cluster::task::Cx;
@@ -33,6 +33,8 @@ pub(super) struct ObjectUndo<'a> {
     pub request: &'a UndoRequest,
     pub cursor: &'a Cursor,
     pub rule: Rule<'a>,
+    /// The nodes whose trash has answered.
+    pub trashes: Vec<NodeId>,
     pub source: BucketId,
     pub target: &'a UndoTarget,
     /// See [`UndoTarget::find_first_key`]. The condition of a write still finds a key that has arrived since.
@@ -48,10 +50,27 @@ pub(super) struct WantedObject<'a> {
     /// The row that has overwritten it; `None` if it was deleted.
     pub present: Option<Box<ObjectRow>>,
     pub is_outdated: bool,
+    pub is_short_lived: bool,
+    /// Takes the place of an incomplete candidate.
+    pub fallback: Option<Box<Candidate>>,
+    /// The fallback has taken that place.
+    pub is_fallback: bool,
+    /// Why the candidate is not the version that the key had at the time.
+    pub shortfall: Option<Omission>,
     /// See [`Restoration::upload`].
     pub upload: Option<VersionId>,
     /// See [`Restoration::deadline`].
     pub deadline: Option<Instant>,
+}
+
+impl WantedObject<'_> {
+    /// Replaces the candidate by the fallback, if there is one. Returns the former candidate.
+    pub(super) fn fall_back(&mut self) -> Option<Box<Candidate>> {
+        let fallback = self.fallback.take()?;
+        self.is_fallback = true;
+        self.upload = None;
+        Some(std::mem::replace(&mut self.candidate, fallback))
+    }
 }
 
 pub(super) enum ObjectOutcome {
@@ -86,7 +105,23 @@ enum Plan {
 }
 
 impl ObjectUndo<'_> {
-    pub(super) async fn undo_object(&self, wanted: &WantedObject<'_>) -> ObjectOutcome {
+    /// Afterwards, `wanted` has the candidate to which the outcome belongs.
+    pub(super) async fn undo_object(&self, wanted: &mut WantedObject<'_>) -> ObjectOutcome {
+        let outcome = self.undo_version(wanted).await;
+        if let ObjectOutcome::Rejected(Judgement::Omitted(omission))
+        | ObjectOutcome::Accepted { progress: Progress::Failed(omission), .. } = &outcome
+            && omission.is_incomplete()
+            && let Some(incomplete) = wanted.fall_back()
+        {
+            if incomplete.meta() != wanted.candidate.meta() {
+                wanted.shortfall = Some(omission.clone());
+            }
+            return self.undo_version(wanted).await;
+        }
+        outcome
+    }
+
+    async fn undo_version(&self, wanted: &WantedObject<'_>) -> ObjectOutcome {
         let mut writer = self.writer.clone();
         for _ in 0..ATTEMPTS_MAX {
             match self.try_object(writer.as_mut(), wanted).await {
@@ -163,12 +198,11 @@ impl ObjectUndo<'_> {
             let omission = Omission::new(OmissionKind::Occupied, message);
             return Plan::Skip(ObjectOutcome::Rejected(Judgement::Omitted(omission)));
         }
-        let audience = wanted.candidate.audience.map(|index| &self.rule.snapshots[index]);
         let arrival = Arrival {
             key: &wanted.record.key,
             target: bucket,
             is_foreign: !self.target.is_source() && !self.target.is_new(),
-            audience: audience.and_then(|snapshot| snapshot.bucket.as_ref()),
+            audience: self.rule.find_audience_row(&wanted.candidate),
             hidden_null: state.hidden_null.as_ref(),
             allows_access: self.request.allow_access,
             config: &self.cx.view().config,
@@ -204,6 +238,9 @@ impl ObjectUndo<'_> {
         let reader = SourceReader {
             cx: self.cx,
             snapshots: self.rule.snapshots,
+            trashes: &self.trashes,
+            bucket: self.source,
+            key: &wanted.record.key,
             origin: sighting.origin,
             position: Position::of_shard(self.source, sighting.shard),
         };

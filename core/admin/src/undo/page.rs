@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use mews_admin_api::api::{OmissionReason, UndoOmission, UndoPage};
+use mews_admin_api::api::{OmissionReason, ReturningObject, UndoOmission, UndoPage};
 use mews_base::{date, sort, time::Timestamp};
 use mews_cluster::flow::{self, CONCURRENT_CALLS, Window};
 use mews_domain::undo::{
     Omission, OmissionKind,
     blocks::CHUNK_BYTES,
+    choice::Choice,
     judge::Judgement,
     rule::{Candidate, KeyRecord, Verdict},
     versions::{add_versions, needs_versions},
 };
+use mews_s3::undo::count_freed_bytes;
 use mews_store::table::object::Content;
 
 use super::{
@@ -42,43 +44,53 @@ pub(super) async fn undo_keys(
     flow::try_join_bounded(reads.collect()).await?;
 
     let deadline = cx.now().mono.after(PAGE_TIME);
-    let mut tally = Tally { page, last_earlier_deletion: None, unfinished: None };
+    let mut tally =
+        Tally { undo, page, first_rewrite: None, last_earlier_deletion: None, unfinished: None };
     let mut window = Window::new(CONCURRENT_CALLS);
     let mut weight_in_flight = 0;
     let mut has_begun = false;
     let mut done = 0_usize;
     for record in &records {
-        let Some(mut wanted) = tally.select_wanted(undo, record) else {
+        let Some(mut wanted) = tally.select_wanted(record) else {
             done += 1;
             continue;
         };
-        let weight = compute_weight(&wanted.candidate);
+        let versions = || wanted.fallback.iter().chain([&wanted.candidate]);
+        let weight = versions().map(|it| compute_weight(it)).fold(0, u64::max);
         while window.is_full() || weight_in_flight + weight > WEIGHT_MAX {
-            let Some((wanted, outcome)) = window.next_ready().await else { break };
-            weight_in_flight -= tally.count_outcome(&wanted, outcome);
+            let Some((wanted, weight, outcome)) = window.next_ready().await else { break };
+            weight_in_flight -= weight;
+            tally.count_outcome(&wanted, outcome);
         }
-        let is_large = !undo.request.dry_run && is_large(undo, &wanted.candidate);
+        let is_large = !undo.request.dry_run && versions().any(|it| is_large(undo, it));
         if has_begun && (is_large || cx.now().mono >= deadline || cx.is_client_gone()) {
             break;
         }
         if is_large {
             wanted.deadline = Some(deadline);
             let upload = undo.cursor.upload.as_ref().filter(|upload| upload.key == record.key);
+            if upload.is_some_and(|upload| upload.is_fallback) {
+                wanted.fall_back();
+            }
+            if upload.is_some() {
+                // The page that began the upload has named the object.
+                wanted.shortfall = None;
+            }
             wanted.upload = upload.and_then(UnfinishedUpload::id);
         }
         has_begun = true;
         done += 1;
         weight_in_flight += weight;
         window.push(async move {
-            let outcome = undo.undo_object(&wanted).await;
-            (wanted, outcome)
+            let outcome = undo.undo_object(&mut wanted).await;
+            (wanted, weight, outcome)
         });
         if is_large {
             break;
         }
     }
     // A dropped write would leave an open intent, which stays until this process ends.
-    while let Some((wanted, outcome)) = window.next_ready().await {
+    while let Some((wanted, _, outcome)) = window.next_ready().await {
         tally.count_outcome(&wanted, outcome);
     }
 
@@ -119,38 +131,46 @@ fn is_large(undo: &ObjectUndo<'_>, candidate: &Candidate) -> bool {
 }
 
 struct Tally<'a> {
+    undo: &'a ObjectUndo<'a>,
     page: &'a mut UndoPage,
+    first_rewrite: Option<Timestamp>,
     last_earlier_deletion: Option<Timestamp>,
     unfinished: Option<UnfinishedUpload>,
 }
 
 impl Tally<'_> {
     /// Decides about a key. Counts it at once, unless a version should come back.
-    fn select_wanted<'r>(
-        &mut self,
-        undo: &ObjectUndo<'_>,
-        record: &'r KeyRecord,
-    ) -> Option<WantedObject<'r>> {
-        let want = |candidate, present, is_outdated| WantedObject {
+    fn select_wanted<'r>(&mut self, record: &'r KeyRecord) -> Option<WantedObject<'r>> {
+        let undo = self.undo;
+        let Choice { verdict, fallback, shortfall } = undo.rule.choose_versions(record);
+        if let Some(time) = undo.rule.find_rewrite(record, &verdict) {
+            self.page.rewritten += 1;
+            self.first_rewrite = Some(self.first_rewrite.map_or(time, |first| first.min(time)));
+        }
+        let want = |candidate| WantedObject {
             record,
             candidate,
-            present,
-            is_outdated,
+            present: None,
+            is_outdated: false,
+            is_short_lived: false,
+            fallback,
+            is_fallback: false,
+            shortfall,
             upload: None,
             deadline: None,
         };
-        match undo.rule.decide(record) {
-            Verdict::Deleted { candidate, is_outdated } => {
-                return Some(want(candidate, None, is_outdated));
+        match verdict {
+            Verdict::Deleted { candidate, is_outdated, is_short_lived } => {
+                return Some(WantedObject { is_outdated, is_short_lived, ..want(candidate) });
             }
             Verdict::Overwritten { candidate, present } if undo.request.overwrite => {
-                return Some(want(candidate, Some(present), false));
+                return Some(WantedObject { present: Some(present), ..want(candidate) });
             }
             Verdict::Overwritten { candidate, .. } => {
                 self.page.overwritten.add_object(candidate.meta().size);
             }
             Verdict::Written { has_replaced: true } if undo.request.overwrite => {
-                let message = "it has replaced an object that is in no snapshot";
+                let message = "its earlier contents are neither in the trash nor in a snapshot";
                 self.omit_key(&record.key, Omission::new(OmissionKind::TooNew, message));
             }
             Verdict::Written { .. } => self.page.written += 1,
@@ -164,9 +184,11 @@ impl Tally<'_> {
         None
     }
 
-    /// Returns the weight of the object.
-    fn count_outcome(&mut self, wanted: &WantedObject<'_>, outcome: ObjectOutcome) -> u64 {
+    fn count_outcome(&mut self, wanted: &WantedObject<'_>, outcome: ObjectOutcome) {
         let key = &wanted.record.key;
+        if let Some(shortfall) = &wanted.shortfall {
+            self.name_shortfall(key, shortfall.clone(), &outcome);
+        }
         match outcome {
             ObjectOutcome::AlreadyBack | ObjectOutcome::Rejected(Judgement::Accepted { .. }) => {}
             ObjectOutcome::Rejected(Judgement::Expired) => self.page.expired += 1,
@@ -176,15 +198,11 @@ impl Tally<'_> {
             }
             // The page that finishes the object counts it.
             ObjectOutcome::Accepted { progress: Progress::Unfinished(id), .. } => {
-                self.unfinished = Some(UnfinishedUpload::new(key, id));
+                self.unfinished = Some(UnfinishedUpload::new(key, id, wanted.is_fallback));
             }
             ObjectOutcome::Accepted { is_made_private, progress } => {
                 let size = wanted.candidate.meta().size;
-                match wanted.present {
-                    Some(_) => self.page.overwritten.add_object(size),
-                    None => self.page.deleted.add_object(size),
-                }
-                self.page.outdated += u64::from(wanted.is_outdated);
+                self.count_returning(wanted);
                 self.page.public_acls += u64::from(is_made_private);
                 match progress {
                     Progress::Restored => self.page.restored.add_object(size),
@@ -193,7 +211,49 @@ impl Tally<'_> {
                 }
             }
         }
-        compute_weight(&wanted.candidate)
+    }
+
+    fn count_returning(&mut self, wanted: &WantedObject<'_>) {
+        let ObjectUndo { request, target, .. } = self.undo;
+        let size = wanted.candidate.meta().size;
+        match wanted.present {
+            Some(_) => self.page.overwritten.add_object(size),
+            None => self.page.deleted.add_object(size),
+        }
+        self.page.outdated += u64::from(wanted.is_outdated);
+        if wanted.is_short_lived {
+            self.page.short_lived.add_object(size);
+        }
+        match wanted.present.as_ref().and_then(|row| count_freed_bytes(&target.row, row)) {
+            Some(freed) if target.is_source() => {
+                self.page.growth.bytes += size.saturating_sub(freed)
+            }
+            Some(_) | None => self.page.growth.add_object(size),
+        }
+        if request.dry_run {
+            self.page.returning.push(ReturningObject {
+                key: String::from_utf8_lossy(&wanted.record.key).into_owned(),
+                size,
+                last_modified: date::to_iso8601(wanted.candidate.sighting.row.last_modified()),
+                is_overwritten: wanted.present.is_some(),
+                is_short_lived: wanted.is_short_lived,
+            });
+        }
+    }
+
+    /// Names an object whose outcome is that of an older version, unless that outcome names it.
+    fn name_shortfall(&mut self, key: &[u8], mut shortfall: Omission, outcome: &ObjectOutcome) {
+        match outcome {
+            ObjectOutcome::Rejected(Judgement::Omitted(_) | Judgement::Exposed(_))
+            | ObjectOutcome::Accepted { progress: Progress::Failed(_), .. } => return,
+            ObjectOutcome::Rejected(Judgement::Expired | Judgement::Accepted { .. }) => {}
+            ObjectOutcome::AlreadyBack | ObjectOutcome::Accepted { .. } => {
+                shortfall
+                    .message
+                    .insert_str(0, "only an older version comes back. The newer one: ");
+            }
+        }
+        self.omit_key(key, shortfall);
     }
 
     fn count_exposed(&mut self, key: &[u8], settings: Vec<String>) {
@@ -226,6 +286,8 @@ impl Tally<'_> {
     /// Completes the page, and returns the upload that the next one continues.
     fn finish(self) -> Option<UnfinishedUpload> {
         self.page.last_earlier_deletion = self.last_earlier_deletion.map(date::to_iso8601);
+        self.page.first_rewrite = self.first_rewrite.map(date::to_iso8601);
+        sort::by_key(&mut self.page.returning, |object| object.key.clone());
         sort::by_key(&mut self.page.omitted, |omission| omission.key.clone());
         self.unfinished
     }

@@ -6,13 +6,14 @@ use mews_admin_api::{
     api::{HeldSnapshotResp, LocalListSnapshotsResponse, LocalRequestSnapshotResponse},
     call::{self, NodeCall},
 };
-use mews_base::{date, id::NodeId};
+use mews_base::{date, id::NodeId, level::Feature};
 use mews_cluster::task::Cx;
 use mews_daemon::snapshots::{format_name, parse_name};
 use mews_domain::undo::source::SnapshotSource;
-use mews_job::snapshot::offer;
+use mews_job::snapshot::{offer, trashed};
 use serde::de::DeserializeOwned;
 
+use super::gaps::TrashSource;
 use crate::{error::AdminError, per_node};
 
 pub(crate) async fn list_own_snapshots(cx: &Cx) -> Result<LocalListSnapshotsResponse, AdminError> {
@@ -24,7 +25,12 @@ pub(crate) async fn list_own_snapshots(cx: &Cx) -> Result<LocalListSnapshotsResp
         layout_version: snapshot.layout_version,
         has_all_partitions: snapshot.has_all_partitions,
     });
-    Ok(LocalListSnapshotsResponse { snapshots: snapshots.collect(), is_requested })
+    Ok(LocalListSnapshotsResponse {
+        snapshots: snapshots.collect(),
+        is_requested,
+        data_evicted_until: trashed::read_evicted_until(cx).await?.map(date::to_iso8601),
+        metadata_evicted_until: offer::read_removed_until(cx).await?.map(date::to_iso8601),
+    })
 }
 
 pub(crate) async fn request_own_snapshot(
@@ -37,6 +43,8 @@ pub(crate) async fn request_own_snapshot(
 pub(super) struct Offers {
     /// Without their rows of the bucket.
     pub snapshots: Vec<SnapshotSource>,
+    /// Without the facts that only a listing of the bucket tells. Empty while a node of the cluster has no trash.
+    pub trashes: Vec<TrashSource>,
     /// The nodes that are still making a requested snapshot.
     pub busy: BTreeSet<NodeId>,
     /// The reason for each node that has not answered, by its ID.
@@ -47,7 +55,8 @@ pub(super) struct Offers {
 pub(super) async fn list_offers(cx: &Cx) -> Result<Offers, AdminError> {
     let call = NodeCall::ListSnapshots(call::ListSnapshots);
     let (answers, missing) = ask_all::<LocalListSnapshotsResponse>(cx, call).await?;
-    let mut offers = Offers { snapshots: Vec::new(), busy: BTreeSet::new(), missing };
+    let mut offers =
+        Offers { snapshots: Vec::new(), trashes: Vec::new(), busy: BTreeSet::new(), missing };
     for (node, answer) in answers {
         let parsed: Option<Vec<_>> =
             answer.snapshots.iter().map(|snapshot| parse_snapshot(node, snapshot)).collect();
@@ -56,11 +65,25 @@ pub(super) async fn list_offers(cx: &Cx) -> Result<Offers, AdminError> {
             continue;
         };
         offers.snapshots.extend(parsed);
+        if cx.view().supports(Feature::Trash) {
+            offers.trashes.push(parse_trash(node, &answer));
+        }
         if answer.is_requested {
             offers.busy.insert(node);
         }
     }
     Ok(offers)
+}
+
+fn parse_trash(node: NodeId, answer: &LocalListSnapshotsResponse) -> TrashSource {
+    let parse_time = |text: &Option<String>| date::parse_iso8601(text.as_ref()?.as_bytes());
+    TrashSource {
+        node,
+        complete_since: None,
+        rows_evicted_until: parse_time(&answer.metadata_evicted_until),
+        blocks_evicted_until: parse_time(&answer.data_evicted_until),
+        bucket: None,
+    }
 }
 
 fn parse_snapshot(node: NodeId, snapshot: &HeldSnapshotResp) -> Option<SnapshotSource> {

@@ -2,6 +2,7 @@
 //!
 //! Policies are compared as texts, because any other text may allow more.
 
+use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
 use mews_store::table::access::BucketRow;
 
@@ -34,6 +35,12 @@ pub fn list_new_openings(
         openings.push("the policy is new, and may allow other access keys to read".to_owned());
     }
     openings
+}
+
+/// The last change of any setting on which [`list_new_openings`] depends.
+pub(super) fn date_last_change(row: &BucketRow) -> Timestamp {
+    let openings = row.public_read.at.max(row.website.at).max(row.policy.at).max(row.acl.at);
+    openings.max(row.ownership.at).max(row.public_access_block.at).wall()
 }
 
 fn serves_key(setting: &PublicSetting, key: &[u8]) -> bool {

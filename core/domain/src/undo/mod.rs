@@ -1,16 +1,18 @@
-//! Brings deleted and overwritten objects back from the snapshots of all nodes. See `architecture/undo.md`.
+//! Brings deleted and overwritten objects back from the trash and the snapshots of all nodes. See `architecture/undo.md`.
 //!
-//! * [`rule`] decides for each key which version should come back.
+//! * [`rule`] decides for each key which version should come back, and [`choice`] finds the alternatives.
 //! * [`judge`] decides whether the target may get that version, and [`access`] whether it would have new readers.
-//! * [`source`] reads its rows from the snapshots, and [`blocks`] gives its blocks references again.
+//! * [`source`] reads its rows from all sources, and [`blocks`] gives its blocks references again.
 
 pub mod access;
 pub mod blocks;
+pub mod choice;
 pub mod judge;
 pub mod rule;
 pub mod source;
 #[cfg(test)]
 mod tests;
+pub mod trash;
 pub mod versions;
 
 use mews_cluster::effect::PeerError;
@@ -41,6 +43,15 @@ pub struct Omission {
 impl Omission {
     pub fn new(kind: OmissionKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
+    }
+
+    pub fn not_kept() -> Self {
+        Self::new(OmissionKind::TooNew, "its contents are neither in the trash nor in a snapshot")
+    }
+
+    /// Whether the version itself lacks something, so that another one may do. A timeout must not choose an older version.
+    pub fn is_incomplete(&self) -> bool {
+        matches!(self.kind, OmissionKind::Lost | OmissionKind::Damaged | OmissionKind::MissingKey)
     }
 
     pub fn changed() -> Self {

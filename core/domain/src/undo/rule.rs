@@ -14,11 +14,11 @@ use mews_store::table::{
     object::{Content, Meta, ObjectRow, VersionSlot, WriteOrder},
 };
 
-use super::{Omission, OmissionKind, source::SnapshotSource};
+use super::{Omission, OmissionKind, source::SnapshotSource, trash::TrashOrigin};
 use crate::data::Version;
 
 const HIDDEN_BY_DAMAGE: &str =
-    "its metadata in a snapshot is damaged; an undo since an earlier day may find an older version";
+    "a copy of its metadata is damaged; an undo since an earlier day may find an older version";
 
 /// Where a row was seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub enum Origin {
     Replica,
     /// Among the present versions of the key.
     VersionRow,
+    /// As an object row or a version row in the trash of a node.
+    Trash(TrashOrigin),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +46,7 @@ impl Sighting {
         self.row.version == VersionId::default()
     }
 
-    fn has_contents(&self) -> bool {
+    pub(super) fn has_contents(&self) -> bool {
         self.row.content.meta().is_some()
     }
 }
@@ -64,7 +66,7 @@ impl KeyRecord {
         let same = self.sightings.iter().filter(move |sighting| sighting.row.version == version);
         same.filter_map(|sighting| match sighting.origin {
             Origin::Snapshot(index) => Some(index),
-            Origin::Replica | Origin::VersionRow => None,
+            Origin::Replica | Origin::VersionRow | Origin::Trash(_) => None,
         })
     }
 }
@@ -74,8 +76,16 @@ impl KeyRecord {
 pub struct Candidate {
     /// Its best copy, with the tags and the ACL from before [`Rule::since`].
     pub sighting: Sighting,
-    /// The snapshot whose bucket row tells who could read it.
-    pub audience: Option<usize>,
+    pub audience: Audience,
+}
+
+/// The row of the bucket that tells who could read a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    Snapshot(usize),
+    Present,
+    /// The version counts as private.
+    Unknown,
 }
 
 impl Candidate {
@@ -91,14 +101,16 @@ pub enum Verdict {
         candidate: Box<Candidate>,
         /// The key had other contents between the time and its deletion.
         is_outdated: bool,
+        /// The key was created after the time.
+        is_short_lived: bool,
     },
     Overwritten {
         candidate: Box<Candidate>,
         present: Box<ObjectRow>,
     },
-    /// It was written since the time, and no source has an earlier object. It is new, or has replaced one in no snapshot.
+    /// It was written since the time, and no source has an earlier object. It is new, or has replaced an unknown one.
     Written {
-        /// It is a copy of an earlier object onto itself. No other row tells that it has replaced an object.
+        /// The key had an object at the time: the trash tells so, or this is a copy of that object onto itself.
         has_replaced: bool,
     },
     /// It was deleted before the time: then, if that is known.
@@ -111,6 +123,8 @@ pub enum Verdict {
 pub struct Rule<'a> {
     pub since: Timestamp,
     pub now: Timestamp,
+    /// The trash has expired up to this time. Earlier deletions are a gap, so their keys are not named one by one.
+    pub horizon: Timestamp,
     /// The node that decides. Its own snapshots are the nearest.
     pub node: NodeId,
     /// The present row of the bucket.
@@ -126,8 +140,11 @@ impl Rule<'_> {
         let (earlier, later): (Vec<&Sighting>, Vec<&Sighting>) =
             sightings.iter().copied().partition(is_earlier);
         let then = earlier.into_iter().max_by_key(|sighting| self.rank(&sighting.row));
-        let version_then =
+        let last_version =
             then.filter(|then| then.has_contents() && !self.has_vanished(record, &then.row));
+        let successor = last_version.and_then(|then| self.find_early_successor(record, &then.row));
+        let version_then = if successor.is_none() { last_version } else { None };
+        let is_then_unknown = successor.is_some_and(|successor| !successor.is_deletion);
         let choose = |sighting: &Sighting| self.choose_copy(record, &sightings, sighting);
         let is_hidden = self.is_hidden_by_damage(record, &sightings);
         let omit_hidden =
@@ -146,9 +163,9 @@ impl Rule<'_> {
                 }
                 None => {
                     // A copy onto itself has the place of its source.
-                    let has_replaced = present.copy_source.is_some()
+                    let is_copy = present.copy_source.is_some()
                         && present.write_order().stamp().wall() < self.since;
-                    Verdict::Written { has_replaced }
+                    Verdict::Written { has_replaced: is_copy || is_then_unknown }
                 }
             };
         }
@@ -156,37 +173,54 @@ impl Rule<'_> {
         if is_hidden {
             return omit_hidden();
         }
-        let later_versions = later.iter().filter(|sighting| sighting.has_contents());
+        if is_then_unknown {
+            return Verdict::Omitted(Omission::not_kept());
+        }
+        // A client that deletes all versions makes each of them current for a moment, even a withdrawn one.
+        let is_uncovered = |it: &Sighting| it.trash().is_some() && it.row.is_restored();
+        let later_versions = later.iter().filter(|it| it.has_contents() && !is_uncovered(it));
         let newest = later_versions.max_by_key(|sighting| self.rank(&sighting.row));
         if let Some(then) = version_then {
             let is_outdated =
                 newest.is_some_and(|newest| newest.row.content.meta() != then.row.content.meta());
-            return Verdict::Deleted { candidate: choose(then), is_outdated };
+            return Verdict::Deleted {
+                candidate: choose(then),
+                is_outdated,
+                is_short_lived: false,
+            };
         }
         if let Some(newest) = newest {
-            return Verdict::Deleted { candidate: choose(newest), is_outdated: false };
+            return Verdict::Deleted {
+                candidate: choose(newest),
+                is_outdated: false,
+                is_short_lived: true,
+            };
         }
         let has_damage = record.sightings.iter().any(Sighting::is_damaged);
+        let is_withdrawn = then.is_some() && later.iter().any(|it| is_uncovered(it));
+        let has_lost_object =
+            !is_withdrawn && later.iter().any(|it| self.date_row(record, &it.row) >= self.horizon);
         match then {
             None if has_damage => {
                 Verdict::Omitted(Omission::new(OmissionKind::Damaged, "its metadata is damaged"))
             }
-            _ if !later.is_empty() => {
-                Verdict::Omitted(Omission::new(OmissionKind::TooNew, "it is in no snapshot"))
-            }
-            Some(then) if then.has_contents() => Verdict::DeletedEarlier(None),
+            _ if has_lost_object => Verdict::Omitted(Omission::not_kept()),
+            Some(then) if then.has_contents() => Verdict::DeletedEarlier(successor.map(|it| it.at)),
             Some(then) => Verdict::DeletedEarlier(Some(self.date_row(record, &then.row))),
             None => Verdict::Unchanged,
         }
     }
 
-    /// Whether a damaged row of a snapshot may be the state to bring back. An older version must not take its place unsaid.
+    /// Whether a damaged row may be the state to bring back. An older version must not take its place unsaid.
     fn is_hidden_by_damage(&self, record: &KeyRecord, intact: &[&Sighting]) -> bool {
         let mut damaged = record.sightings.iter().filter(|sighting| sighting.is_damaged());
         damaged.any(|sighting| match sighting.origin {
             Origin::Snapshot(index) => {
                 let dated = self.snapshots[index].dated;
                 !intact.iter().any(|other| self.replaces_damaged_row(record, other, dated))
+            }
+            Origin::Trash(entry) => {
+                !intact.iter().any(|other| self.replaces_damaged_entry(record, other, entry.node))
             }
             Origin::Replica | Origin::VersionRow => false,
         })
@@ -211,6 +245,7 @@ impl Rule<'_> {
             }
             // A null version leaves no version row when it is replaced.
             Origin::VersionRow => self.bucket.new_version_slot() == Some(VersionSlot::Id),
+            Origin::Trash(_) => self.date_row(record, &intact.row) > damaged_at,
         }
     }
 
@@ -228,9 +263,10 @@ impl Rule<'_> {
     }
 
     /// When a row became the current one. A time in the future is from a wrong clock, so the oldest snapshot with the row
-    /// stands in.
-    fn date_row(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
+    /// stands in. No row is later than its successor.
+    pub(super) fn date_row(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
         let time = if row.is_restored() { row.stamp().wall() } else { row.last_modified() };
+        let time = self.find_successor(record, row).map_or(time, |next| next.at.min(time));
         if time <= self.now {
             return time;
         }
@@ -240,7 +276,7 @@ impl Rule<'_> {
 
     /// Orders rows as their writes are ordered. Stamps would not do: a copy onto itself may have a later one than the
     /// write that has replaced it.
-    fn rank(&self, row: &ObjectRow) -> (WriteOrder, Option<VersionId>) {
+    pub(super) fn rank(&self, row: &ObjectRow) -> (WriteOrder, Option<VersionId>) {
         // A locked version row would outrank all others.
         let unlocked = ObjectRow { lock: None, ..row.clone() };
         let mut order = unlocked.write_order();
@@ -253,33 +289,45 @@ impl Rule<'_> {
         (order, unlocked.ballot())
     }
 
-    fn is_in_new_shard(&self, sighting: &Sighting) -> bool {
+    pub(super) fn is_in_new_shard(&self, sighting: &Sighting) -> bool {
         self.bucket.reshard.as_ref().is_some_and(|reshard| sighting.shard >= reshard.first_shard)
     }
 
+    /// Resharding cleans the old shards with ordinary tombstones.
+    pub(super) fn is_cleanup(&self, record: &KeyRecord, sighting: &Sighting) -> bool {
+        !sighting.has_contents()
+            && !self.is_in_new_shard(sighting)
+            && record.sightings.iter().any(|other| self.is_in_new_shard(other))
+    }
+
     /// The sightings that tell a state of the key.
-    fn select_valid<'r>(&self, record: &'r KeyRecord) -> Vec<&'r Sighting> {
-        let has_moved = record.sightings.iter().any(|sighting| self.is_in_new_shard(sighting));
-        // Resharding cleans the old shards with ordinary tombstones.
-        let is_cleanup = |sighting: &Sighting| {
-            has_moved && !self.is_in_new_shard(sighting) && !sighting.has_contents()
-        };
+    pub(super) fn select_valid<'r>(&self, record: &'r KeyRecord) -> Vec<&'r Sighting> {
         let valid = record.sightings.iter().filter(|sighting| {
             !sighting.is_damaged()
-                && !is_cleanup(sighting)
+                && sighting.purged_version().is_none()
+                && !self.is_cleanup(record, sighting)
                 && !self.is_purged(record, &sighting.row)
         });
         valid.collect()
     }
 
-    fn is_purged(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+    pub(super) fn is_purged(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
         let is_plain_tombstone = row.content == Content::Deleted && row.slot.is_none();
-        let purges_row = |(version, tombstone): &(Version, ObjectRow)| {
-            // A later null version has the same name.
-            *version == Version::of(row)
-                && (*version != Version::Null || self.rank(row) < self.rank(tombstone))
-        };
-        !is_plain_tombstone && record.purges.iter().any(purges_row)
+        let mut purges = record.purges.iter();
+        !is_plain_tombstone
+            && (purges.any(|(version, tombstone)| self.purges_row(*version, tombstone, row))
+                || self.is_purged_in_trash(record, row))
+    }
+
+    pub(super) fn purges_row(
+        &self,
+        version: Version,
+        tombstone: &ObjectRow,
+        row: &ObjectRow,
+    ) -> bool {
+        // A later null version has the same name.
+        version == Version::of(row)
+            && (version != Version::Null || self.rank(row) < self.rank(tombstone))
     }
 
     /// Whether a version was deleted before the time, although no source has its tombstone any more: one node had the
@@ -320,8 +368,9 @@ impl Rule<'_> {
         let best = copies().max_by_key(|copy| {
             // The data of a version row is in use. That of a lagging replica's row may be dropped already.
             let (durability, is_near) = match copy.origin {
-                Origin::VersionRow => (2, false),
-                Origin::Snapshot(index) => (1, self.snapshots[index].node == self.node),
+                Origin::VersionRow => (3, false),
+                Origin::Snapshot(index) => (2, self.snapshots[index].node == self.node),
+                Origin::Trash(entry) => (1, entry.node == self.node),
                 Origin::Replica => (0, false),
             };
             (durability, self.is_in_new_shard(copy), is_near)
@@ -335,8 +384,20 @@ impl Rule<'_> {
             .or_else(|| all_marks().min_by_key(|marks| marks.changed_at()));
         sighting.row.marks = marks.cloned().unwrap_or_default();
 
-        let audience = self.choose_snapshot(record.list_snapshots_with(version));
+        let audience = match self.choose_snapshot(record.list_snapshots_with(version)) {
+            Some(index) => Audience::Snapshot(index),
+            None if self.had_present_readers(record, &chosen.row) => Audience::Present,
+            None => Audience::Unknown,
+        };
         Box::new(Candidate { sighting, audience })
+    }
+
+    pub fn find_audience_row(&self, candidate: &Candidate) -> Option<&BucketRow> {
+        match candidate.audience {
+            Audience::Snapshot(index) => self.snapshots[index].bucket.as_ref(),
+            Audience::Present => Some(self.bucket),
+            Audience::Unknown => None,
+        }
     }
 
     /// The one of these snapshots that is closest to the state at the time: the newest from before it, or else the oldest.

@@ -1,13 +1,13 @@
-//! Reads the payload, the block list and the parts of a version that only snapshots may still have.
+//! Reads the payload, the block list and the parts of a version that only the trash or snapshots may still have.
 //!
 //! An object row and its dependent rows are written to different quorums, and the nodes take their snapshots at different
-//! times. So the snapshot with the row is asked first, and then all sources together.
+//! times. So the likeliest source is asked first, and then all sources together.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mews_base::{
-    id::{NodeId, Position, VersionId},
+    id::{BucketId, NodeId, Position, VersionId},
     time::Timestamp,
 };
 use mews_cluster::{
@@ -27,6 +27,7 @@ use mews_store::{
         object::{ManifestRef, Meta},
         upload::{ManifestPart, ManifestRow},
     },
+    trash::TrashQuery,
 };
 
 use super::{Omission, OmissionKind, rule::Origin};
@@ -68,11 +69,28 @@ impl SnapshotSource {
     }
 }
 
+/// Answers a [`Read::Get`] or a [`Read::Scan`] from the trash of a node.
+pub async fn read_trash(cx: &Cx, node: NodeId, read: Read) -> Result<Answer, PeerError> {
+    let query = TrashQuery::from_read(read).ok_or(PeerError::Malformed)?;
+    cx.read(node, Read::Trash(query)).await
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Snapshot(usize),
+    Present,
+    Trash(NodeId),
+}
+
 /// Reads the dependent rows of one version.
 #[derive(Clone, Copy)]
 pub struct SourceReader<'a> {
     pub cx: &'a Cx,
     pub snapshots: &'a [SnapshotSource],
+    /// The nodes whose trash has answered.
+    pub trashes: &'a [NodeId],
+    pub bucket: BucketId,
+    pub key: &'a [u8],
     /// Where its object row was seen.
     pub origin: Origin,
     /// The position of that row.
@@ -89,7 +107,7 @@ impl SourceReader<'_> {
             let payload = list_values(answers, 0).find(|payload| payload.len() as u64 == size)?;
             Some(Bytes::copy_from_slice(payload))
         };
-        self.find(read, pick).await
+        self.find(read, Some(version), pick).await
     }
 
     /// At least one row of a block list. The rows begin at `offset`, and have no gap.
@@ -101,7 +119,7 @@ impl SourceReader<'_> {
         let from = key::block_list(self.position, data, offset);
         let (_, until) = key::data_range(self.position, data);
         let read = Read::Scan { table: Table::BlockList, from, until, limit: LIST_ROWS_MAX };
-        self.find(read, |answers| pick_contiguous(answers, offset)).await
+        self.find(read, None, |answers| pick_contiguous(answers, offset)).await
     }
 
     pub async fn read_parts(
@@ -115,25 +133,42 @@ impl SourceReader<'_> {
             let list_copies = |page| list_values(answers, page).filter_map(decode).collect();
             assemble_parts(meta, manifest, (0..manifest.pages.len()).map(list_copies)).ok()
         };
-        self.find(Read::Get(keys.collect()), pick).await
+        self.find(Read::Get(keys.collect()), None, pick).await
     }
 
-    /// Asks the sources until `pick` finds the rows in their answers.
+    /// All sources, the likeliest first.
+    fn list_sources(&self, is_payload: bool) -> Vec<Source> {
+        let mut sources = match self.origin {
+            Origin::Snapshot(index) => vec![Source::Snapshot(index)],
+            Origin::Trash(entry) if is_payload => vec![Source::Trash(entry.node)],
+            // A list moves to the trash later than its object row. In the other order, both reads could miss it.
+            Origin::Trash(entry) => vec![Source::Present, Source::Trash(entry.node)],
+            Origin::Replica | Origin::VersionRow => vec![Source::Present],
+        };
+        let snapshots = (0..self.snapshots.len()).map(Source::Snapshot);
+        let trashes = self.trashes.iter().copied().map(Source::Trash);
+        for source in snapshots.chain([Source::Present]).chain(trashes) {
+            if !sources.contains(&source) {
+                sources.push(source);
+            }
+        }
+        sources
+    }
+
+    /// Asks the sources until `pick` finds the rows in their answers. `payload_of` is the version whose payload `read` gets.
     async fn find<T>(
         &self,
         read: Read,
+        payload_of: Option<VersionId>,
         pick: impl Fn(&[Answer]) -> Option<T>,
     ) -> Result<T, Omission> {
-        let first = match self.origin {
-            Origin::Snapshot(index) => Some(index),
-            Origin::Replica | Origin::VersionRow => None,
-        };
-        let all = (0..self.snapshots.len()).map(Some).chain([None]);
-        let mut others = all.filter(|source| *source != first).collect::<Vec<_>>().into_iter();
+        let mut sources = self.list_sources(payload_of.is_some()).into_iter();
         let mut answers = Vec::new();
         let mut failure = None;
         let mut window = Window::new(SOURCES_IN_FLIGHT);
-        window.push(self.read_source(first, read.clone()));
+        if let Some(first) = sources.next() {
+            window.push(self.read_source(first, read.clone(), payload_of));
+        }
         while let Some(answer) = window.next_ready().await {
             match answer {
                 Ok(answer) => answers.push(answer),
@@ -143,23 +178,36 @@ impl SourceReader<'_> {
             if let Some(found) = pick(&answers) {
                 return Ok(found);
             }
+            // The second source usually has the rows that the first lacks.
             while !window.is_full()
-                && let Some(source) = others.next()
+                && (window.is_empty() || answers.len() > 1 || failure.is_some())
+                && let Some(source) = sources.next()
             {
-                window.push(self.read_source(source, read.clone()));
+                window.push(self.read_source(source, read.clone(), payload_of));
             }
         }
         Err(match failure {
             Some(error) => error.into(),
-            None => Omission::new(OmissionKind::Lost, "no snapshot has all of its metadata"),
+            None => Omission::new(OmissionKind::Lost, "no node has all of its metadata any more"),
         })
     }
 
-    /// Reads from a snapshot, or else from the present replicas.
-    async fn read_source(&self, snapshot: Option<usize>, read: Read) -> Result<Answer, PeerError> {
-        match snapshot {
-            Some(index) => self.snapshots[index].read(self.cx, read).await,
-            None => Box::pin(quorum::read(self.cx, self.position, read)).await,
+    async fn read_source(
+        &self,
+        source: Source,
+        read: Read,
+        payload_of: Option<VersionId>,
+    ) -> Result<Answer, PeerError> {
+        let cx = self.cx;
+        match (source, payload_of) {
+            (Source::Snapshot(index), _) => self.snapshots[index].read(cx, read).await,
+            (Source::Present, _) => Box::pin(quorum::read(cx, self.position, read)).await,
+            (Source::Trash(node), None) => read_trash(cx, node, read).await,
+            (Source::Trash(node), Some(version)) => {
+                let query =
+                    TrashQuery::Payload { bucket: self.bucket, key: self.key.to_vec(), version };
+                cx.read(node, Read::Trash(query)).await
+            }
         }
     }
 }

@@ -5,12 +5,15 @@ use mews_base::{
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{effect::SnapshotId, view::Config};
-use mews_store::table::{
-    access::{BucketRow, Lww, PublicRead, Versioning, Website},
-    lifecycle::{Expiration, LifecycleRule},
-    object::{Content, MarkValues, Meta, ObjectRow, Sse, SseKey, VersionSlot},
-    public::{Acl, Ownership},
-    reshard::{KeyBound, Reshard},
+use mews_store::{
+    table::{
+        access::{BucketRow, Lww, PublicRead, Versioning, Website},
+        lifecycle::{Expiration, LifecycleRule},
+        object::{Content, MarkValues, Meta, ObjectRow, Sse, SseKey, VersionSlot},
+        public::{Acl, Ownership},
+        reshard::{KeyBound, Reshard},
+    },
+    trash::{Place, Successor},
 };
 
 use super::{
@@ -18,11 +21,12 @@ use super::{
     access::list_new_openings,
     judge::{Arrival, Judgement, judge_candidate},
     rule::{
-        Candidate, KeyRecord,
-        Origin::{self, Replica, Snapshot, VersionRow},
+        Audience, Candidate, KeyRecord,
+        Origin::{self, Replica, Snapshot, Trash, VersionRow},
         Rule, Sighting, Verdict,
     },
     source::SnapshotSource,
+    trash::TrashOrigin,
 };
 use crate::data::Version;
 
@@ -77,21 +81,25 @@ impl Case {
         Self { bucket, snapshots: snapshots.to_vec(), record }
     }
 
-    fn decide(&self) -> Verdict {
-        let rule = Rule {
+    fn build_rule(&self) -> Rule<'_> {
+        Rule {
             since: Timestamp(SINCE),
             now: Timestamp(NOW),
+            horizon: Timestamp(0),
             node: NodeId([1; 32]),
             bucket: &self.bucket,
             snapshots: &self.snapshots,
-        };
-        rule.decide(&self.record)
+        }
+    }
+
+    fn decide(&self) -> Verdict {
+        self.build_rule().choose_versions(&self.record).verdict
     }
 
     fn describe_verdict(&self) -> String {
         match self.decide() {
             Verdict::Unchanged => "unchanged".to_owned(),
-            Verdict::Deleted { candidate, is_outdated } => {
+            Verdict::Deleted { candidate, is_outdated, .. } => {
                 let outdated = if is_outdated { ", outdated" } else { "" };
                 format!("deleted {}{outdated}", candidate.meta().etag)
             }
@@ -249,7 +257,7 @@ fn tags_and_readers_are_those_from_before_the_time() {
     ]);
     let candidate = case.find_candidate();
     assert_eq!(candidate.sighting.row.marks.acl.value, Acl::AuthenticatedRead);
-    assert_eq!(candidate.audience, Some(1));
+    assert_eq!(candidate.audience, Audience::Snapshot(1));
 }
 
 fn open_prefix(prefix: &str) -> BucketRow {
@@ -351,4 +359,57 @@ fn the_target_decides_whether_and_how_a_version_returns() {
         };
         assert_eq!(judged, expected, "case {index}");
     }
+}
+
+/// An object row in the trash of node 1, with the row that has replaced it.
+fn trash_row(row: ObjectRow, next: &ObjectRow) -> (Origin, ObjectRow) {
+    let is_deletion = next.content.meta().is_none();
+    let successor = Some(Successor { at: next.last_modified(), is_deletion });
+    (Trash(TrashOrigin { node: NodeId([1; 32]), place: Place::Current, successor }), row)
+}
+
+#[test]
+fn the_trash_adds_versions_and_hides_only_earlier_deletions() {
+    let old = || (Snapshot(1), put_at(10));
+    let deleted = |time, end| trash_row(put_at(time), &delete_at(end));
+    let replaced = |time, end| trash_row(put_at(time), &put_at(end));
+    let damaged = || {
+        let row = ObjectRow::new(VersionId::default(), Content::Inline(Meta::default()));
+        (Trash(TrashOrigin { node: NodeId([1; 32]), place: Place::Current, successor: None }), row)
+    };
+    let cases = [
+        (vec![old(), deleted(10, 60)], "deleted 10"),
+        (vec![old(), deleted(46, 60)], "deleted 46, or 10"),
+        (vec![old(), replaced(46, 60), (Replica, put_at(60))], "overwritten 46, or 10"),
+        (vec![old(), deleted(46, 48)], "earlier Some(48)"),
+        // A replica that lagged has missed the deletion.
+        (vec![deleted(46, 48), replaced(46, 60), (Replica, put_at(60))], "written"),
+        // A withdrawn version is no fallback.
+        (vec![old(), deleted(10, 42), deleted(46, 60)], "deleted 46"),
+        (vec![old(), trash_row(delete_at(42), &put_at(55)), deleted(55, 60)], "deleted 55"),
+        // The version from 48 is in no source.
+        (vec![replaced(46, 48)], "TooNew"),
+        (vec![old(), replaced(46, 48)], "deleted 10, named TooNew"),
+        (vec![old(), replaced(46, 48), (Replica, put_at(60))], "overwritten 10, named TooNew"),
+        (vec![old(), damaged()], "deleted 10, named Damaged"),
+        (vec![damaged(), deleted(46, 60)], "deleted 46"),
+        // A clock that was ahead has dated the object.
+        (vec![deleted(70, 48)], "earlier Some(48)"),
+    ];
+    for (index, (rows, expected)) in cases.into_iter().enumerate() {
+        let case = Case::new(rows);
+        let choice = case.build_rule().choose_versions(&case.record);
+        let mut parts = vec![case.describe_verdict()];
+        parts.extend(choice.fallback.map(|older| format!("or {}", older.meta().etag)));
+        parts.extend(choice.shortfall.map(|omission| format!("named {:?}", omission.kind)));
+        assert_eq!(parts.join(", "), expected, "case {index}");
+    }
+}
+
+#[test]
+fn the_entry_of_a_moved_row_is_no_deletion() {
+    let mut case = Case::new([30, 60].map(|end| trash_row(put_at(10), &delete_at(end))).to_vec());
+    case.reshard();
+    case.record.sightings[1].shard = 1;
+    assert_eq!(case.find_candidate().sighting, case.record.sightings[1]);
 }

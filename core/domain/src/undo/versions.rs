@@ -35,7 +35,7 @@ pub async fn add_versions(
     let target = Target::of(bucket, rule.bucket, &record.key);
     let range = key::prefix_range(key::versions_prefix(&target.row_key));
     let mut pager = Pager::quorum(cx, target.position, Table::Object, range).limit(ROWS_PER_READ);
-    let mut has_later_version = false;
+    let mut later_contents = Vec::new();
     while let Some((row_key, value)) = pager.next_row().await? {
         let row: ObjectRow = table::decode(Table::Object, &value)?;
         let id = key::split_version(&row_key).and_then(|(_, id)| id);
@@ -52,11 +52,12 @@ pub async fn add_versions(
         // The null version comes first, whatever its age.
         let is_in_order = id.is_some();
         if is_in_order && !is_earlier {
-            // Only the newest later version matters, and a key may have millions.
-            if has_later_version || row.content == Content::Marker {
+            // Only the last two contents matter, and a key may have millions of versions.
+            let Some(meta) = row.content.meta() else { continue };
+            if later_contents.len() == 2 || later_contents.contains(meta) {
                 continue;
             }
-            has_later_version = true;
+            later_contents.push(meta.clone());
         }
         record.sightings.push(Sighting { origin: Origin::VersionRow, shard: target.shard, row });
         if is_in_order && is_earlier {

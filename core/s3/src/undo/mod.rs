@@ -29,11 +29,10 @@ use mews_domain::{
     },
 };
 use mews_store::table::{
-    access::{BucketRow, Permissions},
+    access::{BucketRow, Permissions, Quotas},
     object::{BlockListRef, Content, MarkValues},
 };
 
-pub use crate::object::conditional_write::SeenRow;
 use crate::{
     call::S3Call,
     error::{Code, S3Error},
@@ -46,6 +45,7 @@ use crate::{
     request::Request,
     resharding,
 };
+pub use crate::{object::conditional_write::SeenRow, quota::count_freed_bytes};
 
 /// One attempt to bring a version back.
 pub struct Restoration<'a> {
@@ -101,6 +101,11 @@ impl UndoWriter {
 
     fn set_row(&mut self, cx: &Cx, row: BucketRow, read_at: Instant) {
         *self = Self::new(cx, self.bucket().id, &self.bucket().name, row, read_at);
+    }
+
+    /// The objects and bytes that the quotas of the bucket and of its owner still admit.
+    pub fn measure_room<'a>(&'a self, cx: &'a Cx) -> BoxFuture<'a, Result<Quotas, S3Error>> {
+        Box::pin(async { Ok(QuotaCheck::load(cx, &self.call).await?.measure_room(cx).await?) })
     }
 
     /// Waits while the key moves to another shard.

@@ -1,0 +1,55 @@
+//! Tells in which periods the trash of each node is incomplete.
+
+use mews_admin_api::api::{UndoGap, UndoGapKind};
+use mews_base::{date, id::NodeId, time::Timestamp};
+use mews_cluster::{task::Cx, view::Ring};
+use mews_store::table::access::BucketRow;
+
+/// The trash of one node, as far as it concerns one bucket.
+#[derive(Clone, Debug)]
+pub(super) struct TrashSource {
+    pub node: NodeId,
+    /// `None` while the node keeps nothing.
+    pub complete_since: Option<Timestamp>,
+    /// Includes the loss of a snapshot, whose rows the trash has skipped.
+    pub rows_evicted_until: Option<Timestamp>,
+    pub blocks_evicted_until: Option<Timestamp>,
+    /// The last row of the bucket before its deletion.
+    pub bucket: Option<BucketRow>,
+}
+
+impl TrashSource {
+    pub(super) fn reaches_back_to(&self, time: Timestamp) -> bool {
+        self.complete_since.is_some_and(|start| start <= time)
+    }
+}
+
+/// The time up to which the trash has expired. A reported gap covers all earlier times, even if this node's clock is wrong.
+pub(super) fn find_horizon(cx: &Cx, trashes: &[TrashSource]) -> Timestamp {
+    let lifetime = cx.view().config.tuning.trash_lifetime();
+    let expired_until = lifetime.map(|lifetime| cx.now().wall.before(lifetime));
+    let latest_start = trashes.iter().filter_map(|trash| trash.complete_since).max();
+    expired_until.min(latest_start).unwrap_or_default()
+}
+
+/// The gaps that reach beyond `from`.
+pub(super) fn list_gaps(ring: &Ring, trashes: &[TrashSource], from: Timestamp) -> Vec<UndoGap> {
+    let mut gaps = Vec::new();
+    for trash in trashes {
+        let mut add_gap = |kind, until: Option<Timestamp>| {
+            let until = until.map(date::to_iso8601);
+            gaps.push(UndoGap { node: trash.node.to_string(), kind, until });
+        };
+        // Each storage node may have blocks of the bucket. Other nodes have nothing to keep.
+        if !trash.reaches_back_to(from) && ring.full_copy().nodes.contains(&trash.node) {
+            add_gap(UndoGapKind::NotKept, trash.complete_since);
+        }
+        if trash.rows_evicted_until >= Some(from) {
+            add_gap(UndoGapKind::RowsEvicted, trash.rows_evicted_until);
+        }
+        if trash.blocks_evicted_until >= Some(from) {
+            add_gap(UndoGapKind::BlocksEvicted, trash.blocks_evicted_until);
+        }
+    }
+    gaps
+}

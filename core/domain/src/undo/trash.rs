@@ -1,0 +1,132 @@
+//! The part of the [rule](super::rule) that reads entries of the trash. Unlike a snapshot, an entry tells when its row ended.
+
+use std::time::Duration;
+
+use mews_base::id::NodeId;
+use mews_store::{
+    table::object::{Content, ObjectRow},
+    trash::{Place, Successor},
+};
+
+use super::{
+    access::date_last_change,
+    rule::{KeyRecord, Origin, Rule, Sighting},
+};
+use crate::data::Version;
+
+/// A change of access that is this much older than a deletion has preceded it, even if clocks differ.
+const CLOCK_MARGIN: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrashOrigin {
+    pub node: NodeId,
+    pub place: Place,
+    pub successor: Option<Successor>,
+}
+
+impl TrashOrigin {
+    /// `None` for an object row.
+    fn to_version(self) -> Option<Version> {
+        match self.place {
+            Place::Current => None,
+            Place::NullVersion => Some(Version::Null),
+            Place::Version(id) => Some(Version::Id(id)),
+        }
+    }
+}
+
+impl Sighting {
+    pub(super) fn trash(&self) -> Option<TrashOrigin> {
+        if let Origin::Trash(origin) = self.origin { Some(origin) } else { None }
+    }
+
+    /// The version that this tombstone has deleted by its ID. Such a tombstone is no state of the key.
+    pub(super) fn purged_version(&self) -> Option<Version> {
+        if self.row.content == Content::Deleted { self.trash()?.to_version() } else { None }
+    }
+}
+
+impl Rule<'_> {
+    /// The write that has replaced this row as the current one. A replica that lagged knows only a later write.
+    pub(super) fn find_successor(&self, record: &KeyRecord, row: &ObjectRow) -> Option<Successor> {
+        // A version can become current again, so its ID is not enough.
+        let is_same_period = |other: &ObjectRow| {
+            other.version == row.version
+                && (other.cas_order == row.cas_order || !(other.is_restored() || row.is_restored()))
+        };
+        let entries = record.sightings.iter().filter(|entry| {
+            entry.trash().is_some_and(|it| it.place == Place::Current) && is_same_period(&entry.row)
+        });
+        entries.filter_map(|entry| self.read_successor(record, entry)).min_by_key(|it| it.at)
+    }
+
+    /// The successor of a row that was no longer current at the time.
+    pub(super) fn find_early_successor(
+        &self,
+        record: &KeyRecord,
+        row: &ObjectRow,
+    ) -> Option<Successor> {
+        // The present versions tell better: the successor may have been deleted by its ID.
+        let is_kept =
+            |it: &Sighting| it.origin == Origin::VersionRow && it.row.version == row.version;
+        if record.sightings.iter().any(is_kept) {
+            return None;
+        }
+        self.find_successor(record, row).filter(|successor| successor.at < self.since)
+    }
+
+    /// The successor of an entry, unless resharding may have written it to clean an old shard.
+    fn read_successor(&self, record: &KeyRecord, entry: &Sighting) -> Option<Successor> {
+        let successor = entry.trash()?.successor?;
+        if let Some(reshard) = &self.bucket.reshard
+            && successor.is_deletion
+            && !self.is_in_new_shard(entry)
+        {
+            let is_during_move = successor.at >= reshard.since.wall();
+            let mut moved = record.sightings.iter().filter(|it| self.is_in_new_shard(it));
+            if moved.any(|it| is_during_move || it.row.version == entry.row.version) {
+                return None;
+            }
+        }
+        Some(successor)
+    }
+
+    /// Whether the trash proves that this version was deleted by its ID before the time.
+    pub(super) fn is_purged_in_trash(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+        record.sightings.iter().any(|entry| {
+            if let Some(version) = entry.purged_version() {
+                return self.purges_row(version, &entry.row, row)
+                    && !self.is_cleanup(record, entry)
+                    && self.is_before(record, &entry.row);
+            }
+            entry.row.version == row.version
+                && entry.trash().is_some_and(|it| it.place != Place::Current)
+                && self
+                    .read_successor(record, entry)
+                    .is_some_and(|it| it.is_deletion && it.at < self.since)
+        })
+    }
+
+    /// Whether an intact entry tells all that a damaged one on this node could tell: it is from another replica, or its row
+    /// was current at the time.
+    pub(super) fn replaces_damaged_entry(
+        &self,
+        record: &KeyRecord,
+        intact: &Sighting,
+        node: NodeId,
+    ) -> bool {
+        let Some(entry) = intact.trash() else { return false };
+        let ends_later =
+            self.find_successor(record, &intact.row).is_some_and(|it| it.at >= self.since);
+        entry.node != node || (ends_later && self.is_before(record, &intact.row))
+    }
+
+    /// Whether the bucket had its present access settings while this version was current. A change after the time may be a
+    /// thief's, so it counts only for versions that were written later still.
+    pub(super) fn had_present_readers(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+        let Some(successor) = self.find_successor(record, row) else { return false };
+        let changed_at = date_last_change(self.bucket);
+        changed_at < row.last_modified().min(successor.at)
+            || changed_at < self.since.min(successor.at.before(CLOCK_MARGIN))
+    }
+}
