@@ -136,8 +136,8 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
 /// Asks before a lower number of snapshots removes some. They may be the only way to undo a deletion.
 fn confirm_removal(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
     if args.variable == "metadata-daily-snapshot" && args.value == "off" {
-        let effect = "this removes the daily snapshots, which undo deletions and may be the only \
-                      copy of the metadata";
+        let effect = "this removes the daily snapshots, which may be the only copy of the \
+                      metadata, and empties the trash. `mews undo` needs both";
         return require_confirmation(args.yes, effect);
     }
     let is_count = args.variable == "metadata-snapshots-kept";

@@ -5,7 +5,7 @@ use mews_base::time::Timestamp;
 
 use crate::times::parse_since;
 
-/// Bring deleted or overwritten objects back, from the daily snapshots of all nodes.
+/// Bring deleted or overwritten objects back, from the trash and the snapshots of all nodes.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -13,9 +13,10 @@ use crate::times::parse_since;
     example = "Undo the deletions of the last two hours:\n  {command_name} photos --since 2h",
     example = "Undo an attack that has overwritten objects:\n  {command_name} documents --since \
                8h --overwrite",
-    note = "An object that is older than a day can come back for two days after its deletion. The \
-            command shows its plan first, and can be repeated. The exit code is 1 if an object is \
-            left out, or if a node with data is missing."
+    note = "An object can come back for four days after its deletion, if the nodes have room for \
+            it. The command shows its plan first, and can be repeated. The exit code is 1 if an \
+            object is left out, if the trash has dropped entries of the bucket, or if a node with \
+            data is missing."
 )]
 pub struct UndoArgs {
     /// full name or ID of a bucket, also of a deleted one
@@ -36,7 +37,7 @@ pub struct UndoArgs {
     /// keep public ACLs, and bring back objects that get new readers
     #[argh(switch)]
     pub allow_access: bool,
-    /// only show the plan
+    /// only show the plan, and list the objects that would come back
     #[argh(switch)]
     pub dry_run: bool,
     /// skip the confirmation; this gives no access

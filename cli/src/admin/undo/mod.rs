@@ -1,4 +1,4 @@
-//! `mews undo`: brings deleted objects back, from the snapshots of all nodes.
+//! `mews undo`: brings deleted objects back, from the trash and the snapshots of all nodes.
 //!
 //! The command reads all pages of `UndoDeletions` twice: as a dry run for the plan, and then for
 //! the work. It keeps no state, so an interrupted undo is simply repeated.
@@ -7,6 +7,7 @@ mod advice;
 mod args;
 mod deletions;
 mod former_bucket;
+mod gaps;
 mod pages;
 mod plan;
 
@@ -47,23 +48,23 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
         dry_run: true,
         cursor: None,
     };
-    let plan = make_plan(client, &request, printer)
+    let plan = make_plan(client, &request, args.dry_run, printer)
         .map_err(|failure| add_export_advice(failure, &args.bucket, &request.since))?;
     printer.print(&plan::describe_plan(&plan, &request))?;
-    printer.print(&warn_of_missing_nodes(client, &plan, &Sums::default()))?;
+    printer.print(&describe_missing_sources(client, &plan, &Sums::default()))?;
 
     let mut work = None;
     let mut total = 0;
     if !args.dry_run {
         total = prepare_work(&mut request, &plan);
         if total == 0 {
-            printer.print(&Page::new().line("There is nothing to bring back."))?;
+            printer.print(&Page::new().line(plan::describe_no_work(&plan)))?;
         } else {
             let objects = format_count(total, "object", "objects");
             let effect = format!("this brings {objects} back into the bucket {}", plan.target.name);
             require_confirmation(args.yes, &effect)?;
             let done = run_work(client, &request, &plan, total, printer)?;
-            printer.print(&warn_of_missing_nodes(client, &done, &plan))?;
+            printer.print(&describe_missing_sources(client, &done, &plan))?;
             let back = format_count(done.restored.objects, "object is", "objects are");
             printer.print(&Page::new().line(format!("{back} back.")))?;
             work = Some(done);
@@ -84,6 +85,8 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
     }
     let last = work.as_ref().unwrap_or(&plan);
     let mut reasons = Vec::from_iter(find_missing_objects(last, total));
+    let eviction = gaps::find_eviction(&plan.gaps).or(gaps::find_eviction(&last.gaps));
+    reasons.extend(eviction.map(str::to_owned));
     if lacks_node_with_data(client, &plan, last) {
         reasons.push(describe_missing_snapshots(&plan, &request.since));
     }
@@ -92,13 +95,21 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
     Ok(Output::with_page(json, Page::new()).with_failure(failure))
 }
 
-fn make_plan(client: &Client, request: &UndoRequest, printer: Printer) -> Result<Sums, Failure> {
+fn make_plan(
+    client: &Client,
+    request: &UndoRequest,
+    lists_keys: bool,
+    printer: Printer,
+) -> Result<Sums, Failure> {
     let status = StatusLine::new();
     let mut plan = Sums::default();
     read_pages(client, request, |page| {
+        if lists_keys && !page.returning.is_empty() {
+            printer.print(&Page::new().lines(page.returning.iter().map(plan::format_returning)))?;
+        }
         printer.print_omissions(&page.omitted, &[])?;
         plan.add_page(page);
-        status.update(|| format!("Reading the snapshots: {} deleted so far", plan.deleted.objects));
+        status.update(|| format!("Making the plan: {} deleted so far", plan.deleted.objects));
         Ok(())
     })?;
     Ok(plan)
@@ -178,14 +189,16 @@ fn format_progress(done: u64, total: u64) -> String {
     format!("[{bar}] {done} of {total} objects")
 }
 
-/// Leaves out the nodes that are missing in `known`, too.
-fn warn_of_missing_nodes(client: &Client, sums: &Sums, known: &Sums) -> Page {
+/// The gaps of the trash, and the missing nodes. Leaves out those that `known` has, too.
+fn describe_missing_sources(client: &Client, sums: &Sums, known: &Sums) -> Page {
     let missing =
         sums.missing_nodes.iter().filter(|(id, _)| !known.missing_nodes.contains_key(*id));
-    missing.fold(Page::new(), |page, (id, reason)| {
+    let gaps = gaps::describe_gaps(&sums.gaps, &known.gaps);
+    let page = Page::new().lines(gaps.iter().map(|line| client.name_nodes(line)));
+    missing.fold(page, |page, (id, reason)| {
         page.warning(client.name_nodes(&format!(
-            "warning: the snapshots of {id} are missing ({reason}). They may have further or \
-             newer objects."
+            "warning: the snapshots or the trash of {id} are missing ({reason}). They may have \
+             further or newer objects."
         )))
     })
 }
@@ -194,13 +207,15 @@ fn warn_of_missing_nodes(client: &Client, sums: &Sums, known: &Sums) -> Page {
 fn find_missing_objects(last: &Sums, total: u64) -> Option<String> {
     if last.omitted_objects > 0 {
         let objects = format_count(last.omitted_objects, "object is", "objects are");
-        return Some(format!("{objects} left out; the lines with `!` say why"));
+        let may_be_older = last.has_trash && last.restored.objects > 0;
+        let fate = if may_be_older { "left out, or back in an older version" } else { "left out" };
+        return Some(format!("{objects} {fate}; the lines with `!` say why"));
     }
-    // A snapshot may have expired since the plan. After a day, no tombstone names its objects.
+    // A source may have expired since the plan. After a day, no tombstone names its objects.
     if last.restored.objects < total {
         return Some(format!(
             "only {} of the {total} objects of the plan are back. Clients have written the others \
-             since, or their snapshot has expired; --dry-run shows what is left to do",
+             since, or the nodes no longer keep them; --dry-run shows what is left to do",
             last.restored.objects
         ));
     }

@@ -8,20 +8,22 @@ use std::{
 
 use mews_admin_api::{
     api::{
-        BucketRecord, ObjectCount, OmissionReason, UndoOmission, UndoPage, UndoRequest, UndoTarget,
+        BucketRecord, ObjectCount, OmissionReason, QuotaRoom, ReturningObject, UndoGap,
+        UndoOmission, UndoPage, UndoRequest, UndoTarget,
     },
     call,
 };
 use serde::Serialize;
 
+use super::gaps::merge_gap;
 use crate::{
     admin::{Client, Failure, follow_pages},
     page::{Page, Screen},
     terminal,
 };
 
-/// The omissions that are kept for `--json`. All of them are printed as they arrive.
-const OMISSIONS_KEPT: usize = 1000;
+/// The objects of each list that are kept for `--json`. All of them are printed as they arrive.
+const LISTED_MAX: usize = 1000;
 
 /// How long a page is repeated after a 503. A node restarts within that time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,16 +48,25 @@ pub(super) struct Sums {
     pub deleted_earlier: u64,
     pub last_earlier_deletion: Option<String>,
     pub public_settings: BTreeSet<String>,
-    /// The first [`OMISSIONS_KEPT`] omissions.
+    /// The first [`LISTED_MAX`] omissions.
     pub omitted: Vec<UndoOmission>,
     /// The number of all omissions.
     pub omitted_objects: u64,
-    /// The number of omitted objects that no snapshot has.
+    /// The number of omitted objects that neither the trash nor a snapshot has.
     pub too_new: u64,
     pub missing_nodes: BTreeMap<String, String>,
     pub oldest_snapshot: Option<String>,
     pub is_shortened: bool,
     pub has_versions: bool,
+    /// The first [`LISTED_MAX`] objects that would come back.
+    pub returning: Vec<ReturningObject>,
+    pub short_lived: ObjectCount,
+    pub rewritten: u64,
+    pub first_rewrite: Option<String>,
+    pub growth: ObjectCount,
+    pub quota_room: Option<QuotaRoom>,
+    pub has_trash: bool,
+    pub gaps: Vec<UndoGap>,
     /// The `--since` of a second undo that brings back the contents that this one has replaced.
     pub reversal_time: Option<String>,
 }
@@ -81,7 +92,7 @@ impl Sums {
         for omission in page.omitted {
             self.omitted_objects += 1;
             self.too_new += u64::from(omission.reason == OmissionReason::TooNew);
-            if self.omitted.len() < OMISSIONS_KEPT {
+            if self.omitted.len() < LISTED_MAX {
                 self.omitted.push(omission);
             }
         }
@@ -89,6 +100,17 @@ impl Sums {
         self.oldest_snapshot = self.oldest_snapshot.take().or(page.oldest_snapshot);
         self.is_shortened |= page.is_shortened;
         self.has_versions |= page.has_versions;
+        let room = LISTED_MAX - self.returning.len();
+        self.returning.extend(page.returning.into_iter().take(room));
+        add_count(&mut self.short_lived, page.short_lived);
+        self.rewritten += page.rewritten;
+        self.first_rewrite = self.first_rewrite.take().into_iter().chain(page.first_rewrite).min();
+        add_count(&mut self.growth, page.growth);
+        self.quota_room = self.quota_room.or(page.quota_room);
+        self.has_trash |= page.has_trash;
+        for gap in page.gaps {
+            merge_gap(&mut self.gaps, gap);
+        }
     }
 }
 
@@ -175,6 +197,18 @@ mod tests {
 
     use super::*;
     use crate::admin::value::sample;
+
+    #[test]
+    fn sums_keep_the_first_keys_and_the_earliest_rewrite() {
+        let mut sums = Sums::default();
+        for time in [None, Some("2026-03-02"), Some("2026-03-01"), Some("2026-03-03"), None] {
+            let returning = vec![ReturningObject::default(); 300];
+            let first_rewrite = time.map(str::to_owned);
+            sums.add_page(UndoPage { returning, first_rewrite, ..UndoPage::default() });
+        }
+        assert_eq!(sums.returning.len(), LISTED_MAX);
+        assert_eq!(sums.first_rewrite.as_deref(), Some("2026-03-01"));
+    }
 
     #[test]
     fn sums_count_all_omissions_and_keep_only_the_first() {

@@ -1,9 +1,12 @@
 //! The plan of an undo in sentences.
 
-use mews_admin_api::api::{ObjectCount, UndoRequest, UndoTargetState};
+use mews_admin_api::api::{
+    ObjectCount, ReturningObject, UndoGapKind, UndoRequest, UndoTargetState,
+};
+use mews_base::shell;
 use mews_cluster::placement::explain::BinarySize;
 
-use super::pages::Sums;
+use super::{advice::format_undo, pages::Sums};
 use crate::{
     admin::value::{format_count, format_time},
     page::Page,
@@ -21,7 +24,25 @@ pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest) -> Page {
     Page::new()
         .lines(describe_changes(plan, request))
         .lines(describe_exceptions(plan))
+        .lines(describe_rewrites(plan, request))
+        .lines(describe_quota(plan))
         .lines(describe_limits(plan, request))
+}
+
+/// A line of `--dry-run`.
+pub(super) fn format_returning(object: &ReturningObject) -> String {
+    let sign = if object.is_overwritten { '~' } else { '+' };
+    let written = format_time(&object.last_modified);
+    let remark = if object.is_short_lived { ", created after --since" } else { "" };
+    format!("{sign} {} ({}, from {written}{remark})", object.key, BinarySize(object.size))
+}
+
+pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
+    if plan.rewritten > 0 {
+        "Nothing comes back with this --since. For the overwritten objects, run the command above."
+    } else {
+        "There is nothing to bring back."
+    }
 }
 
 fn has_returning_objects(plan: &Sums, request: &UndoRequest) -> bool {
@@ -37,6 +58,12 @@ fn describe_changes(plan: &Sums, request: &UndoRequest) -> Vec<String> {
         lines.push(format!("Deleted since {since}: {amount}. They come back."));
     } else {
         lines.push(format!("Deleted since {since}: nothing to bring back."));
+    }
+    if plan.short_lived.objects > 0 {
+        lines.push(format!(
+            "Of these, created since then: {}. They may include temporary files and locks.",
+            format_amount(plan.short_lived)
+        ));
     }
     if plan.overwritten.objects > 0 {
         let fate = if request.overwrite {
@@ -64,13 +91,14 @@ fn describe_exceptions(plan: &Sums) -> Vec<String> {
         None => String::new(),
     };
     let earlier = format!("{last_deletion}For them, use an earlier --since.");
+    let fate_of_written = if plan.has_trash {
+        "They stay."
+    } else {
+        "They stay. Any object under a day old that they have replaced cannot come back."
+    };
     let exceptions = [
-        (plan.too_new, "In no snapshot", "They are listed above, and cannot come back."),
-        (
-            plan.written,
-            "New since then",
-            "They stay. Any object under a day old that they have replaced cannot come back.",
-        ),
+        (plan.too_new, "In neither the trash nor a snapshot", "They are listed above."),
+        (plan.written, "New since then", fate_of_written),
         (
             plan.outdated,
             "Changed since then, before their deletion",
@@ -99,10 +127,45 @@ fn describe_exceptions(plan: &Sums) -> Vec<String> {
     lines
 }
 
+/// The objects that did not exist yet at `--since`, and the command that reaches their earlier contents.
+fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
+    let Some(since) = &plan.first_rewrite else { return Vec::new() };
+    let bucket = request.bucket.as_deref().unwrap_or(&plan.bucket_id);
+    let command = format_undo(bucket, since, request.prefix.as_deref());
+    let to = request.to.as_deref().map(|to| format!(" --to {}", shell::quote(to)));
+    vec![
+        format!(
+            "Created since then, and then overwritten: {}. For their earlier contents, use a \
+             later --since instead:",
+            count_objects(plan.rewritten)
+        ),
+        format!("  {command} --overwrite{}", to.unwrap_or_default()),
+    ]
+}
+
+fn describe_quota(plan: &Sums) -> Option<String> {
+    let room = plan.quota_room?;
+    let mut lacking = Vec::new();
+    if let Some(objects) = room.objects.filter(|objects| *objects < plan.growth.objects) {
+        lacking.push(count_objects(plan.growth.objects - objects));
+    }
+    if let Some(bytes) = room.bytes.filter(|bytes| *bytes < plan.growth.bytes) {
+        lacking.push(BinarySize(plan.growth.bytes - bytes).to_string());
+    }
+    if lacking.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "A quota is too small by {}, so some objects will be refused. Raise it with `mews bucket \
+         set-quotas`, or with `mews key set-quotas` for the bucket's owner.",
+        lacking.join(" and ")
+    ))
+}
+
 fn describe_limits(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let since = request.since.as_str();
     let mut lines = Vec::new();
-    if has_returning_objects(plan, request) {
+    if !plan.has_trash && has_returning_objects(plan, request) {
         let line = "An object that was changed after its last daily snapshot may come back with \
                     its earlier contents.";
         lines.push(line.to_owned());
@@ -113,7 +176,9 @@ fn describe_limits(plan: &Sums, request: &UndoRequest) -> Vec<String> {
         lines.push(line.to_owned());
     }
     // The times have one format, so their texts sort like them.
-    if let Some(oldest) = plan.oldest_snapshot.as_deref().filter(|oldest| *oldest > since) {
+    if let Some(oldest) = plan.oldest_snapshot.as_deref().filter(|oldest| *oldest > since)
+        && !is_in_trash_before(plan, oldest)
+    {
         let oldest = format_time(oldest);
         lines.push(format!(
             "The oldest snapshot is from {oldest}. Earlier deletions cannot be undone."
@@ -123,6 +188,12 @@ fn describe_limits(plan: &Sums, request: &UndoRequest) -> Vec<String> {
         lines.push("Only the current version of each object comes back.".to_owned());
     }
     lines
+}
+
+/// Whether the trash reaches further back than this time.
+fn is_in_trash_before(plan: &Sums, time: &str) -> bool {
+    let mut beginnings = plan.gaps.iter().filter(|gap| gap.kind == UndoGapKind::NotKept);
+    plan.has_trash && beginnings.all(|gap| gap.until.as_deref().is_some_and(|until| until < time))
 }
 
 pub(super) fn format_access_question(plan: &Sums) -> String {
@@ -166,6 +237,43 @@ mod tests {
     }
 
     #[test]
+    fn plan_with_a_complete_trash_has_no_caveat() {
+        let text = render_plan(&json!({
+            "target": { "name": "photos", "id": "ab", "state": "same" }, "hasTrash": true,
+            "deleted": { "objects": 2, "bytes": 2048 }, "written": 3,
+            "oldestSnapshot": "2026-03-03T03:00:00.000Z",
+        }));
+        assert_eq!(
+            text,
+            "Deleted since 2026-03-02T12:00:00Z: 2 objects, 2.0 KiB. They come back.\n\
+             New since then: 3 objects. They stay.\n"
+        );
+    }
+
+    #[test]
+    fn later_time_is_advised_with_its_milliseconds_prefix_and_target() {
+        let first_rewrite = Some("2026-03-02T13:00:00.250Z".to_owned());
+        let plan = Sums { rewritten: 2, first_rewrite, ..Sums::default() };
+        let [bucket, prefix, to] = ["photos", "a b/", "rescue"].map(|it| Some(it.to_owned()));
+        let request = UndoRequest { bucket, prefix, to, ..UndoRequest::default() };
+        assert_eq!(
+            describe_rewrites(&plan, &request)[1],
+            "  mews undo photos --since 2026-03-02T13:00:00.250Z --prefix 'a b/' --overwrite --to \
+             rescue"
+        );
+    }
+
+    #[test]
+    fn plan_names_a_quota_only_if_the_objects_exceed_it() {
+        let render = |room: Value| {
+            render_plan(&json!({ "growth": { "objects": 5, "bytes": 900 }, "quotaRoom": room }))
+        };
+        assert!(!render(json!({ "objects": 5, "bytes": 900 })).contains("quota"));
+        assert!(render(json!({ "objects": 4 })).contains("too small by 1 object,"));
+        assert!(render(json!({ "objects": 0, "bytes": 800 })).contains("by 5 objects and 100 B,"));
+    }
+
+    #[test]
     fn plan_names_each_exception_and_limit() {
         let text = render_plan(&json!({
             "target": { "name": "photos", "state": "new" },
@@ -179,7 +287,7 @@ mod tests {
             "2 objects, 0 B. They come back.",
             "--overwrite brings back",
             "The bucket photos is created",
-            "In no snapshot: 1 object.",
+            "nor a snapshot: 1 object.",
             "New since then: 9 objects. They stay. Any object under a day old",
             "before their deletion: 4 objects",
             "5 objects. The last of these deletions was at 2026-03-02T11:59:00Z",

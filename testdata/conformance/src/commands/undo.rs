@@ -16,6 +16,9 @@ use crate::{
 };
 
 test_both_daemons! {
+    first_try_lists_and_brings_back_new_objects,
+    generous_time_names_a_time_that_works,
+    plan_warns_of_a_small_quota,
     deleted_bucket_comes_back_by_the_advised_command,
     history_advises_the_largest_deletion_and_new_objects_are_named,
     second_undo_reverses_an_overwrite,
@@ -29,17 +32,22 @@ fn make_content(size: usize) -> Vec<u8> {
     (0..size).map(|at| (at % 251 + at / 1000).to_le_bytes()[0]).collect()
 }
 
-/// A daily snapshot would come at a moment that the test does not choose.
+/// A daily snapshot would come at a moment that the test does not choose. The trash is then off, too.
 fn start_without_daily_snapshots(binary: &Path) -> CliRunner {
     let cli = CliRunner::start(binary);
     cli.run_ok(&["worker", "set", "metadata-daily-snapshot", "off", "--yes"]);
+    wait_until("the trash is off", || cli.json(&["status"])["undo"]["trashSince"].is_null());
     cli
 }
 
-fn store_photos_in_a_snapshot(cli: &CliRunner) {
+fn store_photos(cli: &CliRunner) {
     for (key, size) in PHOTOS {
         assert_eq!(signed::put(&cli.daemon, key, &make_content(size)).status, 200);
     }
+}
+
+fn store_photos_in_a_snapshot(cli: &CliRunner) {
+    store_photos(cli);
     cli.run_ok(&["meta", "snapshot"]);
 }
 
@@ -72,6 +80,51 @@ fn read_tree(path: &Path) -> Vec<Vec<u8>> {
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     paths.sort();
     paths.iter().flat_map(|path| read_tree(path)).collect()
+}
+
+fn first_try_lists_and_brings_back_new_objects(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    store_photos(cli);
+    delete_photos(cli);
+    let plan = cli.run_ok(&["undo", BUCKET, "--since", "2h", "--dry-run"]);
+    for (key, _) in PHOTOS {
+        assert!(plan.contains(&format!("+ {key} (")), "{plan}");
+        assert_eq!(signed::get(&cli.daemon, key).status, 404);
+    }
+    assert!(plan.contains("Of these, created since then: 3 objects"), "{plan}");
+    let report = cli.json(&["undo", BUCKET, "--since", "2h", "--dry-run"]);
+    assert_eq!(report["plan"]["returning"][0]["key"], "big.jpg", "{report}");
+    cli.expect(&["undo", BUCKET, "--since", "2h", "--yes"], "3 objects are back.");
+    assert_photos_are_back(cli);
+}
+
+fn generous_time_names_a_time_that_works(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    store_photos(cli);
+    // The advice has whole milliseconds.
+    thread::sleep(Duration::from_millis(10));
+    for (key, _) in PHOTOS {
+        assert_eq!(signed::put(&cli.daemon, key, b"encrypted").status, 200);
+    }
+    let output = cli.run_ok(&["undo", BUCKET, "--since", "7d", "--overwrite", "--yes"]);
+    assert!(output.contains("and then overwritten: 3 objects"), "{output}");
+    let advised = find_command(&output, "undo").expect(&output);
+    cli.expect(&[&advised[..], &["--yes"]].concat(), "3 objects are back.");
+    assert_photos_are_back(cli);
+}
+
+fn plan_warns_of_a_small_quota(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    cli.run_ok(&["bucket", "versioning", BUCKET, "--enable"]);
+    store_photos(cli);
+    delete_photos(cli);
+    for (quota, is_small) in [("2M", true), ("4M", false)] {
+        cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-size", quota]);
+        let plan = cli.run_ok(&["undo", BUCKET, "--since", "2h", "--dry-run"]);
+        assert_eq!(plan.contains("A quota is too small"), is_small, "{plan}");
+    }
+    cli.run_ok(&["undo", BUCKET, "--since", "2h", "--yes"]);
+    assert_photos_are_back(cli);
 }
 
 fn deleted_bucket_comes_back_by_the_advised_command(binary: &Path) {
