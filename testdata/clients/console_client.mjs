@@ -460,26 +460,9 @@ await page.evaluate((id) => (location.hash = `#/files/${id}`), undoneId);
 await listed();
 await upload(LETTERS);
 for (const [letter] of LETTERS) await button(letter).waitFor();
-const [{ number: baseline }] = Object.values((await callAdmin("POST", "RequestSnapshot?node=self")).success);
-await waitUntil("the snapshot is made", async () => {
-  const [{ snapshots }] = Object.values((await callAdmin("GET", "ListSnapshots?node=self")).success);
-  return snapshots.some(({ number }) => number > baseline);
-});
-await waitUntil("the status tells about the snapshot", async () => {
-  const { undo } = await callAdmin("GET", "GetClusterStatus");
-  return undo.since || undo.nearlyFullNodes.length > 0;
-});
-// If this machine's disk is nearly full, no snapshot is offered. The data still stays for 20 minutes.
-await page.route(/GetClusterStatus/, async (route) => {
-  const status = await (await route.fetch()).json();
-  status.undo.since ??= "2020-01-01T00:00:00.000Z";
-  await route.fulfill({ json: status });
-});
-await page.reload();
-await listed();
 await page.getByLabel("Select all").check();
 await selected("Delete");
-await dialog.getByText("can come back for two days").waitFor();
+await dialog.getByText("by default for four days").waitFor();
 await dialog.getByRole("button", { name: "Delete" }).click();
 await page.getByText("This folder is empty").waitFor();
 await waitUntil("the history has the deletions", async () => (await callAdmin("POST", "ListHistory", { kind: "deletion", bucket: undone })).entries.length === 3);
@@ -502,8 +485,28 @@ for (const [letter, , content] of LETTERS) {
   check(readFileSync(await file.path(), "utf8") === content, `${letter} is back with its contents`);
   await close();
 }
-await page.unrouteAll({ behavior: "wait" });
 step("a deletion is one line in the history, and is undone on the bucket's page");
+
+const deleteAll = async () => {
+  await page.getByLabel("Select all").check();
+  await selected("Delete");
+  await dialog.getByRole("button", { name: "Delete" }).click();
+  await page.getByText("This folder is empty").waitFor();
+};
+await deleteAll();
+await page.evaluate((id) => (location.hash = `#/files/${id}/drafts%2F`), undoneId);
+await page.getByRole("heading", { name: "drafts" }).waitFor();
+await upload([["<b>d.txt", "text/plain", "draft"]]);
+await button("<b>d.txt").waitFor();
+await deleteAll();
+await button("Undo deletions").click();
+equal(await dialog.getByLabel("Only below the prefix").inputValue(), "drafts/");
+await button("Show the plan").click();
+await page.getByText("Coming back: 1 object").waitFor();
+await dialog.getByText("drafts/<b>d.txt").waitFor();
+await button("Bring them back").click();
+await button("<b>d.txt").waitFor();
+step("the undo beside the files lists and brings back only the open folder");
 
 await open("Nodes");
 await page.getByText("Change the layout by hand").click();

@@ -241,7 +241,7 @@ function emptySetting(context, bucket) {
     await post("CleanupIncompleteUploads", { bucketId: bucket.id, olderThanSecs: 0 });
     toast(`The bucket is empty: ${count(await deleteAllVersions(bucket.id, progress), "version")} deleted.`);
   };
-  const versions = bucket.versioning && bucket.undoReach ? " Their old versions cannot." : "";
+  const versions = bucket.versioning && bucket.undoReach ? " Their old versions do not come back." : "";
   const text = `All objects are deleted with all their versions, and unfinished uploads are aborted. ${bucket.objectLock ? "Locked versions stay, and so does the current version of their objects. " : ""}${describeWayBack(bucket.undoReach)}${versions}`;
   const ask = () => confirmWork({ title: `Empty the bucket ${name}`, text, action: "Empty", name, work }).then(() => hasBegun && context.refresh());
   return setting("Empty the bucket", "Deletes all objects, old versions and unfinished uploads.", "Empty", ask);
@@ -251,7 +251,8 @@ function undoSetting(context, bucket) {
   const undo = async () => {
     if (await undoDeletions(bucket.id, bucketName(bucket), await findDeletions(bucket.id, bucket.undoReach))) context.refresh();
   };
-  return setting("Undo deletions", `Objects that were deleted or overwritten since ${time(bucket.undoReach)} can come back.`, "Undo", undo);
+  const { since, hasTrash } = bucket.undoReach;
+  return setting("Undo deletions", `Objects that were deleted or overwritten since ${time(since)} can come back${hasTrash ? "" : ", if they were older than a day"}.`, "Undo", undo);
 }
 
 function remove(bucket) {

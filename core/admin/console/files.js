@@ -7,7 +7,7 @@ import { drawIcon, guessKind } from "./icons.js";
 import { openObject } from "./object.js";
 import { archiveEntries, deleteEntries, folderEntry, listPages, restoreEntries } from "./operations.js";
 import { badge, button, checkbox, confirmWork, dialog, failed, field, h, link, showWork, toast } from "./ui.js";
-import { describeWayBack } from "./undo.js";
+import { describeWayBack, findDeletions, undoDeletions } from "./undo.js";
 import { upload } from "./upload.js";
 
 /** The entries that are loaded without asking. S3 sorts only by name, so other orders need all of them. */
@@ -169,6 +169,12 @@ class Folder {
     toast(restored ? `${count(restored, "object")} restored.` : "The selection has no deleted object to restore.", restored ? "good" : "warning");
   }
 
+  async undo() {
+    const { bucket, prefix } = this;
+    const deletions = await findDeletions(bucket.id, bucket.undoReach, prefix);
+    if (await undoDeletions(bucket.id, bucketName(bucket), deletions, prefix)) this.reload();
+  }
+
   toggle(keys, isOn) {
     for (const key of keys) isOn ? this.selected.add(key) : this.selected.delete(key);
     this.drawSelection();
@@ -314,7 +320,8 @@ class Folder {
       this.mayWrite && h("span", { class: "row" }, files, folder,
         button("Upload files", () => files.click(), { class: "primary" }),
         button("Upload a folder", () => folder.click()),
-        button("New folder", () => this.newFolder())),
+        button("New folder", () => this.newFolder()),
+        this.bucket.undoReach && button("Undo deletions", () => this.undo())),
       h("span", { class: "row filters" }, search,
         checkbox("Grid", "grid", this.isGrid, showGrid),
         this.bucket.versioning && checkbox("Show deleted", "deleted", false, showDeleted)));
