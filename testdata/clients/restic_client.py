@@ -1,8 +1,11 @@
-"""restic: a repository, a backup of this project's sources, a check of every byte, a restore, and no difference."""
+"""restic: a repository, a backup of this project's sources, a check of every byte, a restore, a prune, and the undo of a wipe."""
 
 import os
+import time
+from datetime import UTC, datetime
 
-from common import ENDPOINT, check, run, step, work
+import boto3
+from common import ENDPOINT, check, read, run, step, work, write
 
 TREE = os.environ["TREE"]
 os.environ["RESTIC_REPOSITORY"] = f"s3:{ENDPOINT}/restic"
@@ -26,6 +29,22 @@ step("check")
 restic("restore", "latest", "--target", work("restored"))
 run("diff", "-r", TREE, work("restored") + os.path.abspath(TREE))
 step("restore, no difference")
-restic("forget", "--keep-last", "1", "--prune")
+# The prune then has packs to delete.
+latest = write("latest", os.urandom(100_000))
+restic("backup", f"{TREE}/src", latest)
+restic("forget", "--group-by", "", "--keep-last", "1", "--prune")
 restic("check")
 step("forget, prune")
+
+bucket = boto3.resource("s3", endpoint_url=ENDPOINT).Bucket("restic")
+keys = [each.key for each in bucket.objects.all()]
+# --since has whole seconds here, and must follow the prune.
+time.sleep(1)
+since = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+bucket.objects.all().delete()
+check(not list(bucket.objects.all()), "the repository is wiped")
+run(os.environ["MEWS"], "--admin", os.environ["ADMIN"], "--token", os.environ["ADMIN_TOKEN"], "undo", "restic", "--since", since, "--yes")
+check([each.key for each in bucket.objects.all()] == keys, "the repository is back, without pruned packs and old locks")
+restic("check", "--read-data")
+check(restic("dump", "latest", latest) == read(latest), "the last backup is back")
+step("wipe, undo")

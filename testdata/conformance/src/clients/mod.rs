@@ -305,6 +305,6 @@ fn set_environment(command: &mut Command, daemon: &Daemon, big_file: &Path, work
     // Nodes of a cluster have the token in their configuration, and run no client that needs it.
     let token = fs::read_to_string(daemon.dir().join(plan::ADMIN_TOKEN)).unwrap_or_default();
     command.env("ADMIN", format!("http://{}/", daemon.admin())).env("ADMIN_TOKEN", token.trim());
-    command.env("MANY", BUCKET).env("BIG", big_file);
+    command.env("MANY", BUCKET).env("BIG", big_file).env("MEWS", programs::mews());
     command.env("TREE", Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/admin"));
 }

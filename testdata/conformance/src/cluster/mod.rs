@@ -9,6 +9,7 @@ mod load;
 mod net;
 mod restarts;
 mod salvage;
+mod undo_upgrade;
 mod upgrade;
 
 use std::{
@@ -121,7 +122,7 @@ pub fn mixed_nodes() -> [(PathBuf, &'static str); 3] {
 }
 
 impl Cluster {
-    /// A cluster with one node for each binary, in these zones, with three copies. It has grown from a quickstart with
+    /// A cluster with one node for each binary, in these zones, with up to three copies. It has grown from a quickstart with
     /// the first binary, and has settled.
     pub fn start(nodes: &[(PathBuf, &str)]) -> Self {
         Self::start_with(nodes, ExtraConfig::default())
@@ -146,7 +147,8 @@ impl Cluster {
         for (node, (_, zone)) in nodes.iter().enumerate() {
             cluster.assign_role(node, zone);
         }
-        cluster.run_cli(0, &["layout", "config", "--replication-factor", "3"]);
+        let copies = nodes.len().min(3).to_string();
+        cluster.run_cli(0, &["layout", "config", "--replication-factor", &copies]);
         cluster.run_cli(0, &["layout", "apply", "--wait"]);
         cluster.wait_for_layout(2);
         cluster

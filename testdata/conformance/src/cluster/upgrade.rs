@@ -40,7 +40,7 @@ const COMMANDS: [&str; 22] = [
 
 impl Cluster {
     /// Stops a node, and starts it with another daemon.
-    fn restart_with_binary(&mut self, node: usize, binary: &Path) {
+    pub(super) fn restart_with_binary(&mut self, node: usize, binary: &Path) {
         let daemon = &mut self.nodes[node];
         assert!(daemon.terminate().success(), "{}", daemon.output());
         daemon.set_binary(binary);
@@ -73,7 +73,7 @@ impl Cluster {
         self.call_admin(node, "GetClusterStatus")["level"].clone()
     }
 
-    fn wait_for_level(&self, expected: Level) {
+    pub(super) fn wait_for_level(&self, expected: Level) {
         for node in 0..3 {
             self.wait_until(|| {
                 let level = self.read_level(node);
