@@ -1,4 +1,4 @@
-"""Runs nodes of Mews on loopback, and reads what the kernel has counted for them, for `cost`."""
+"""Runs nodes of Mews on loopback, and reads what the kernel has counted for them, for `cost` and `trash`."""
 
 import json
 import os
@@ -69,8 +69,9 @@ class Usage:
 
 
 class Node:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, daemon: str = "mewsd") -> None:
         self.folder = folder
+        self.daemon = daemon
         self.s3, self.rpc, self.admin = (take_address() for _ in range(3))
         self.id = ""
         self.process: subprocess.Popen[bytes] | None = None
@@ -90,7 +91,7 @@ class Node:
             admin = {{ api_bind_addr = "{self.admin}", admin_token = "{SECRET}" }}
         """)
         with (self.folder / "log").open("a") as log:
-            self.process = subprocess.Popen([program("mewsd"), "serve", "--config", config], env={**ENV, **environment},
+            self.process = subprocess.Popen([program(self.daemon), "serve", "--config", config], env={**ENV, **environment},
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
         until = time.monotonic() + STEP_SECONDS_MAX
         while not self.answers():
@@ -167,8 +168,9 @@ class Node:
 class Cluster:
     """Begins as one node with a key and a bucket. Clients connect to that node. Daily snapshots are off, or they would count."""
 
-    def __init__(self, name: str, folder: Path, settings: dict[str, object]) -> None:
+    def __init__(self, name: str, folder: Path, settings: dict[str, object], daemon: str = "mewsd") -> None:
         self.name, self.folder, self.settings = name, folder, settings
+        self.daemon = daemon
         self.environment: dict[str, str] = {}
         self.nodes: list[Node] = []
         self.layout_version = 0
@@ -194,7 +196,7 @@ class Cluster:
     def add_nodes(self, count: int) -> None:
         """They get no data before the next layout."""
         for _ in range(count):
-            node = Node(self.folder / str(len(self.nodes)))
+            node = Node(self.folder / str(len(self.nodes)), self.daemon)
             self.nodes.append(node)
             self.start_node(node)
             node.id = next(iter(call_admin(node.admin, "GetNodeInfo?node=self")["success"]))
@@ -276,9 +278,9 @@ class Cluster:
 
 
 @contextmanager
-def start_cluster(name: str, place: str, settings: dict[str, object], nodes: int = 1) -> Iterator[Cluster]:
+def start_cluster(name: str, place: str, settings: dict[str, object], nodes: int = 1, daemon: str = "mewsd") -> Iterator[Cluster]:
     with TemporaryDirectory(prefix="mews-cost-", dir=place) as folder:
-        cluster = Cluster(name, Path(folder).resolve(), settings)
+        cluster = Cluster(name, Path(folder).resolve(), settings, daemon)
         try:
             cluster.add_nodes(nodes)
             cluster.apply_layout()
