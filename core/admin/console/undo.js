@@ -107,6 +107,9 @@ function addGap(gaps, { node, kind, until }) {
   gaps[kind].end = Math.max(gaps[kind].end, until ? Date.parse(until) : Infinity);
 }
 
+/** Behind a load balancer, a node of 0.6.0 may answer, which lacks these fields. */
+const PAGE_DEFAULTS = { shortLived: { objects: 0, bytes: 0 }, growth: { objects: 0, bytes: 0 }, rewritten: 0, returning: [], gaps: [] };
+
 function addPage(sums, page) {
   for (const name of AMOUNTS) {
     sums[name].objects += page[name].objects;
@@ -149,7 +152,7 @@ async function sumPages(request, signal, visit) {
   let cursor;
   do {
     const page = await fetchPage({ ...request, cursor }, signal);
-    addPage(sums, page);
+    addPage(sums, { ...PAGE_DEFAULTS, ...page });
     visit(sums, page);
     cursor = page.next;
   } while (cursor);
@@ -170,7 +173,7 @@ function formatOverwrite(bucket, since, { prefix, to }) {
 
 function describeRewrites({ rewritten, firstRewrite, target }, request) {
   const command = formatOverwrite(target.state === "same" ? target.name : request.bucketId, firstRewrite, request);
-  return [`Created since then, and then overwritten: ${count(rewritten, "object")}. For their earlier contents, choose a later time instead, such as ${time(firstRewrite)}, or run `, h("code", {}, command)];
+  return [`Created since then, and then overwritten: ${count(rewritten, "object")}. For their earlier contents, first try a later time, such as ${time(firstRewrite)}, or run `, h("code", {}, command)];
 }
 
 function describePlan(plan, request) {
@@ -222,14 +225,14 @@ function describeGap(kind, { nodes, end }, nameOf) {
 }
 
 /** The objects that do not come back, the missing nodes, and these gaps of the trash. */
-async function describeMissing({ omitted, omittedObjects, missingNodes }, gaps) {
+async function describeMissing({ omitted, omittedObjects, missingNodes, hasTrash, restored }, gaps) {
   const missing = Object.entries(missingNodes);
   // Without the status, the IDs identify the nodes as well.
   const nameOf = nameNodes(missing.length + gaps.length > 0 ? await get("GetClusterStatus").then(({ nodes }) => nodes, () => []) : []);
   return [
     ...gaps.map(([kind, gap]) => describeGap(kind, gap, nameOf)),
     ...missing.map(([id, reason]) => h("p", { class: "warning" }, `The snapshots or the trash of ${nameOf(id)} are missing (${reason}). They may have further or newer objects.`)),
-    listObjects("Left out", omitted.map(({ key, message }) => [key, message]), omittedObjects),
+    listObjects(hasTrash && restored.objects > 0 ? "Left out, or back in an older version" : "Left out", omitted.map(({ key, message }) => [key, message]), omittedObjects),
   ].filter(Boolean);
 }
 

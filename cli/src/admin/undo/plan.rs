@@ -39,7 +39,7 @@ pub(super) fn format_returning(object: &ReturningObject) -> String {
 
 pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
     if plan.rewritten > 0 {
-        "Nothing comes back with this --since. For the overwritten objects, run the command above."
+        "Nothing comes back with this --since. For the overwritten objects, see the command above."
     } else {
         "There is nothing to bring back."
     }
@@ -135,8 +135,8 @@ fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let to = request.to.as_deref().map(|to| format!(" --to {}", shell::quote(to)));
     vec![
         format!(
-            "Created since then, and then overwritten: {}. For their earlier contents, use a \
-             later --since instead:",
+            "Created since then, and then overwritten: {}. For their earlier contents, first try \
+             a later --since. This one reverts all edits from its time on; --dry-run lists them:",
             count_objects(plan.rewritten)
         ),
         format!("  {command} --overwrite{}", to.unwrap_or_default()),
