@@ -92,6 +92,8 @@ pub enum Feature {
     DoubtStates,
     /// Reads of the snapshots of other nodes, and groups in the history.
     Undo,
+    /// The trash, and reads of that of other nodes.
+    Trash,
 }
 
 impl Feature {
@@ -137,6 +139,7 @@ impl Feature {
             | Self::PlannedAbsences
             | Self::DoubtStates
             | Self::Undo => Level(6),
+            Self::Trash => Level(7),
         }
     }
 }

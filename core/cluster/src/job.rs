@@ -46,6 +46,8 @@ pub enum Job {
     Access,
     /// Measures the quotas that are in use, and records those that are nearly or wholly used up.
     Quotas,
+    /// Switches the trash on and off, and removes its expired and surplus rows.
+    Trash,
 }
 
 impl Job {
@@ -71,6 +73,7 @@ impl Job {
             Self::Alerts => "alerts",
             Self::Access => "access",
             Self::Quotas => "quotas",
+            Self::Trash => "trash",
         }
     }
 
@@ -95,6 +98,7 @@ impl Job {
             | Self::Alerts
             | Self::Access
             | Self::Quotas
+            | Self::Trash
             | Self::Watch
             | Self::Keep => false,
         }

@@ -16,6 +16,7 @@ use mews_store::{
         names::{MetaKey, MetaPrefix},
         origin::OriginRow,
     },
+    trash::TrashSwitch,
 };
 use serde::Serialize;
 
@@ -36,6 +37,7 @@ pub const SALVAGED: MetaRow<SalvageRow> = MetaRow::new(MetaKey::Salvaged);
 pub const WITHHELD: MetaRow<bool> = MetaRow::new(MetaKey::Withheld);
 pub const SNAPSHOT_EPOCH: MetaRow<u64> = MetaRow::new(MetaKey::SnapshotEpoch);
 pub const SNAPSHOT_REQUEST: MetaRow<u64> = MetaRow::new(MetaKey::SnapshotRequest);
+pub const TRASH_SWITCH: MetaRow<TrashSwitch> = MetaRow::new(MetaKey::TrashSwitch);
 pub const WITNESS: MetaRow<Witness> = MetaRow::new(MetaKey::Witness);
 
 pub const HELD_ROWS: MetaRows<FullRow> = MetaRows::new(MetaPrefix::HeldRow);

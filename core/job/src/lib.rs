@@ -27,6 +27,7 @@ pub mod snapshot;
 pub mod sync;
 #[cfg(test)]
 mod tests;
+mod trash;
 
 pub mod usage;
 pub mod variables;
@@ -91,6 +92,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             Job::Watch => watch::run(cx).await,
             Job::Keep => Box::pin(keep::run(cx)).await,
             Job::Quotas => Box::pin(quotas::run(cx)).await,
+            Job::Trash => Box::pin(trash::run(cx)).await,
             Job::Alerts => unreachable!("`mews-admin` creates its task"),
         };
         let is_stalled = outcome == Ok(JobOutcome::Paused)

@@ -382,6 +382,7 @@ impl Database {
                 let mut rows = map.lock().unwrap_or_else(PoisonError::into_inner);
                 rows.store.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes())?;
                 rows.store.delete(Table::Meta, COPY_MARKER_KEY)?;
+                rows.store.delete(Table::Meta, mews_core::store::trash::STATE_KEY)?;
                 if !incomplete {
                     return Ok(());
                 }

@@ -93,6 +93,10 @@ async fn handle_request(
     let view = cx.view();
     let at = view.node;
     let reply = match request {
+        // As for snapshots, the layout and lost rows do not matter: an absent entry proves nothing.
+        Request::Read { read: read @ Read::Trash(_), .. } if read.is_bounded() => {
+            Reply::Answer(cx.read(at, read).await?)
+        }
         Request::Read { layout, vouched, read, .. } => {
             check_layout(view, layout)?;
             if !read.is_bounded() {

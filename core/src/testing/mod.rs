@@ -118,6 +118,8 @@ pub struct Faults {
     pub hidden_snapshots: Vec<crate::effect::SnapshotId>,
     /// The lack of room of the disks. Freed bytes lower it for good.
     pub shortage: crate::node::control::Shortage,
+    /// The free bytes of the metadata disk above its reserve, if they were measured.
+    pub metadata_room: Option<u64>,
     /// There is no memory to read ahead.
     pub no_spare_memory: bool,
     /// A download pauses after this many bytes of each piece.

@@ -5,7 +5,7 @@ use mews_base::id::{BucketId, Hash, Position, VersionId};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::{Stored, Table, digest, recount, serial};
+use super::{Stored, Table, digest, recount, serial, trash};
 
 /// A read of one node's database, answered from one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +42,8 @@ pub enum Read {
     Compare(digest::CompareQuery),
     /// Finds wrong counts → [`Answer::Recounted`]. Local only, because it may read all counted rows.
     Recount(recount::RecountQuery),
+    /// Replaced rows, for an undo. Each query names its answer.
+    Trash(trash::TrashQuery),
 }
 
 impl Read {
@@ -53,7 +55,8 @@ impl Read {
             | Self::List(_)
             | Self::ListDigest(_)
             | Self::Compare(_)
-            | Self::Recount(_) => false,
+            | Self::Recount(_)
+            | Self::Trash(_) => false,
         }
     }
 
@@ -68,6 +71,7 @@ impl Read {
             Self::Scan { limit, .. } => *limit <= Self::ROWS_MAX,
             Self::List(list) | Self::ListDigest(list) => list.limit <= Self::ROWS_MAX,
             Self::Compare(question) => question.is_bounded(Self::ROWS_MAX),
+            Self::Trash(query) => query.is_bounded(Self::ROWS_MAX),
             Self::Object { .. } | Self::ObjectDigest(_) | Self::Count(_) => true,
             Self::Recount(_) => false,
         }
@@ -263,6 +267,7 @@ pub enum Answer {
     Compared(digest::CompareResult),
     Recounted(recount::RecountResult),
     Digest(Hash),
+    Trash(trash::TrashPage),
 }
 
 impl Answer {
@@ -277,7 +282,8 @@ impl Answer {
             | Self::Counts(_)
             | Self::Compared(_)
             | Self::Recounted(_)
-            | Self::Digest(_) => None,
+            | Self::Digest(_)
+            | Self::Trash(_) => None,
         }
     }
 

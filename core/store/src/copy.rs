@@ -2,6 +2,8 @@
 //!
 //! Each step reads the latest state: it updates the copied rows that have changed since the last step, and adds the next
 //! ones. So the copy equals the database at the last step, and no read transaction lasts longer than a step.
+//!
+//! A copy lacks the [trash](crate::trash), whose deleted data would otherwise last as long as the copy.
 
 use ::redb::{
     Builder, Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, WriteTransaction,
@@ -16,6 +18,7 @@ use super::{
     },
     snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
     table,
+    trash::is_trash_row,
 };
 
 /// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each commit.
@@ -163,6 +166,7 @@ fn update_changed_rows(
     cursor: &CopyCursor,
 ) -> Result<(), StoreError> {
     let changed = std::mem::take(&mut state.changed).into_iter();
+    let changed = changed.filter(|(table, key)| !is_trash_row(*table, key));
     for (table, key) in changed.take_while(|row| cursor.as_ref().is_none_or(|next| row < next)) {
         let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
         let source = state.rows.table(table)?;
@@ -195,7 +199,9 @@ fn copy_chunk(
                 return Ok(is_sound);
             }
             is_sound &= rows.verify_stored(table, &key, &value);
-            target.insert(&key[..], &value[..]).map_err(engine_error)?;
+            if !is_trash_row(table, &key) {
+                target.insert(&key[..], &value[..]).map_err(engine_error)?;
+            }
             bytes += key.len() + value.len();
         }
         let next = Table::ALL.into_iter().filter(|next| *next > table).min();

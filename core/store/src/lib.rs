@@ -39,6 +39,7 @@ mod serial;
 pub mod snapshots;
 mod stored;
 pub mod table;
+pub mod trash;
 mod versions;
 pub mod weight;
 

@@ -198,6 +198,8 @@ impl Db {
             let mut tables = WriteTables::new(&transaction, self, replaced);
             tables.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes())?;
             tables.delete(Table::Meta, COPY_MARKER_KEY)?;
+            // The trash lacks the changes since the older state.
+            tables.delete(Table::Meta, crate::trash::STATE_KEY)?;
             if incomplete {
                 tables.put(Table::Meta, SYNCED_LAYOUT_KEY, &ROWS_LOST.to_be_bytes())?;
             }

@@ -527,7 +527,13 @@ impl Node {
     fn publish_view(&mut self, now: Now) {
         let version = self.view().ring.version();
         let was_recovering = self.view().recovering;
+        let list_trash_inputs =
+            |view: &View| (view.ring.version(), view.ring.oldest(), view.recovering, view.level);
+        let trash_inputs = list_trash_inputs(self.view());
         self.cluster.publish_view(now);
+        if list_trash_inputs(self.view()) != trash_inputs {
+            self.jobs.schedule.make_due(now.mono, Job::Trash);
+        }
         let has_recovered = was_recovering && !self.view().recovering;
         if self.view().ring.version() != version || has_recovered {
             self.jobs.schedule.make_due(now.mono, Job::Keep);

@@ -51,7 +51,8 @@ impl<'a> DigestPlan<'a> {
             | Read::List(_)
             | Read::ListDigest(_)
             | Read::Compare(_)
-            | Read::Recount(_) => self.read.clone(),
+            | Read::Recount(_)
+            | Read::Trash(_) => self.read.clone(),
         };
         cx.read(node, read)
     }

@@ -10,10 +10,11 @@ use mews_store::{
         object::{Content, ObjectRow},
         upload::IntentRow,
     },
+    trash::is_trash_row,
 };
 
 use super::RepairRun;
-use crate::{commit_local, full_row_read, parse_position, scan_from};
+use crate::{commit_local, full_row_read, parse_position, scan_from, trash};
 
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
@@ -69,6 +70,9 @@ impl RepairRun<'_> {
     async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> Result<bool, PeerError> {
         let Self { cx, .. } = *self;
         let is_repaired = if COUNTER_TABLES.contains(&table) {
+            true
+        } else if is_trash_row(table, row_key) {
+            trash::remove_damaged_row(cx, row_key).await?;
             true
         } else if STATE_TABLES.contains(&table) {
             false

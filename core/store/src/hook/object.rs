@@ -17,6 +17,7 @@ use crate::{
         object::{Content, Meta, ObjectRow},
         queue::QueueItem,
     },
+    trash::{self, hook::Payload},
     versions::{
         is_current, is_kept_under_id, is_payload_shared, needs_promotion, promote_remaining_null,
         queue_promotion, version_row_of_loser, version_row_of_replaced,
@@ -103,6 +104,7 @@ pub(crate) fn on_object_merged(
         }
     }
     let Some(before) = before else { return Ok(()) };
+    trash::hook::keep_former_marks(applier, row_key, before, after)?;
     let (loser, inline, kept) = match before.write_order().cmp(&incoming.write_order()) {
         Ordering::Equal => return Ok(()),
         // Its data may be gone, so it is kept only if every replica keeps it.
@@ -114,6 +116,8 @@ pub(crate) fn on_object_merged(
     if !key::is_version(row_key) {
         record_replacement(applier, row_key, before, incoming);
     }
+    let payload = if kept.is_some() { Payload::Live } else { Payload::Dropped(inline) };
+    trash::hook::keep_loser(applier, row_key, loser, after, payload)?;
     match kept {
         Some((key, version)) => {
             applier.merge(Table::Object, &key, &table::encode(&version), inline)?

@@ -82,6 +82,30 @@ fn writes_during_a_copy_reuse_the_pages_of_the_database() {
 }
 
 #[test]
+fn copy_lacks_the_trash() {
+    use crate::trash::{self, TrashSwitch};
+    let db = fill_database(500);
+    let switch = TrashSwitch { budget: 1 << 20, ..TrashSwitch::default() };
+    db.set_meta(trash::SWITCH_KEY, &crate::table::encode(&switch)).unwrap();
+    db.set_meta(trash::ADDED_KEY, &crate::table::encode(&0_u64)).unwrap();
+    let mut at = 1;
+    let mut overwrite = || {
+        at += 1;
+        db.commit(&[put_batch("0001", at)]).unwrap();
+    };
+    overwrite();
+    let copied = TestDisk::default();
+    copy_database(&db, copied.clone(), &mut overwrite).expect("copied");
+    let count_trash = |db: &Db| {
+        let snapshot = db.snapshot().unwrap();
+        let rows = snapshot.raw_rows(Table::Meta).unwrap().map(Result::unwrap);
+        rows.filter(|(key, _)| trash::is_trash_row(Table::Meta, key.value())).count()
+    };
+    assert!(count_trash(&db) > 3);
+    assert_eq!(count_trash(&open_db(&copied)), 0);
+}
+
+#[test]
 fn copy_owns_no_snapshots() {
     use crate::{
         snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},

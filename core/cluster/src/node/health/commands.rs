@@ -140,6 +140,18 @@ impl Command for MeasureShortage {
     }
 }
 
+/// Asks for the free bytes of the metadata disk above its reserve. `None` without a measurement.
+#[derive(Debug)]
+pub struct MeasureMetadataRoom;
+
+impl Command for MeasureMetadataRoom {
+    type Answer = Option<u64>;
+
+    fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
+        node.health.disks.measure_metadata_room()
+    }
+}
+
 /// Reports the bytes of deleted blocks. They lower the shortage until the disks show them as free.
 #[derive(Debug)]
 pub struct ReportFreed(pub u64);

@@ -55,6 +55,12 @@ impl Disks {
         DiskStatus { errors, seen, ..disk.clone() }
     }
 
+    pub(super) fn measure_metadata_room(&self) -> Option<u64> {
+        let disk = self.observed.iter().find(|disk| disk.is_metadata && disk.total > 0)?;
+        let space = mews_store::block::disk::Space { total: disk.total, available: disk.available };
+        Some(space.usable_bytes(None))
+    }
+
     pub(super) fn record_states(
         &mut self,
         now: Now,

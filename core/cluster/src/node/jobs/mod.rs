@@ -122,7 +122,13 @@ impl Jobs {
             // These lines would appear every second.
             let level = if matches!(
                 job,
-                Job::Queue | Job::Events | Job::Reshard | Job::Watch | Job::Alerts | Job::Quotas
+                Job::Queue
+                    | Job::Events
+                    | Job::Reshard
+                    | Job::Watch
+                    | Job::Alerts
+                    | Job::Quotas
+                    | Job::Trash
             ) {
                 log::Level::Trace
             } else {

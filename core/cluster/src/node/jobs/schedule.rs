@@ -50,7 +50,7 @@ const fn timing(
 
 /// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
 /// that are due at the same time.
-const JOB_TIMINGS: [JobTiming; 19] = [
+const JOB_TIMINGS: [JobTiming; 20] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
     timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
     // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
@@ -92,6 +92,9 @@ const JOB_TIMINGS: [JobTiming; 19] = [
     timing(Job::Access, DAY, DAY, SECOND..seconds(30)),
     // A refusal must be a problem within a minute. An empty run costs a read.
     timing(Job::Quotas, seconds(10), seconds(10), seconds(10)..MINUTE),
+    // It follows the free space, which is measured as often. An empty run costs some reads. A new layout, level or lifetime
+    // starts it at once.
+    timing(Job::Trash, Duration::ZERO, seconds(10), seconds(10)..MINUTE),
 ];
 
 struct JobState {
@@ -269,6 +272,8 @@ fn slot_number(job: Job) -> u8 {
         Job::Access => 11,
         // It waits for other nodes, which the watch must not.
         Job::Quotas => 12,
+        // A full trash loses entries while it waits.
+        Job::Trash => 13,
         Job::Intents
         | Job::Uploads
         | Job::Lifecycle

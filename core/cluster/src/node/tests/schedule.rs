@@ -110,8 +110,10 @@ impl JobTrace {
 const UNTRACED_JOBS: [&str; 3] = ["queue", "scrub", "sync"];
 
 /// Jobs that poll every few seconds or minutes. No trace shows them.
-const FREQUENT_JOBS: [&str; 9] =
-    ["alerts", "events", "fetch", "keep", "offload", "quotas", "repair", "snapshot", "watch"];
+const FREQUENT_JOBS: [&str; 10] = [
+    "alerts", "events", "fetch", "keep", "offload", "quotas", "repair", "snapshot", "trash",
+    "watch",
+];
 
 #[test]
 fn hourly_and_daily_jobs_run_on_schedule() {
@@ -171,7 +173,10 @@ fn nothing_is_deleted_before_the_first_sync() {
     let names: Vec<&str> = counts.into_keys().collect();
     assert_eq!(
         names,
-        ["alerts", "events", "fetch", "keep", "quotas", "scrub", "snapshot", "sync", "watch"],
+        [
+            "alerts", "events", "fetch", "keep", "quotas", "scrub", "snapshot", "sync", "trash",
+            "watch"
+        ],
         "every sync fails"
     );
     trace.fails = false;
@@ -233,7 +238,7 @@ fn only_jobs_that_share_a_slot_wait_for_each_other() {
     let first = begin(&mut node, 0);
     assert_eq!(
         first.iter().map(|(_, name)| *name).collect::<Vec<_>>(),
-        ["queue", "intents", "watch"]
+        ["queue", "intents", "watch", "trash"]
     );
     let own: Vec<_> = begin(&mut node, 1000).iter().map(|(_, name)| *name).collect();
     assert_eq!(

@@ -1,0 +1,293 @@
+//! The job `trash`: the switch, expiry, eviction and gaps of the trash's rows.
+
+use mews_base::{id::BucketId, level::Level};
+use mews_core::testing::YEAR;
+use mews_store::{
+    Answer, Writer as _,
+    trash::{self, TrashPage, TrashQuery},
+};
+
+use super::{repair::run_repair, *};
+use crate::repair::{Repair, read_damage_count};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+const QUIET: BucketId = BucketId([1; 16]);
+const BUSY: BucketId = BucketId([2; 16]);
+const BUDGET: u64 = 32 << 10;
+
+fn create_host() -> Host {
+    let mut host = bare_host(1);
+    host.view_mut().config.trash_budget = BUDGET;
+    run_after(&mut host, Duration::ZERO);
+    host
+}
+
+fn run_after(host: &mut Host, time: Duration) {
+    host.elapse(time);
+    assert_eq!(host.run(Job::Trash), JobOutcome::Done);
+}
+
+/// Writes an object of one part. Returns its ID, which is also its key and the ID of its part.
+fn put_object(host: &mut Host, bucket: BucketId) -> VersionId {
+    host.elapse(SECOND);
+    let id = test_id(host.now.wall.0);
+    host.apply_ops(vec![block_list_op(Position::of_shard(bucket, 0), id, 0, &test_block(1))]);
+    host.apply_ops(completion_ops(key::object(bucket, 0, &id.0), key::invert_id(id), id));
+    id
+}
+
+fn list_data_keys(bucket: BucketId, id: VersionId) -> Vec<(Table, Vec<u8>)> {
+    let position = Position::of_shard(bucket, 0);
+    vec![
+        (Table::Manifest, key::manifest(position, key::invert_id(id), 0)),
+        (Table::BlockList, key::block_list(position, id, 0)),
+    ]
+}
+
+fn delete_object(host: &mut Host, bucket: BucketId, id: VersionId) {
+    host.elapse(SECOND);
+    let tombstone = ObjectRow::new(test_id(host.now.wall.0), Content::Deleted);
+    host.apply_ops(vec![Op::merge(key::object(bucket, 0, &id.0), &tombstone)]);
+    for (table, key) in list_data_keys(bucket, id) {
+        host.apply_ops(vec![remove_op(table, key)]);
+    }
+}
+
+fn trash_object(host: &mut Host, bucket: BucketId) -> VersionId {
+    let id = put_object(host, bucket);
+    delete_object(host, bucket, id);
+    id
+}
+
+fn list_trash(host: &Host, bucket: BucketId) -> TrashPage {
+    let query = TrashQuery::List {
+        bucket,
+        prefix: Vec::new(),
+        after: None,
+        through: None,
+        since: Timestamp(0),
+        limit: 1000,
+    };
+    let Ok(Answer::Trash(page)) = answer_read(&Read::Trash(query), &host.store) else {
+        panic!("no page")
+    };
+    page
+}
+
+/// How many of the object's three rows are in the trash.
+fn count_kept(host: &Host, bucket: BucketId, id: VersionId) -> usize {
+    let read = Read::Trash(TrashQuery::Get(list_data_keys(bucket, id)));
+    let data = answer_read(&read, &host.store).unwrap().into_values();
+    let entries = list_trash(host, bucket).entries;
+    data.iter().flatten().count() + entries.iter().filter(|entry| entry.key == id.0).count()
+}
+
+fn weigh_entries(host: &Host) -> u64 {
+    let rows = host.store.rows(Table::Meta);
+    let entries = rows.filter(|(key, _)| (trash::PREFIX..trash::GAP_PREFIX).contains(key));
+    entries.map(|(key, value)| trash::weigh(key, value)).sum()
+}
+
+fn list_trash_keys(host: &Host) -> Vec<Vec<u8>> {
+    let keys = host.store.rows(Table::Meta).map(|(key, _)| key.to_vec());
+    keys.filter(|key| trash::is_trash_row(Table::Meta, key)).collect()
+}
+
+fn assert_idle_after(host: &mut Host, time: Duration) {
+    host.trace.clear();
+    run_after(host, time);
+    assert!(!host.trace.iter().any(|line| line.contains("Commit")), "{:?}", host.trace);
+}
+
+#[test]
+fn entries_expire_after_four_days_and_other_runs_write_nothing() {
+    let mut host = create_host();
+    let id = trash_object(&mut host, QUIET);
+    let deleted_at = host.now.wall;
+    assert_idle_after(&mut host, 96 * HOUR);
+    assert_eq!(count_kept(&host, QUIET, id), 3);
+    run_after(&mut host, 4 * HOUR);
+    assert_eq!(weigh_entries(&host), 0);
+    let coverage = list_trash(&host, QUIET).coverage;
+    assert!(coverage.complete_since > Some(deleted_at) && coverage.evicted_until.is_none());
+    assert_idle_after(&mut host, YEAR);
+}
+
+#[test]
+fn flood_evicts_only_the_oldest_objects_of_its_own_bucket() {
+    let mut host = create_host();
+    let quiet = trash_object(&mut host, QUIET);
+    let mut flood = Vec::new();
+    for _ in 0..100 {
+        flood.push((trash_object(&mut host, BUSY), host.now.wall));
+        assert!(weigh_entries(&host) <= BUDGET);
+        run_after(&mut host, SECOND);
+    }
+    assert_eq!(count_kept(&host, QUIET, quiet), 3);
+    assert_eq!(list_trash(&host, QUIET).coverage.evicted_until, None);
+    let until = list_trash(&host, BUSY).coverage.evicted_until.unwrap();
+    assert!(until < flood[95].1);
+    for (id, deleted_at) in flood {
+        assert_eq!(count_kept(&host, BUSY, id), if deleted_at > until { 3 } else { 0 });
+    }
+}
+
+#[test]
+fn bucket_with_a_gap_leaves_room_for_others_between_two_runs() {
+    let mut host = create_host();
+    for _ in 0..2 {
+        run_after(&mut host, SECOND);
+        for _ in 0..200 {
+            host.elapse(SECOND);
+            let row = ObjectRow::new(test_id(host.now.wall.0), Content::Deleted);
+            host.apply_ops(vec![Op::merge(key::object(BUSY, 0, b"lock"), &row)]);
+        }
+    }
+    let id = trash_object(&mut host, QUIET);
+    assert_eq!(count_kept(&host, QUIET, id), 3);
+}
+
+#[test]
+fn undo_pauses_eviction_but_delays_expiry_only_for_hours() {
+    let mut host = create_host();
+    let ids: Vec<_> = (0..50).map(|_| trash_object(&mut host, BUSY)).collect();
+    host.faults.shortage.is_undo_running = true;
+    run_after(&mut host, 100 * HOUR);
+    assert_eq!(count_kept(&host, BUSY, ids[0]), 3);
+    run_after(&mut host, 3 * HOUR);
+    assert_eq!(list_trash_keys(&host), [trash::ADDED_KEY, trash::STATE_KEY, trash::SWITCH_KEY]);
+}
+
+#[test]
+fn full_metadata_disk_empties_the_trash_and_records_a_gap() {
+    let mut host = create_host();
+    trash_object(&mut host, QUIET);
+    host.faults.metadata_room = Some(0);
+    host.faults.shortage.is_undo_running = true;
+    run_after(&mut host, SECOND);
+    trash_object(&mut host, BUSY);
+    assert_eq!(weigh_entries(&host), 0);
+    assert!([QUIET, BUSY].iter().all(|it| list_trash(&host, *it).coverage.evicted_until.is_some()));
+    assert_idle_after(&mut host, SECOND);
+    host.faults.metadata_room = Some(1 << 30);
+    run_after(&mut host, SECOND);
+    let id = trash_object(&mut host, QUIET);
+    assert_eq!(count_kept(&host, QUIET, id), 3);
+}
+
+#[test]
+fn trash_is_off_and_empty_without_holds_or_below_its_level() {
+    let changes: [fn(&mut View); 2] =
+        [|view| view.config.tuning.snapshot_hold = Duration::ZERO, |view| view.level = Level(6)];
+    for change in changes {
+        let mut host = create_host();
+        trash_object(&mut host, QUIET);
+        change(host.view_mut());
+        run_after(&mut host, SECOND);
+        trash_object(&mut host, QUIET);
+        assert!(list_trash_keys(&host).is_empty());
+        assert_idle_after(&mut host, SECOND);
+    }
+}
+
+#[test]
+fn old_rows_are_skipped_only_while_a_held_snapshot_has_them() {
+    let mut host = create_host();
+    let old = [(); 2].map(|()| put_object(&mut host, QUIET));
+    host.elapse(50 * HOUR);
+    let recent = put_object(&mut host, QUIET);
+    host.run(Job::Snapshot);
+    run_after(&mut host, SECOND);
+    delete_object(&mut host, QUIET, old[0]);
+    delete_object(&mut host, QUIET, recent);
+    host.apply_ops(vec![remove_op(Table::Meta, key::daily_snapshot(host.snapshots[0].at))]);
+    run_after(&mut host, SECOND);
+    delete_object(&mut host, QUIET, old[1]);
+    assert_eq!([old[0], recent, old[1]].map(|id| count_kept(&host, QUIET, id)), [0, 3, 3]);
+}
+
+#[test]
+fn only_a_start_without_the_job_restarts_the_complete_period() {
+    for (starts, is_restarted) in [(1, false), (2, true)] {
+        let mut host = create_host();
+        let id = trash_object(&mut host, QUIET);
+        host.view_mut().boot += starts;
+        run_after(&mut host, HOUR);
+        let since = list_trash(&host, QUIET).coverage.complete_since.unwrap();
+        assert_eq!(since > id.stamp().wall(), is_restarted);
+        assert_eq!(count_kept(&host, QUIET, id), 3);
+    }
+}
+
+#[test]
+fn only_a_new_holder_restarts_the_complete_period() {
+    let layouts = [layout_held_by(1, &[0, 1, 2]), layout_held_by(2, &[0, 1, 3])];
+    let mut cluster = Cluster::without_rows(4, &layouts[0]);
+    let [before, during, after] = [&layouts[..1], &layouts[..], &layouts[1..]].map(|in_force| {
+        cluster.activate_layouts(in_force);
+        cluster.elapse(HOUR);
+        [0, 2, 3].map(|at| {
+            cluster.run(at, Job::Trash);
+            list_trash(&cluster.hosts[at], QUIET).coverage.complete_since
+        })
+    });
+    assert!(before.iter().all(Option::is_some));
+    assert_eq!(during, [before[0], before[1], None]);
+    assert!(after[..2] == before[..2] && after[2] > before[2]);
+}
+
+#[test]
+fn wrong_clock_neither_expires_entries_nor_keeps_them_for_a_year() {
+    let mut host = create_host();
+    host.run(Job::Watch);
+    let id = trash_object(&mut host, QUIET);
+    let right = host.now.wall;
+    for wrong in [Timestamp(0), right.after(YEAR)] {
+        host.set_date(wrong);
+        run_after(&mut host, SECOND);
+    }
+    for _ in 0..50 {
+        trash_object(&mut host, BUSY);
+    }
+    host.set_date(right.after(200 * SECOND));
+    run_after(&mut host, SECOND);
+    assert_eq!(count_kept(&host, QUIET, id), 3);
+    assert!(list_trash(&host, BUSY).coverage.evicted_until.unwrap() <= host.now.wall);
+    trash_object(&mut host, QUIET);
+    run_after(&mut host, 100 * HOUR);
+    assert_eq!(list_trash_keys(&host).len(), 3);
+}
+
+#[test]
+fn misdated_entry_expires_a_lifetime_after_the_next_sweep() {
+    let mut host = create_host();
+    let right = host.now.wall;
+    host.set_date(right.after(YEAR));
+    let id = trash_object(&mut host, QUIET);
+    host.set_date(right);
+    for kept in [3, 0] {
+        run_after(&mut host, 100 * HOUR);
+        assert_eq!(count_kept(&host, QUIET, id), kept);
+    }
+}
+
+#[test]
+fn repair_replaces_damaged_rows_of_the_trash_by_a_gap() {
+    let mut cluster = fully_replicated(1);
+    cluster.run(0, Job::Trash);
+    let host = &mut cluster.hosts[0];
+    trash_object(host, QUIET);
+    let damaged_at = Some(host.now.wall);
+    for key in list_trash_keys(host).into_iter().chain([trash::entry::gap_key(BUSY)]) {
+        host.store.put(Table::Meta, &key, b"").unwrap();
+    }
+    cluster.elapse(HOUR);
+    run_repair(&mut cluster, 0, Repair::Tables);
+    cluster.run(0, Job::Trash);
+    assert_eq!(cluster.run_flow(0, |cx| async move { read_damage_count(&cx).await }), Ok(None));
+    for bucket in [QUIET, BUSY] {
+        let coverage = list_trash(&cluster.hosts[0], bucket).coverage;
+        assert!(coverage.evicted_until > damaged_at && coverage.complete_since > damaged_at);
+    }
+}

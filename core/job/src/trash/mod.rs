@@ -1,0 +1,219 @@
+//! The job `trash`: switches the hooks of [`mews_store::trash`], records since when they have missed nothing, and starts a
+//! sweep when entries have expired or lack room. A run without any change writes nothing.
+
+mod gaps;
+mod survey;
+mod sweep;
+
+use std::time::Duration;
+
+pub(crate) use gaps::remove_damaged_row;
+use mews_base::{id::Position, level::Feature, time::Timestamp};
+use mews_cluster::{
+    effect::PeerError,
+    node::{control, pace::WorkKind},
+    task::Cx,
+    view::View,
+};
+use mews_domain::{
+    meta::{MetaRow, TRASH_SWITCH},
+    pager::{Pager, Paging},
+};
+use mews_store::{
+    Table,
+    table::{key, names::MetaKey},
+    trash::{self, TrashState, TrashSwitch},
+};
+
+use crate::{
+    JobOutcome, commit_local,
+    rebalance::offload::list_released_ranges,
+    remove_op, rest_after_page,
+    snapshot::offer,
+    watch::{ClockState, assess_clock},
+};
+
+const STATE_ROW: MetaRow<TrashState> = MetaRow::new(MetaKey::TrashState);
+const ADDED_ROW: MetaRow<u64> = MetaRow::new(MetaKey::TrashAdded);
+
+/// A row may reach a node this much later than its stamp says.
+const ARRIVAL_DELAY_MAX: Duration = Duration::from_secs(3600);
+
+/// Entries may outlast their lifetime by this part of it, three hours by default. So expiry needs few sweeps.
+const GRACE_DIVISOR: u32 = 32;
+
+/// The rows in a read or a commit. An entry may have a payload, and a full disk takes only small transactions.
+const PAGE_ENTRIES: usize = 128;
+
+/// The rows of this node's trash, for the status.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RowSummary {
+    pub bytes: u64,
+    pub complete_since: Option<Timestamp>,
+    /// The end of the latest gap of any bucket.
+    pub evicted_until: Option<Timestamp>,
+}
+
+pub(crate) async fn read_summary(cx: &Cx) -> Result<RowSummary, PeerError> {
+    let Some((switch, added)) = read_switch(cx).await? else { return Ok(RowSummary::default()) };
+    Ok(RowSummary {
+        bytes: switch.estimate_weight(added),
+        complete_since: STATE_ROW.read_sound(cx).await?.and_then(|state| state.complete_since),
+        evicted_until: gaps::find_latest(cx).await?,
+    })
+}
+
+async fn read_switch(cx: &Cx) -> Result<Option<(TrashSwitch, u64)>, PeerError> {
+    let Some(switch) = TRASH_SWITCH.read_sound(cx).await? else { return Ok(None) };
+    Ok(ADDED_ROW.read_sound(cx).await?.map(|added| (switch, added)))
+}
+
+/// The times by which a run judges dates.
+#[derive(Clone, Copy)]
+struct Times {
+    now: Timestamp,
+    /// Earlier dates have expired. It is 0 without an agreed time.
+    horizon: Timestamp,
+    /// The time of the fastest clock. `None` if this node's clock is behind.
+    latest: Option<Timestamp>,
+}
+
+impl Times {
+    async fn read(cx: &Cx, lifetime: Duration) -> Result<Self, PeerError> {
+        let view = cx.view();
+        let now = view.corrected_time(cx.now());
+        let agreed = match assess_clock(cx).await? {
+            ClockState::Behind(known) => {
+                return Ok(Self { now: now.max(known), horizon: Timestamp(0), latest: None });
+            }
+            ClockState::Ahead => None,
+            ClockState::Trusted => view.agreed_time(cx.now()),
+        };
+        let horizon = agreed.unwrap_or_default().before(lifetime);
+        Ok(Self { now, horizon, latest: Some(now.max(view.latest_time(cx.now()))) })
+    }
+
+    /// Whether a date is from a clock that was ahead, and has been corrected since.
+    fn is_misdated(self, date: Timestamp) -> bool {
+        self.latest.is_some_and(|latest| date.is_ahead_of(latest))
+    }
+}
+
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
+    match view.config.tuning.trash_lifetime() {
+        // The level is unknown, and no client can write.
+        _ if view.ring.version() == 0 => {}
+        Some(lifetime) if view.supports(Feature::Trash) => maintain_rows(cx, lifetime).await?,
+        Some(_) | None => remove_all_rows(cx).await?,
+    }
+    Ok(JobOutcome::Done)
+}
+
+async fn remove_all_rows(cx: &Cx) -> Result<(), PeerError> {
+    let mut pager = Pager::local(cx, Table::Meta, trash::full_range())
+        .limit(PAGE_ENTRIES)
+        .paging(Paging::Draining);
+    while let Some(rows) = pager.next_page().await? {
+        commit_local(cx, rows.into_iter().map(|(key, _)| remove_op(Table::Meta, key)).collect())
+            .await?;
+        rest_after_page(&pager, WorkKind::Backlog).await;
+    }
+    Ok(())
+}
+
+async fn maintain_rows(cx: &Cx, lifetime: Duration) -> Result<(), PeerError> {
+    let (switch, added) = update_switch(cx, lifetime).await?;
+    // After the switch, because the trash is complete only from that commit on.
+    let times = Times::read(cx, lifetime).await?;
+    let stored = STATE_ROW.read_sound(cx).await?;
+    let mut state = advance_state(stored.clone().unwrap_or_default(), cx.view(), times);
+    let weight = switch.estimate_weight(added);
+    let needs_sweep =
+        is_sweep_due(cx, (weight, switch.budget), state.oldest, times, lifetime).await?;
+    if needs_sweep {
+        state.complete_since = state.complete_since.map(|since| since.max(times.horizon));
+    }
+    if stored.as_ref() != Some(&state) {
+        STATE_ROW.save(cx, &state).await?;
+    }
+    if !needs_sweep {
+        return Ok(());
+    }
+    let remains = sweep::sweep_entries(cx, switch.budget, times).await?;
+    let switch = TrashSwitch { counted: remains.weight, added_before: added, ..switch };
+    state.oldest = remains.oldest;
+    commit_local(cx, vec![TRASH_SWITCH.set_op(&switch), STATE_ROW.set_op(&state)]).await
+}
+
+/// Stores the switch if it has changed. Returns the switch, and the weight that the hooks have added.
+async fn update_switch(cx: &Cx, lifetime: Duration) -> Result<(TrashSwitch, u64), PeerError> {
+    let stored = read_switch(cx).await?;
+    let budget_max = cx.view().config.trash_budget;
+    let budget = match cx.ask(control::MeasureMetadataRoom).await {
+        Some(room) => choose_budget(room).min(budget_max),
+        None => stored.map_or(budget_max, |(switch, _)| switch.budget),
+    };
+    let snapshot = offer::find_newest_daily(cx).await?;
+    let keeps_from = snapshot.unwrap_or_default().before(ARRIVAL_DELAY_MAX);
+    if let Some((before, added)) = stored {
+        let switch = TrashSwitch { budget, keeps_from, ..before };
+        if switch != before {
+            TRASH_SWITCH.save(cx, &switch).await?;
+        }
+        return Ok((switch, added));
+    }
+    // After damage to the switch, entries of an unknown weight remain, and the hooks have missed changes.
+    let remains = sweep::sweep_entries(cx, budget, Times::read(cx, lifetime).await?).await?;
+    let switch = TrashSwitch { budget, keeps_from, counted: remains.weight, added_before: 0 };
+    let state = TrashState { oldest: remains.oldest, ..TrashState::default() };
+    commit_local(
+        cx,
+        vec![TRASH_SWITCH.set_op(&switch), ADDED_ROW.set_op(&0), STATE_ROW.set_op(&state)],
+    )
+    .await?;
+    Ok((switch, 0))
+}
+
+/// At most a quarter of the room above the reserve. It is a power of two, so that few measurements change the switch.
+fn choose_budget(room: u64) -> u64 {
+    (room / 4).checked_ilog2().map_or(0, |bits| 1 << bits)
+}
+
+/// Restarts the complete period if the hooks may have missed changes.
+fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
+    let released = list_released_ranges(view);
+    let is_still_released = |(first, last): &(Position, Position)| {
+        released.iter().any(|(from, to)| from <= first && last <= to)
+    };
+    let is_unbroken = (before.boot..=before.boot + 1).contains(&view.boot)
+        && before.released.iter().all(is_still_released);
+    let complete_since = match before.complete_since {
+        _ if view.recovering => None,
+        Some(since) if is_unbroken && !times.is_misdated(since) => Some(since),
+        // Writers with the old layout may still bypass a new holder.
+        Some(_) | None if view.ring.oldest() < view.ring.version() => None,
+        Some(_) | None => Some(times.now),
+    };
+    TrashState { complete_since, boot: view.boot, released, oldest: before.oldest }
+}
+
+async fn is_sweep_due(
+    cx: &Cx,
+    (weight, budget): (u64, u64),
+    oldest: Timestamp,
+    times: Times,
+    lifetime: Duration,
+) -> Result<bool, PeerError> {
+    let mut grace = lifetime / GRACE_DIVISOR;
+    if budget > 0 && cx.ask(control::MeasureShortage).await.pauses_eviction() {
+        // Undos in a loop must not keep deleted data for ever.
+        grace *= 2;
+    } else if survey::lacks_room(weight, budget) {
+        return Ok(true);
+    }
+    if oldest.after(grace) < times.horizon || times.is_misdated(oldest) {
+        return Pager::local(cx, Table::Meta, key::prefix_range(trash::PREFIX)).has_rows().await;
+    }
+    Ok(gaps::find_latest(cx).await?.is_some_and(|date| times.is_misdated(date)))
+}
