@@ -133,7 +133,7 @@ fn a_pruned_and_wiped_repository_returns_as_it_was_after_the_pruning() {
 
 #[test]
 fn fridays_accident_is_undone_on_monday_and_a_gap_after_four_days() {
-    for (hours, restored, gaps) in [(64, 2, vec![]), (104, 1, vec![UndoGapKind::NotKept])] {
+    for (hours, restored, gaps) in [(64, 2, vec![]), (97, 1, vec![UndoGapKind::NotKept])] {
         let mut store = Store::with_trash(1);
         store.put("old", build_body(1, 3000));
         store.pass_hours(27);

@@ -1,7 +1,7 @@
 //! Tells in which periods the trash of each node is incomplete.
 
 use mews_admin_api::api::{UndoGap, UndoGapKind};
-use mews_base::{date, id::NodeId, time::Timestamp};
+use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
 use mews_cluster::{task::Cx, view::Ring};
 use mews_store::table::access::BucketRow;
 
@@ -24,12 +24,13 @@ impl TrashSource {
     }
 }
 
-/// The time up to which the trash has expired. A reported gap covers all earlier times, even if this node's clock is wrong.
-pub(super) fn find_horizon(cx: &Cx, trashes: &[TrashSource]) -> Timestamp {
-    let lifetime = cx.view().config.tuning.trash_lifetime();
-    let expired_until = lifetime.map(|lifetime| cx.now().wall.before(lifetime));
-    let latest_start = trashes.iter().filter_map(|trash| trash.complete_since).max();
-    expired_until.min(latest_start).unwrap_or_default()
+/// The time up to which the trash has expired. 0 without a trash, or without an agreed time.
+pub(super) fn find_horizon(cx: &Cx) -> Timestamp {
+    let view = cx.view();
+    match (view.agreed_time(cx.now()), view.config.tuning.trash_lifetime()) {
+        (Some(now), Some(lifetime)) if view.supports(Feature::Trash) => now.before(lifetime),
+        _ => Timestamp(0),
+    }
 }
 
 /// The gaps that reach beyond `from`.

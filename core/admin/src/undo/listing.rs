@@ -39,7 +39,12 @@ use mews_store::{
     trash::{TrashEntry, TrashPage, TrashQuery},
 };
 
-use super::{bucket::UndoSource, coverage::has_quorums, gaps::TrashSource, snapshots::Offers};
+use super::{
+    bucket::UndoSource,
+    coverage::has_quorums,
+    gaps::{TrashSource, find_horizon},
+    snapshots::Offers,
+};
 use crate::error::AdminError;
 
 /// The rows of all lists of a page together: some megabytes.
@@ -144,7 +149,7 @@ pub(super) async fn read_keys(
         since,
         limit: reader.query.limit,
     };
-    let silent_nodes = page.add_trashes(cx, trashes, &query).await;
+    let silent_nodes = page.add_trashes(cx, trashes, &query, since).await;
     complete_nodes.retain(|node| !silent_nodes.contains(node));
     // Otherwise a timeout would choose an older version, which a repeated undo takes for a later write.
     if !has_quorums(&cx.view().ring, &positions, &complete_nodes) {
@@ -162,12 +167,13 @@ impl KeyPage {
         cx: &Cx,
         offered: Vec<TrashSource>,
         query: &TrashQuery,
+        since: Timestamp,
     ) -> Vec<NodeId> {
         let reads = offered.iter().map(|trash| list_trash(cx, trash.node, query.clone())).collect();
         let mut silent_nodes = Vec::new();
         for (trash, answer) in offered.into_iter().zip(join_all(reads).await) {
             match answer {
-                Ok(listed) => self.add_trash(trash, listed),
+                Ok(listed) => self.add_trash(trash, listed, since..find_horizon(cx)),
                 Err(error) => {
                     if error.is_temporary() {
                         silent_nodes.push(trash.node);
@@ -180,7 +186,8 @@ impl KeyPage {
         silent_nodes
     }
 
-    fn add_trash(&mut self, mut trash: TrashSource, listed: TrashPage) {
+    /// Skips the versions that were replaced in the `expired` period. They await a sweep, and their blocks are gone.
+    fn add_trash(&mut self, mut trash: TrashSource, listed: TrashPage, expired: Range<Timestamp>) {
         if listed.truncated
             && let Some(last) = listed.entries.last()
             && self.last_key.as_ref().is_none_or(|end| last.key < *end)
@@ -192,6 +199,10 @@ impl KeyPage {
             let row = table::decode(Table::Object, &row).unwrap_or_else(|_| {
                 ObjectRow::new(VersionId::default(), Content::Inline(Meta::default()))
             });
+            if row.content.meta().is_some() && successor.is_some_and(|it| expired.contains(&it.at))
+            {
+                continue;
+            }
             let origin = Origin::Trash(TrashOrigin { node: trash.node, place, successor });
             let index = self.records.partition_point(|record| record.key < key);
             if self.records.get(index).is_none_or(|record| record.key != key) {
@@ -202,7 +213,7 @@ impl KeyPage {
         if let Some(end) = &self.last_key {
             self.records.retain(|record| record.key <= *end);
         }
-        trash.complete_since = listed.coverage.complete_since;
+        trash.complete_since = listed.coverage.complete_since.map(|start| start.max(expired.end));
         trash.rows_evicted_until = trash.rows_evicted_until.max(listed.coverage.evicted_until);
         match table::decode_optional(Table::Bucket, listed.bucket) {
             Ok(bucket) => trash.bucket = bucket,

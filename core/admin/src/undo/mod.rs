@@ -81,7 +81,7 @@ async fn undo_page(
     let rule = Rule {
         since,
         now,
-        horizon: gaps::find_horizon(cx, &trashes),
+        horizon: gaps::find_horizon(cx),
         node: cx.view().node,
         bucket: &source.row,
         snapshots: &snapshots,

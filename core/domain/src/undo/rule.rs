@@ -199,7 +199,7 @@ impl Rule<'_> {
         let has_damage = record.sightings.iter().any(Sighting::is_damaged);
         let is_withdrawn = then.is_some() && later.iter().any(|it| is_uncovered(it));
         let has_lost_object =
-            !is_withdrawn && later.iter().any(|it| self.date_row(record, &it.row) >= self.horizon);
+            !is_withdrawn && later.iter().any(|it| self.may_have_deleted_object(record, &it.row));
         match then {
             None if has_damage => {
                 Verdict::Omitted(Omission::new(OmissionKind::Damaged, "its metadata is damaged"))

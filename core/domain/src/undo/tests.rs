@@ -382,6 +382,10 @@ fn the_trash_adds_versions_and_hides_only_earlier_deletions() {
         (vec![old(), deleted(46, 60)], "deleted 46, or 10"),
         (vec![old(), replaced(46, 60), (Replica, put_at(60))], "overwritten 46, or 10"),
         (vec![old(), deleted(46, 48)], "earlier Some(48)"),
+        (
+            vec![trash_row(delete_at(42), &delete_at(60)), (Replica, delete_at(60))],
+            "earlier Some(42)",
+        ),
         // A replica that lagged has missed the deletion.
         (vec![deleted(46, 48), replaced(46, 60), (Replica, put_at(60))], "written"),
         // A withdrawn version is no fallback.

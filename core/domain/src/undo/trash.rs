@@ -121,6 +121,22 @@ impl Rule<'_> {
         entry.node != node || (ends_later && self.is_before(record, &intact.row))
     }
 
+    /// Whether a tombstone may have deleted an object that the trash should have. A repeated DELETE has not.
+    pub(super) fn may_have_deleted_object(
+        &self,
+        record: &KeyRecord,
+        tombstone: &ObjectRow,
+    ) -> bool {
+        let at = self.date_row(record, tombstone);
+        let is_replaced_tombstone = |entry: &Sighting| {
+            !entry.has_contents()
+                && entry.row.version != tombstone.version
+                && self.find_successor(record, &entry.row)
+                    == Some(Successor { at, is_deletion: true })
+        };
+        at >= self.horizon && !record.sightings.iter().any(is_replaced_tombstone)
+    }
+
     /// Whether the bucket had its present access settings while this version was current. A change after the time may be a
     /// thief's, so it counts only for versions that were written later still.
     pub(super) fn had_present_readers(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
