@@ -153,7 +153,7 @@ impl Reach<'_> {
             let each = sets.iter().map(|(layout, set)| (layout.version, set));
             each.flat_map(|(version, set)| set.iter().map(move |id| (version, self.nodes.get(id))))
         };
-        if replicas().any(|(version, node)| node.is_some_and(|it| it.has_all_blocks(version))) {
+        if sets.iter().any(|(layout, set)| self.has_counted_all_blocks(layout, set)) {
             return true;
         }
         // Each may lack other blocks, as they do while clients write. Then all that may have one must be within reach.
@@ -168,6 +168,20 @@ impl Reach<'_> {
             history.active().chain(history.retired()).flat_map(|it| it.replicas(partition));
         replicas().any(|(version, node)| node.is_some_and(|it| it.filled_version >= version))
             || holders.all(|id| self.nodes.contains_key(&id))
+    }
+
+    /// Whether the counts of the reached replicas prove that no block is missing. A replica that is catching up has not
+    /// counted the writes that it has missed, but a read quorum of such replicas knows each write.
+    fn has_counted_all_blocks(&self, layout: &Layout, set: &[NodeId]) -> bool {
+        let reached = || set.iter().filter_map(|id| self.nodes.get(id));
+        let filled = || reached().filter(|node| node.has_all_blocks(layout.version));
+        if filled().next().is_none() {
+            return false;
+        }
+        let needed =
+            self.status.consistency.quorums(set.len(), layout.parameters.replication.into());
+        filled().any(|node| !node.is_catching_up())
+            || filled().count() >= needed.read.min(reached().count())
     }
 
     fn count_complete(&self, sets: &[(&Layout, Vec<NodeId>)]) -> usize {

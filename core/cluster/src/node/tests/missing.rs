@@ -66,6 +66,26 @@ fn removed_node_is_drained_only_once_all_blocks_are_copied() {
 }
 
 #[test]
+fn one_replica_that_is_catching_up_does_not_prove_that_blocks_are_readable() {
+    let mut net = start_quickstart_mesh(3);
+    let version = apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], version));
+    for (is_catching_up, failed, is_readable) in
+        [(true, 1, false), (true, 0, true), (false, 1, true)]
+    {
+        let mut status = net.with_node(0, |node, now| node.status(now));
+        for node in &mut status.nodes {
+            let failed = if node.id == host_id(2) { failed } else { 0 };
+            node.missing = Some(MissingBlocks { version, failed, ..MissingBlocks::default() });
+            node.notices.may_lack_writes = is_catching_up;
+            node.network.is_comparing = is_catching_up;
+        }
+        let claim = status.assess_with(|node| node != host_id(1));
+        assert_eq!(claim.readable > 0, is_readable, "{is_catching_up}, {failed}");
+    }
+}
+
+#[test]
 fn missed_bytes_do_not_add_up_while_a_peer_fetches_and_keeps_comparing() {
     let mut net = start_quickstart_mesh(3);
     let version = apply_layout(&mut net, 0, &[0, 1, 2], 3);
