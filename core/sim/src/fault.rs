@@ -151,6 +151,16 @@ pub enum PlantedFault {
     LateUndo,
     /// A snapshot shows the present settings of a bucket, so an undo takes new readers for former ones.
     ForgedAudience,
+    /// The trash answers with the first version of each key, which may have arrived last.
+    StaleTrash,
+    /// The trash claims to be complete after it has lost rows.
+    SilentGap,
+    /// The trash always reports a gap, which would excuse everything.
+    NeedlessGap,
+    /// An eviction from the trash also costs the snapshots their rows, so a flood prevents a reversal.
+    FloodedSnapshot,
+    /// The trash keeps most of its rows on a full metadata disk.
+    StubbornTrash,
 }
 
 impl PlantedFault {
@@ -182,7 +192,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 54] = [
+    pub const CLUSTER: [Self; 59] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -237,6 +247,11 @@ impl PlantedFault {
         Self::StaleSnapshot,
         Self::LateUndo,
         Self::ForgedAudience,
+        Self::StaleTrash,
+        Self::SilentGap,
+        Self::NeedlessGap,
+        Self::FloodedSnapshot,
+        Self::StubbornTrash,
     ];
 
     /// The name on the command line and in scenarios.
@@ -315,6 +330,11 @@ impl PlantedFault {
             Self::StaleSnapshot => "stale-snapshot",
             Self::LateUndo => "late-undo",
             Self::ForgedAudience => "forged-audience",
+            Self::StaleTrash => "stale-trash",
+            Self::SilentGap => "silent-gap",
+            Self::NeedlessGap => "needless-gap",
+            Self::FloodedSnapshot => "flooded-snapshot",
+            Self::StubbornTrash => "stubborn-trash",
         }
     }
 

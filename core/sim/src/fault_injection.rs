@@ -106,6 +106,11 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::StaleSnapshot
         | PlantedFault::LateUndo
         | PlantedFault::ForgedAudience
+| PlantedFault::StaleTrash
+| PlantedFault::SilentGap
+| PlantedFault::NeedlessGap
+| PlantedFault::FloodedSnapshot
+| PlantedFault::StubbornTrash
         | PlantedFault::AlwaysHealthy => {}
     }
 }
@@ -382,7 +387,8 @@ pub fn hash_effect(effect: &Effect) -> u64 {
             | Read::List(_)
             | Read::ListDigest(_)
             | Read::Compare(_)
-            | Read::Recount(_) => 1,
+            | Read::Recount(_)
+            | Read::Trash(_) => 1,
         },
         Effect::At(_, PeerEffect::Commit(batch)) => hash_batch(batch),
         Effect::At(_, PeerEffect::StoreBlock { block, then }) => {

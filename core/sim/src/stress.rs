@@ -16,6 +16,7 @@ mod reshard;
 mod rotten_listings;
 mod serving;
 mod start;
+mod trash;
 mod upgrade;
 
 use std::{collections::BTreeMap, time::Duration};

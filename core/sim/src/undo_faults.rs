@@ -5,9 +5,12 @@ use std::time::Duration;
 use mews_core::{
     effect::{Effect, PeerEffect, SnapshotId},
     id::{NodeId, VersionId},
-    store::{Op, Read, Table},
+    store::{
+        Answer, Op, Read, Snapshot, StoreError, Table,
+        trash::{self, Coverage, Place},
+    },
     table::{self, key, object::ObjectRow},
-    time::Stamp,
+    time::{Stamp, Timestamp},
 };
 
 use crate::fault::PlantedFault;
@@ -42,6 +45,42 @@ pub fn corrupt_effect(
     {
         batch.ops.iter_mut().for_each(postdate_object);
     }
+    if fault == PlantedFault::StubbornTrash
+        && let PeerEffect::Commit(batch) = effect
+        && let Some(first) = batch.ops.first()
+        && removes_entry(first)
+    {
+        // With one removal, the loop that empties the trash still ends.
+        batch.ops.truncate(1);
+    }
+}
+
+fn removes_entry(op: &Op) -> bool {
+    matches!(op, Op::Remove { table: Table::Meta, key, .. } if key.starts_with(trash::PREFIX))
+}
+
+/// Changes the answer of a node's database.
+pub fn corrupt_answer(fault: Option<PlantedFault>, answer: &mut Answer) {
+    let Answer::Trash(page) = answer else { return };
+    if fault == Some(PlantedFault::StaleTrash) {
+        page.entries.retain(|entry| entry.place == Place::Current);
+        page.entries.dedup_by(|later, first| later.key == first.key);
+    }
+    if fault == Some(PlantedFault::SilentGap) {
+        page.coverage = Coverage { complete_since: Some(Timestamp(0)), evicted_until: None };
+    }
+    if fault == Some(PlantedFault::NeedlessGap) {
+        page.coverage.complete_since = None;
+    }
+}
+
+/// Whether the trash has evicted or refused a row.
+///
+/// # Errors
+/// The database does not read.
+pub fn has_gap(rows: &dyn Snapshot) -> Result<bool, StoreError> {
+    let end = key::after_prefix(trash::GAP_PREFIX);
+    rows.cursor(Table::Meta, trash::GAP_PREFIX, end.as_deref())?.advance()
 }
 
 fn reads_only_buckets(read: &Read) -> bool {

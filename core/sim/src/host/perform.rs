@@ -25,7 +25,7 @@ use crate::{
     database::{Database, Engine},
     drop_check,
     fault::PlantedFault,
-    fault_injection,
+    fault_injection, undo_faults,
     world::World,
 };
 
@@ -49,7 +49,7 @@ impl Host {
         let name = self.find_task(task).map_or("", |running| running.task.name());
         if let Some(fault) = self.options.fault {
             let snapshots = self.list_snapshots();
-            crate::undo_faults::corrupt_effect(fault, name, self.node, &snapshots, &mut effect);
+            undo_faults::corrupt_effect(fault, name, self.node, &snapshots, &mut effect);
         }
         let forged = self
             .options
@@ -68,6 +68,12 @@ impl Host {
             }
             Effect::At(_, PeerEffect::Read(plan)) => {
                 Completion::Read(self.read(world, &plan).map_err(PeerError::Store))
+            }
+            Effect::At(_, PeerEffect::ReadSnapshot { read, .. })
+                if fault == Some(PlantedFault::FloodedSnapshot)
+                    && self.peek(undo_faults::has_gap) == Some(true) =>
+            {
+                Completion::Read(self.read(world, &read).map_err(PeerError::Store))
             }
             Effect::At(_, PeerEffect::ReadSnapshot { id, read }) => {
                 Completion::Read(self.read_snapshot(id, &read))
@@ -215,7 +221,9 @@ impl Host {
                 return answer_read(plan, &*old);
             }
         }
-        self.process().db.read(|snapshot| answer_read(plan, snapshot))
+        let mut answer = self.process().db.read(|snapshot| answer_read(plan, snapshot))?;
+        undo_faults::corrupt_answer(self.options.fault, &mut answer);
+        Ok(answer)
     }
 
     fn store_block(

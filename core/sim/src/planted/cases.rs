@@ -1,9 +1,9 @@
 //! Each planted fault, with the setting in which a checker must catch it.
 
 use super::{
-    ADVISED_AGAIN, BECOMES_WHOLE, COUNTS_ON_EVIDENCE, DOES_NO_HARM, FaultCase, FaultSetting,
-    KEEPS_PROMISES, KEEPS_READABLE, NAMES_FAILURES, NAMES_ITS_LOSSES, REACHES_THE_GOAL,
-    UNDO_GIVES_NO_ACCESS, UNDO_KEEPS_WRITES, UNDO_RETURNS,
+    ADVISED_AGAIN, BECOMES_WHOLE, BOUNDS_TRASH, COUNTS_ON_EVIDENCE, DOES_NO_HARM, FaultCase,
+    FaultSetting, KEEPS_PROMISES, KEEPS_READABLE, NAMES_FAILURES, NAMES_ITS_LOSSES,
+    REACHES_THE_GOAL, UNDO_GIVES_NO_ACCESS, UNDO_HAS_NO_GAP, UNDO_KEEPS_WRITES, UNDO_RETURNS,
 };
 use crate::{
     disaster::Disaster,
@@ -64,7 +64,7 @@ const fn in_undo(fault: PlantedFault, property: &'static str) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 79] = [
+pub const ALL: [FaultCase; 84] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -262,6 +262,11 @@ pub const ALL: [FaultCase; 79] = [
     in_undo(PlantedFault::StaleSnapshot, UNDO_RETURNS),
     in_undo(PlantedFault::LateUndo, UNDO_KEEPS_WRITES),
     in_undo(PlantedFault::ForgedAudience, UNDO_GIVES_NO_ACCESS),
+    in_undo(PlantedFault::StaleTrash, UNDO_RETURNS),
+    in_undo(PlantedFault::SilentGap, UNDO_RETURNS),
+    in_undo(PlantedFault::NeedlessGap, UNDO_HAS_NO_GAP),
+    in_undo(PlantedFault::FloodedSnapshot, UNDO_KEEPS_WRITES),
+    in_undo(PlantedFault::StubbornTrash, BOUNDS_TRASH),
 ];
 
 /// Clients overwrite objects while the hosts make daily snapshots.

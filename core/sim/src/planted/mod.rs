@@ -28,8 +28,10 @@
 //! | [`EXPORTS_WHOLE`] | `host::offers` | early-release |
 //! | [`FITS_WITH_HOLDS`] | `scripts::holds` | endless-hold |
 //! | [`FREES_HELD_BLOCKS`] | `stress::holds` | endless-hold |
-//! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot |
-//! | [`UNDO_KEEPS_WRITES`] | `scripts::undo` | late-undo |
+//! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot, stale-trash, silent-gap |
+//! | [`UNDO_HAS_NO_GAP`] | `scripts::undo` | needless-gap |
+//! | [`BOUNDS_TRASH`] | `stress::trash` | stubborn-trash |
+//! | [`UNDO_KEEPS_WRITES`] | `scripts::undo` | late-undo, flooded-snapshot |
 //! | [`UNDO_GIVES_NO_ACCESS`] | `scripts::undo` | forged-audience |
 //! | [`BECOMES_WHOLE`] | `Stress::wait_until_whole` | endless-wait |
 //! | [`COUNTS_ON_EVIDENCE`] | `Stress::find_false_claim`, `Stress::check_copied_dir` | unchecked-copy |
@@ -117,7 +119,13 @@ pub const FITS_WITH_HOLDS: &str = "holds fill the disk";
 /// After the last hold, no block is left over.
 pub const FREES_HELD_BLOCKS: &str = "a held block is left over";
 
-/// An undo brings each deleted object back that is older than a day, or names it with an excuse.
+/// The trash stays within its budget. It is empty on a full metadata disk, and when it is switched off.
+pub const BOUNDS_TRASH: &str = "the trash takes too much room";
+
+/// Only pressure, changed nodes and a wrong clock leave a gap in the trash.
+pub const UNDO_HAS_NO_GAP: &str = "the trash has a gap without a cause";
+
+/// An undo brings each deleted object back, unless a tight disk or a reported gap excuses that.
 pub const UNDO_RETURNS: &str = "an undo does not bring the right object back";
 
 /// An acknowledged write stays current. If an undo was told to overwrite it, a second one brings it back.

@@ -53,7 +53,7 @@ pub(super) struct Object {
 pub(super) enum Age {
     /// Its object is older than a day, or versioning keeps it.
     Old,
-    /// It was written an hour before.
+    /// It was written an hour before, or during the accident.
     Young,
     /// It was deleted on purpose an hour before.
     Purged,
@@ -113,13 +113,14 @@ impl KeyRecord {
         current.is_some() && current == self.find_last_write()
     }
 
-    /// Whether the current object is one that an undo may bring back. Only for an old key must that be the last one.
+    /// Whether the current object is any of those from before the accident.
     pub(super) fn has_former_object(&self) -> bool {
-        let Some(current) = &self.current else { return false };
-        match self.age {
-            Age::Old => self.objects.last() == Some(current),
-            Age::Young | Age::Purged => self.objects.contains(current),
-        }
+        self.current.as_ref().is_some_and(|current| self.objects.contains(current))
+    }
+
+    /// Whether the current object is the last one from before the accident.
+    pub(super) fn has_last_object(&self) -> bool {
+        self.current.as_ref() == self.objects.last()
     }
 
     pub(super) fn describe(&self) -> String {

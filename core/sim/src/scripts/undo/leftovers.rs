@@ -1,4 +1,4 @@
-//! The end of a run: without holds, no upload, intent, reference or block may be left over.
+//! The end of a run: without holds, no upload, intent, reference, block or row of the trash may be left over.
 
 use std::time::Duration;
 
@@ -46,6 +46,7 @@ impl Story<'_> {
             self.stress.set_hold_to_zero(host)?;
         }
         self.settle()?;
+        self.stress.wait_for_empty_trash()?;
         self.converge()?;
         // Only such runs may need the monthly repairs, which would hide the leftovers of a plain undo.
         let needs_repairs = self.has_interrupted_write || self.has_moved_rows;

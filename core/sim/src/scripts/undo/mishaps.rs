@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use mews_core::block::disk::Disk;
 
-use super::{BLOCK_SIZE, HOUR, MINUTE, story::Story};
+use super::{
+    BLOCK_SIZE, HOUR, MINUTE,
+    gaps::GapCause,
+    story::{BucketState, Story},
+};
 use crate::{
     host::Crash,
     scripts::{SECOND, replace_host},
@@ -25,6 +29,8 @@ enum Mishap {
     LayoutChange,
     LostDisks,
     TightDisks,
+    FullMetadataDisks,
+    Flood,
 }
 
 impl Story<'_> {
@@ -52,7 +58,11 @@ impl Story<'_> {
             Mishap::LayoutChange,
             Mishap::LostDisks,
             Mishap::TightDisks,
+            Mishap::FullMetadataDisks,
         ];
+        if self.bucket != BucketState::Deleted {
+            mishaps.push(Mishap::Flood);
+        }
         let count: u32 = self.stress.rng.pick(&[0, 1, 2, 2, 2]);
         for turn in 1..=count {
             self.pass_until(self.accident_at.after(delay * turn / 3))?;
@@ -89,6 +99,8 @@ impl Story<'_> {
             }
             Mishap::LostDisks => self.replace_disks()?,
             Mishap::TightDisks => self.run_with_tight_disks()?,
+            Mishap::FullMetadataDisks => self.run_with_full_metadata_disks()?,
+            Mishap::Flood => self.flood_trash()?,
         }
         self.settle()
     }
@@ -102,6 +114,7 @@ impl Story<'_> {
 
     fn run_with_wrong_clock(&mut self) -> Result<(), String> {
         let host = self.pick_host();
+        self.gap_causes.insert(GapCause::WrongClock);
         let days: i64 = self.stress.rng.pick(&[-400, -5, -2, 2, 5, 400]);
         self.set_skew(host, days * DAY_MS);
         self.settle()?;
@@ -131,12 +144,14 @@ impl Story<'_> {
         stress.members.push(spare);
         stress.cluster.world.stats.layouts += 1;
         self.has_moved_rows = true;
+        self.gap_causes.insert(GapCause::ChangedNodes);
         Ok(())
     }
 
     /// A member loses its snapshots and its held blocks. The other two holders still have theirs, so this excuses nothing.
     fn replace_disks(&mut self) -> Result<(), String> {
         self.has_moved_rows = true;
+        self.gap_causes.insert(GapCause::ChangedNodes);
         let stress = &mut *self.stress;
         // Not the first, through which a host with empty disks finds the others.
         let index = 1 + stress.rng.index(stress.members.len() - 1);
@@ -165,7 +180,7 @@ impl Story<'_> {
     }
 
     fn tighten_disk(&mut self, host: usize) -> Result<(), String> {
-        self.had_tight_disk = true;
+        self.gap_causes.insert(GapCause::TightDisk);
         let disk = self.stress.cluster.hosts[host].disk();
         disk.mem.set_capacity(AMPLE_CAPACITY);
         let space = disk.space("data").map_err(|error| error.to_string())?;

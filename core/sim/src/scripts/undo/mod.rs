@@ -1,11 +1,12 @@
 //! The checker of `mews undo`. Clients delete and overwrite objects, and the operator undoes that at any node.
 //!
-//! **The property:** an object that is older than a day comes back for two days after its deletion. Whatever cannot come
-//! back is named. Overwritten contents can be brought back in turn, and nobody gets access without a confirmation.
+//! **The property:** each object comes back for four days after its deletion, unless the undo reports a gap that has a
+//! cause. Overwritten contents can be brought back in turn, and nobody gets access without a confirmation.
 //!
 //! The verdict rests on S3, the Admin API and the checker's own ledger. A scenario selects a script with `undo =`.
 
 mod fixed;
+mod gaps;
 mod ledger;
 mod leftovers;
 mod meanwhile;
@@ -13,6 +14,7 @@ mod mishaps;
 mod operator;
 mod requests;
 mod story;
+mod strain;
 mod verdict;
 
 use std::time::Duration;
@@ -91,6 +93,7 @@ fn draw_plan(plan: &mut RunPlan, seed: u64) {
     plan.network.late_every = rng.pick(&[0, 200]);
     plan.workload.versions = rng.one_in(3);
     let config = &mut plan.options.config;
+    config.trash_budget = strain::TRASH_BUDGET;
     config.compression = rng.pick(&[None, Some(1)]);
     if rng.one_in(3) {
         config.index_shards = rng.pick(&[1, 3]);

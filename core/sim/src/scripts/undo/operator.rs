@@ -7,7 +7,7 @@ use std::{
 
 use mews_core::{
     admin_api::{
-        api::{OmissionReason, UndoPage, UndoRequest},
+        api::{OmissionReason, UndoGap, UndoPage, UndoRequest},
         call::Call,
     },
     date,
@@ -16,10 +16,12 @@ use serde_json::json;
 
 use super::{
     MINUTE,
+    gaps::GapCause,
     ledger::{Age, Harm},
     meanwhile::Meanwhile,
     requests::describe_response,
     story::{BucketState, Story},
+    strain::FLOOD_KEYS,
     verdict::{Circumstances, is_loss_excused, judge_key, judge_unnamed_keys},
 };
 use crate::{
@@ -37,15 +39,19 @@ const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The tombstone of a key that was deleted on purpose exists for at least this time after the accident.
 const TOMBSTONE_TIME_MIN: Duration = Duration::from_secs(19 * 3600);
 
+/// For this time after the accident, a tight disk ends no hold of a snapshot.
+const HOLD_TIME_MIN: Duration = Duration::from_secs(48 * 3600);
+
 /// The output of one command.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     pub omitted: BTreeMap<String, OmissionReason>,
     pub missing_nodes: BTreeSet<String>,
+    pub gaps: Vec<UndoGap>,
     /// The objects that the plan has announced as deleted.
     pub planned: u64,
     pub restored: u64,
-    /// The objects that the work has counted as written, with no earlier contents in a snapshot.
+    /// The objects that the work has counted as written, with no earlier contents in any source.
     pub written: u64,
 }
 
@@ -55,6 +61,7 @@ impl Report {
             self.omitted.insert(omission.key.clone(), omission.reason.clone());
         }
         self.missing_nodes.extend(page.missing_nodes.keys().cloned());
+        self.gaps.extend(page.gaps.iter().cloned());
         self.restored += page.restored.objects;
     }
 
@@ -173,6 +180,7 @@ impl Story<'_> {
                 continue;
             }
             if !request.dry_run {
+                report.check_gaps(&self.gap_causes)?;
                 return Ok(Attempt::Done(report));
             }
             if report.restored > 0 {
@@ -228,12 +236,16 @@ impl Story<'_> {
         // The deletion of a bucket with versioning also deletes the markers of earlier deletions.
         let has_lost_markers =
             self.bucket == BucketState::Deleted && self.stress.plan.workload.versions;
-        let is_late = self.now().since(self.accident_at) > TOMBSTONE_TIME_MIN;
+        let delay = self.now().since(self.accident_at);
+        let had_tight_disk = self.gap_causes.contains(&GapCause::TightDisk);
         let circumstances = Circumstances {
             overwrites: command.overwrite,
             would_expose: self.bucket == BucketState::Public && !command.allow_access,
-            had_tight_disk: self.had_tight_disk,
-            may_have_forgotten_purges: has_lost_markers || is_late,
+            had_tight_disk,
+            admits_lost_rows: report.admits_lost_rows(),
+            admits_lost_blocks: report.admits_lost_blocks(),
+            may_lack_tombstones: has_lost_markers || delay > TOMBSTONE_TIME_MIN,
+            may_lack_snapshots: had_tight_disk && delay > HOLD_TIME_MIN,
         };
         self.read_all_keys().map_err(|error| format!("{UNDO_RETURNS}: {error}"))?;
         for record in &self.ledger {
@@ -241,7 +253,8 @@ impl Story<'_> {
         }
         if command.overwrite {
             let unnamed = self.ledger.iter().filter(|it| !report.omitted.contains_key(&it.name));
-            judge_unnamed_keys(unnamed, report.written)?;
+            let flooded = if self.gap_causes.contains(&GapCause::Flood) { FLOOD_KEYS } else { 0 };
+            judge_unnamed_keys(unnamed, report.written.saturating_sub(flooded))?;
         }
         Ok(())
     }
@@ -258,7 +271,7 @@ impl Story<'_> {
             let was_published = self.bucket == BucketState::Public
                 && record.age != Age::Purged
                 && record.harm == Harm::Spared
-                && record.current.as_ref() == record.objects.last();
+                && record.has_last_object();
             if !has_returned || record.is_public || was_published {
                 continue;
             }
@@ -278,6 +291,11 @@ impl Story<'_> {
             let record = &self.ledger[*key];
             record.find_last_write().is_some() && !record.has_last_write()
         });
+        if !replaced.is_empty() && self.stress.rng.one_in(2) {
+            // A reversal must not depend on the trash, so a gap excuses nothing here.
+            self.flood_trash()?;
+        }
+        let had_tight_disk = self.gap_causes.contains(&GapCause::TightDisk);
         for since in std::mem::take(&mut self.reversal_times).into_iter().rev() {
             if replaced.is_empty() {
                 break;
@@ -294,8 +312,7 @@ impl Story<'_> {
                 let record = &self.ledger[*key];
                 let size = record.find_last_write().map_or(0, Vec::len);
                 let reason = report.omitted.get(&record.name);
-                let is_excused =
-                    reason.is_some_and(|it| is_loss_excused(it, size, self.had_tight_disk));
+                let is_excused = reason.is_some_and(|it| is_loss_excused(it, size, had_tight_disk));
                 !record.has_last_write() && !is_excused
             });
         }

@@ -1,6 +1,6 @@
 //! The story of a seed, from the first write to the accident, and the order of all later steps.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use mews_core::{
     admin_api::call::Call,
@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::{
     HOUR, MINUTE,
+    gaps::GapCause,
     ledger::{Age, Encryption, Harm, KeyRecord},
     requests::Shape,
 };
@@ -76,7 +77,7 @@ pub(super) struct Story<'a> {
     pub skewed_clock: Option<(usize, i64)>,
     /// The member that is off during the undo.
     pub absent_host: Option<usize>,
-    pub had_tight_disk: bool,
+    pub gap_causes: BTreeSet<GapCause>,
     /// Whether a crash or a failed request may have left an unfinished write.
     pub has_interrupted_write: bool,
     /// Whether rows have moved between hosts or shards.
@@ -103,8 +104,8 @@ pub(super) fn play(stress: &mut Stress) -> Result<(), String> {
     story.begin_move_if(Moment::BeforeAccident)?;
     story.cause_accident()?;
     story.begin_move_if(Moment::AfterAccident)?;
-    let delay = story.stress.rng.pick(&[30 * MINUTE, 5 * HOUR, 18 * HOUR, 30 * HOUR, 47 * HOUR]);
-    story.suffer_mishaps(delay)?;
+    let half_hours: u32 = story.stress.rng.pick(&[1, 10, 36, 60, 94, 128, 186]);
+    story.suffer_mishaps(half_hours * 30 * MINUTE)?;
     story.begin_move_if(Moment::BeforeUndo)?;
     story.undo_accident()?;
     story.check_leftovers()
@@ -125,7 +126,7 @@ impl<'a> Story<'a> {
             reversal_times: Vec::new(),
             skewed_clock: None,
             absent_host: None,
-            had_tight_disk: false,
+            gap_causes: BTreeSet::new(),
             has_interrupted_write: false,
             has_moved_rows: false,
             day_ends_at: now.after(DAY),
@@ -287,7 +288,7 @@ impl<'a> Story<'a> {
     }
 
     /// A write of the owner, before the accident.
-    fn write_own_object(&mut self, index: usize, shape: Shape) -> Result<(), String> {
+    pub(super) fn write_own_object(&mut self, index: usize, shape: Shape) -> Result<(), String> {
         let mut headers = Vec::new();
         if self.ledger[index].is_public {
             headers.push(("x-amz-acl", "public-read"));
@@ -341,6 +342,7 @@ impl<'a> Story<'a> {
             let harm = self.harm_key(index)?;
             self.ledger[index].harm = harm;
         }
+        self.reorder_writes()?;
         match self.bucket {
             BucketState::Private => {}
             BucketState::Public => self.publish_bucket()?,

@@ -15,8 +15,26 @@ pub(super) struct Circumstances {
     /// The bucket has become public, and the command did not allow access.
     pub would_expose: bool,
     pub had_tight_disk: bool,
-    /// The cluster may no longer know of the deletions that were made on purpose.
-    pub may_have_forgotten_purges: bool,
+    /// The command has reported gaps in the rows of a write quorum.
+    pub admits_lost_rows: bool,
+    /// The same for blocks.
+    pub admits_lost_blocks: bool,
+    /// Only the trash may still know of the deletions that were made on purpose.
+    pub may_lack_tombstones: bool,
+    /// A tight disk may have ended the holds of all snapshots from before the accident.
+    pub may_lack_snapshots: bool,
+}
+
+impl Circumstances {
+    /// Whether a reported gap may have cost the key its last row from before the accident.
+    fn excuses_lost_row(self, age: Age) -> bool {
+        let has_no_other_source = match age {
+            Age::Old => self.may_lack_snapshots,
+            Age::Young => true,
+            Age::Purged => self.may_lack_tombstones,
+        };
+        self.admits_lost_rows && has_no_other_source
+    }
 }
 
 /// `omission` is the reason with which the command has named the key.
@@ -28,10 +46,15 @@ pub(super) fn judge_key(
     let breach = |property: &str, detail: &str| -> Result<(), String> {
         Err(format!("{property}: {}{detail}", record.describe()))
     };
+    let may_lack_row = circumstances.excuses_lost_row(record.age);
+    let is_named = omission.is_some_and(|it| is_omission_excused(record, it, circumstances));
+    let may_be_older = may_lack_row || (record.age == Age::Young && is_named);
+    let is_back = (record.age != Age::Purged && record.has_last_object())
+        || (may_be_older && record.has_former_object());
     let is_overwritten = matches!(record.harm, Harm::Overwritten(_));
     if record.concurrent_write.is_some() || (is_overwritten && !circumstances.overwrites) {
         // A reversal must later bring back the write that `overwrite` has replaced.
-        let is_replaced = circumstances.overwrites && record.has_former_object();
+        let is_replaced = circumstances.overwrites && is_back;
         if record.has_last_write() || is_replaced {
             return Ok(());
         }
@@ -39,26 +62,28 @@ pub(super) fn judge_key(
         return breach(if is_wrong_version { UNDO_RETURNS } else { UNDO_KEEPS_WRITES }, "");
     }
     if record.age == Age::Purged {
-        let may_be_back = circumstances.may_have_forgotten_purges && record.has_former_object();
-        if record.current.is_none() || may_be_back {
+        if record.current.is_none() || is_back {
             return Ok(());
         }
         return breach(UNDO_RETURNS, ", but was deleted on purpose");
     }
     if let Some(reason) = omission
-        && !is_omission_excused(record, reason, circumstances)
+        && !is_named
     {
         return breach(UNDO_RETURNS, &format!(", and is named as {reason} without an excuse"));
     }
     let is_allowed = match record.harm {
-        Harm::Spared => record.current.as_ref() == record.objects.last(),
+        Harm::Spared => record.has_last_object(),
         Harm::Deleted => {
-            record.has_former_object() || (record.current.is_none() && omission.is_some())
+            // Otherwise a snapshot or a replica has the tombstone, which names the key.
+            let may_be_unknown = may_lack_row && circumstances.may_lack_snapshots;
+            is_back || (record.current.is_none() && (is_named || may_be_unknown))
         }
         Harm::Overwritten(_) => {
-            // Without a snapshot of the key, an overwrite looks like a first write, so it is only counted.
-            let may_stay = omission.is_some() || (record.age == Age::Young && is_new_key(record));
-            record.has_former_object() || (record.has_last_write() && may_stay)
+            // Without an earlier row of the key, an overwrite looks like a first write, so it is only counted.
+            let looks_new =
+                may_lack_row && (is_new_key(record) || circumstances.may_lack_snapshots);
+            is_back || (record.has_last_write() && (is_named || looks_new))
         }
     };
     if is_allowed { Ok(()) } else { breach(UNDO_RETURNS, "") }
@@ -91,13 +116,17 @@ fn is_omission_excused(
         return circumstances.would_expose;
     }
     let size = record.objects.last().map_or(0, |object| object.bytes.len());
-    record.age == Age::Young || is_loss_excused(reason, size, circumstances.had_tight_disk)
+    let may_lack_blocks = match record.age {
+        Age::Old | Age::Purged => circumstances.had_tight_disk,
+        Age::Young => circumstances.admits_lost_blocks,
+    };
+    circumstances.excuses_lost_row(record.age) || is_loss_excused(reason, size, may_lack_blocks)
 }
 
 /// A tight disk deletes only blocks. Their loss shows as `unavailable` while a host that may have them is off.
-pub(super) fn is_loss_excused(reason: &OmissionReason, size: usize, had_tight_disk: bool) -> bool {
+pub(super) fn is_loss_excused(reason: &OmissionReason, size: usize, may_lack_blocks: bool) -> bool {
     let lacks_data = [OmissionReason::Lost, OmissionReason::Unavailable].contains(reason);
-    lacks_data && had_tight_disk && size > INLINE_MAX as usize
+    lacks_data && may_lack_blocks && size > INLINE_MAX as usize
 }
 
 #[cfg(test)]
@@ -139,11 +168,15 @@ mod tests {
         let plain = Circumstances::default();
         let tight = Circumstances { had_tight_disk: true, ..plain };
         let public = Circumstances { would_expose: true, ..plain };
+        let gap = Circumstances { admits_lost_rows: true, ..plain };
         for (age, reason, circumstances, is_allowed) in [
             (Age::Old, OmissionReason::Lost, plain, false),
             (Age::Old, OmissionReason::Lost, tight, true),
             (Age::Old, OmissionReason::TooNew, tight, false),
-            (Age::Young, OmissionReason::TooNew, plain, true),
+            (Age::Old, OmissionReason::TooNew, gap, false),
+            (Age::Young, OmissionReason::TooNew, gap, true),
+            (Age::Young, OmissionReason::TooNew, plain, false),
+            (Age::Young, OmissionReason::Lost, tight, false),
             (Age::Young, OmissionReason::Exposed, plain, false),
             (Age::Old, OmissionReason::Exposed, public, true),
         ] {
@@ -151,6 +184,18 @@ mod tests {
             let verdict = judge_key(&record, Some(&reason), circumstances);
             assert_eq!(verdict.is_ok(), is_allowed, "{age:?}, {reason}");
             assert!(judge_key(&record, None, circumstances).is_err(), "{age:?} is not named");
+        }
+    }
+
+    #[test]
+    fn only_a_reported_gap_excuses_an_older_version_or_a_revived_key() {
+        let late = Circumstances { may_lack_tombstones: true, ..Circumstances::default() };
+        let gap = Circumstances { admits_lost_rows: true, ..late };
+        let older = build_record(Age::Young, Harm::Deleted, Some(FIRST));
+        let revived = build_record(Age::Purged, Harm::Spared, Some(LAST));
+        for record in [older, revived] {
+            assert!(judge_key(&record, None, late).is_err());
+            assert_eq!(judge_key(&record, None, gap), Ok(()));
         }
     }
 
