@@ -17,7 +17,7 @@ use mews_http::{
 use mews_store::{
     Answer, Batch, Outcome, Read,
     block::{
-        Payload,
+        LoadForm, Payload,
         chore::{BlockChore, ChoreReport},
     },
 };
@@ -77,8 +77,9 @@ pub enum PeerEffect {
         /// The block's reference, and all other changes of the same transaction.
         then: Batch,
     },
-    /// Load a block, verified against its hash → [`Completion::Loaded`].
-    LoadBlock { hash: Hash },
+    /// Load a block, verified against its hash → [`Completion::Loaded`]. Between nodes, the block travels as it is
+    /// stored, whatever the `form`.
+    LoadBlock { hash: Hash, form: LoadForm },
     /// Ask which of these blocks a node has files of. It verifies only those that no acknowledged write has stored → [`Completion::Held`].
     Holds(Vec<Hash>),
     /// Make a call of the Admin API at the node that it is about → [`Completion::Asked`].

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{
     admin,
-    block::{Payload, encoding},
+    block::{LoadForm, Payload, encoding},
     effect::PeerError,
     id::{Hash, NodeId},
     job::repair::withheld,
@@ -152,7 +152,7 @@ async fn handle_request(
 }
 
 async fn load_block(cx: &Cx, hash: Hash) -> Result<Payload, PeerError> {
-    let loaded = cx.load_block(cx.view().node, hash).await;
+    let loaded = cx.load_block_as(cx.view().node, hash, LoadForm::Stored).await;
     if let Err(PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_)) = loaded {
         // The peer expects the block here, so its loss needs a repair.
         quorum::queue_block_repair(cx, hash).await;

@@ -197,10 +197,22 @@ fn received_block_is_verified_and_keeps_its_encoding() {
     // The same for the opposite direction.
     let (head, bytes) = BlockHead::split_block(&block);
     let reply = encode_reply(&Reply::Block(head), bytes);
-    match to_completion(ExpectedReply::Loaded(block.hash()), Ok(reply.clone())) {
+    match to_completion(ExpectedReply::Loaded(block.hash(), LoadForm::Plain), Ok(reply.clone())) {
         Completion::Loaded(Ok(loaded)) => assert_eq!(loaded.plain_bytes(), Some(plain)),
         other => panic!("{other:?}"),
     }
-    let other = to_completion(ExpectedReply::Loaded(HASH), Ok(reply));
+    let other = to_completion(ExpectedReply::Loaded(HASH, LoadForm::Plain), Ok(reply));
     assert!(matches!(other, Completion::Loaded(Err(PeerError::Malformed))), "another block");
+}
+
+#[test]
+fn damaged_frame_of_a_peer_is_refused_in_both_forms() {
+    let block = encoding::encode_block(vec![7; 10_000].into(), Some(1));
+    let other = encoding::encode_block(vec![8; 10_000].into(), Some(1));
+    let (head, _) = BlockHead::split_block(&block);
+    let reply = encode_reply(&Reply::Block(head), other.stored_bytes().1.clone());
+    for form in [LoadForm::Plain, LoadForm::Stored] {
+        let loaded = to_completion(ExpectedReply::Loaded(block.hash(), form), Ok(reply.clone()));
+        assert!(matches!(loaded, Completion::Loaded(Err(PeerError::Corrupt))), "{form:?}");
+    }
 }

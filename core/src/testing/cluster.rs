@@ -71,7 +71,7 @@ type ClusterHook = Box<dyn FnOnce(&mut Cluster)>;
 /// Counters of the calls between nodes.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    /// Bytes of loaded blocks, by sender and receiver.
+    /// Bytes of loaded blocks on the line, by sender and receiver.
     pub blocks: BTreeMap<(usize, usize), u64>,
     /// Blocks that writers have sent.
     pub stored_blocks: usize,
@@ -87,14 +87,14 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    fn count(&mut self, call: &PeerCall, answer: &Completion) {
+    fn count(&mut self, call: &PeerCall, answer: &Completion, payload_len: usize) {
         if let Completion::Read(Ok(Answer::Listing(page))) = answer {
             self.pages += 1;
             self.entries += page.entries.len();
         }
         self.stored_blocks += usize::from(call.effect.starts_with("StoreBlock"));
-        if let Completion::Loaded(Ok(block)) = answer {
-            *self.blocks.entry((call.to, call.from)).or_default() += u64::from(block.len());
+        if let Completion::Loaded(Ok(_)) = answer {
+            *self.blocks.entry((call.to, call.from)).or_default() += payload_len as u64;
         }
         if let Completion::Read(Ok(Answer::Compared(findings))) = answer {
             self.comparisons += 1;
@@ -471,8 +471,9 @@ impl Session {
 
     fn complete_call(&mut self, cluster: &mut Cluster, id: EffectId, pending: PendingCall) {
         let answer = pending.answer.expect("it is done");
+        let payload_len = answer.as_ref().map_or(0, |message| message.payload.len());
         let completion = rpc::to_completion(pending.expect, answer);
-        cluster.traffic.count(&pending.call, &completion);
+        cluster.traffic.count(&pending.call, &completion, payload_len);
         self.notify_task(cluster, id, completion);
         self.drain_effects(cluster);
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::Host;
 use crate::{
     block::{
-        Payload,
+        LoadForm, Payload,
         chore::{BlockChore, ChoreReport},
         disk::{Disk, MemDisk},
         files::{BlockStore, BlockStoreOptions, DataDir, DataFsync},
@@ -70,13 +70,13 @@ impl Host {
         self.disk.damage_file(&file, |bytes| bytes[0] ^= 1);
     }
 
-    pub(super) fn load_block(&mut self, hash: Hash) -> Result<Payload, PeerError> {
+    pub(super) fn load_block(&mut self, hash: Hash, form: LoadForm) -> Result<Payload, PeerError> {
         match self.faults.load.take() {
             Some((0, error)) => return Err(error),
             Some((n, error)) => self.faults.load = Some((n - 1, error)),
             None => {}
         }
-        self.files.load(hash)
+        self.files.load_as(hash, form)
     }
 
     pub(super) fn run_chore(&self, chore: &BlockChore) -> Result<ChoreReport, PeerError> {

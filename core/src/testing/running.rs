@@ -236,8 +236,8 @@ impl RunningTask {
                     Err(error) => Completion::Committed(Err(error)),
                 }
             }
-            Effect::At(_, PeerEffect::LoadBlock { hash, .. }) => {
-                Completion::Loaded(host.load_block(hash))
+            Effect::At(_, PeerEffect::LoadBlock { hash, form }) => {
+                Completion::Loaded(host.load_block(hash, form))
             }
             Effect::At(_, PeerEffect::Holds(blocks)) => {
                 let is_accepted = |block| read::has_accepted_block(&host.store, block);

@@ -3,6 +3,7 @@
 mod access;
 mod bucket_creation;
 mod buckets;
+mod compression;
 mod conditional;
 mod copies;
 mod copy_trips;

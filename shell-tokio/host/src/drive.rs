@@ -154,12 +154,13 @@ impl<R: Runtime> Driver<'_, R> {
         }
         let host = Arc::clone(self.host);
         let origin = self.origin;
-        if let PeerEffect::LoadBlock { hash, .. } = effect
+        if let PeerEffect::LoadBlock { hash, form } = effect
             && at == host.id
             && self.has_reserved()
         {
-            let load =
-                async move { (Completion::Loaded(host.blocks.load_reserved(hash).await), None) };
+            let load = async move {
+                (Completion::Loaded(host.blocks.load_reserved(hash, form).await), None)
+            };
             return self.start_effect(id, load);
         }
         let (abandon_on_drop, abandoned) = oneshot::channel();

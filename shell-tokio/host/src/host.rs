@@ -9,7 +9,7 @@ use std::{
 };
 
 use mews_core::{
-    block::Payload,
+    block::{LoadForm, Payload},
     effect::{Completion, EffectId, LocalEffect, PeerEffect, PeerError},
     http::RequestHead,
     id::{Hash, NodeId},
@@ -134,7 +134,9 @@ impl<R: Runtime> Host<R> {
         if at != self.id {
             let call = rpc::build_call(at, effect, origin);
             // Jobs bypass the cache: they must learn whether the other node has the block.
-            if let (ExpectedReply::Loaded(hash), false) = (call.expected, origin.background) {
+            if let (ExpectedReply::Loaded(hash, LoadForm::Plain), false) =
+                (call.expected, origin.background)
+            {
                 return Completion::Loaded(Box::pin(self.load_for_client(hash, call)).await);
             }
             return links::call_peer(self, call, abandoned).await;
@@ -156,8 +158,8 @@ impl<R: Runtime> Host<R> {
                 let store = Box::pin(self.blocks.store(block, then, &self.writer, abandoned));
                 self.finish_write(store.await, true)
             }
-            PeerEffect::LoadBlock { hash, .. } => {
-                Completion::Loaded(self.blocks.load(hash, origin.background).await)
+            PeerEffect::LoadBlock { hash, form } => {
+                Completion::Loaded(self.blocks.load(hash, form, origin.background).await)
             }
             PeerEffect::Holds(blocks) => {
                 Completion::Held(self.blocks.has_blocks(blocks, Arc::clone(&self.db)).await)

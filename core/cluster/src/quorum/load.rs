@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_base::id::{Hash, NodeId, Position};
-use mews_store::block::Payload;
+use mews_store::block::{LoadForm, Payload};
 use mews_wire::limits::MEDIUM_MESSAGE_MAX;
 
 use super::{
@@ -76,6 +76,8 @@ pub fn size_load_window(view: &View, holders: &[NodeId], len: u32) -> usize {
 
 /// Loads a block of about `bytes` bytes. Asks another source in place of one that fails, and beside one that it would
 /// overtake. `None` once all have failed.
+///
+/// [`Lane::Background`] copies blocks between disks, so its result is in [`LoadForm::Stored`].
 pub async fn load_from_sources(
     cx: &Cx,
     (block, bytes, lane): (Hash, u32, Lane),
@@ -86,6 +88,7 @@ pub async fn load_from_sources(
     let cost = |node: &NodeId| assess_source(cx.view(), holders, *node);
     let is_job = lane == Lane::Background;
     let interval = if is_job { BACKGROUND_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
+    let form = if is_job { LoadForm::Stored } else { LoadForm::Plain };
     let mut pending = PendingCalls::new();
     let mut is_scheduled = false;
     while !sources.is_empty() || !pending.is_empty() {
@@ -109,7 +112,7 @@ pub async fn load_from_sources(
         };
         if let Some(node) = chosen {
             sources.retain(|other| *other != node);
-            pending.push(node, cx.load_block(node, block));
+            pending.push(node, cx.load_block_as(node, block, form));
         }
         let review = cx.sleep(interval, Reason("a block is on its way"));
         let Either::Left((from, loaded)) = either(pending.next(), review).await else { continue };

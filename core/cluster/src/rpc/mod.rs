@@ -18,7 +18,7 @@ use bytes::Bytes;
 use mews_base::id::{Hash, NodeId, RequestId};
 use mews_store::{
     Answer, Batch, Op, Outcome, Read,
-    block::{BlockEncoding, Payload, encoding},
+    block::{BlockEncoding, LoadForm, Payload, encoding},
     replaced::VERSION_RETENTION,
 };
 use mews_wire::{Message, Priority, RequestTimeout};
@@ -288,8 +288,8 @@ pub struct Call {
 pub enum ExpectedReply {
     Read,
     Committed,
-    /// With this block.
-    Loaded(Hash),
+    /// With this block, in this form.
+    Loaded(Hash, LoadForm),
     /// For this number of blocks.
     Held(usize),
     Asked,
@@ -300,7 +300,7 @@ impl ExpectedReply {
         match self {
             Self::Read => Completion::Read(Err(error)),
             Self::Committed => Completion::Committed(Err(error)),
-            Self::Loaded(_) => Completion::Loaded(Err(error)),
+            Self::Loaded(..) => Completion::Loaded(Err(error)),
             Self::Held(_) => Completion::Held(Err(error)),
             Self::Asked => Completion::Asked(Err(error)),
         }
@@ -333,9 +333,9 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
             let request = Request::StoreBlock { layout, block, then, request: id };
             (request, bytes, bulk, ExpectedReply::Committed)
         }
-        PeerEffect::LoadBlock { hash } => {
+        PeerEffect::LoadBlock { hash, form } => {
             let request = Request::LoadBlock { hash, is_new: false, request: id };
-            (request, Bytes::new(), bulk, ExpectedReply::Loaded(hash))
+            (request, Bytes::new(), bulk, ExpectedReply::Loaded(hash, form))
         }
         PeerEffect::Holds(blocks) => {
             let expected = ExpectedReply::Held(blocks.len());
@@ -378,8 +378,10 @@ pub fn to_completion(expect: ExpectedReply, answer: Result<Message, PeerError>) 
         (ExpectedReply::Committed, Ok((Reply::Outcome(outcome), _))) => {
             Completion::Committed(Ok(outcome))
         }
-        (ExpectedReply::Loaded(hash), Ok((Reply::Block(head), bytes))) if head.hash == hash => {
-            Completion::Loaded(decode_received_block(head, bytes))
+        (ExpectedReply::Loaded(hash, form), Ok((Reply::Block(head), bytes)))
+            if head.hash == hash =>
+        {
+            Completion::Loaded(decode_received_block(head, bytes, form))
         }
         (ExpectedReply::Held(count), Ok((Reply::Held(held), _))) if held.len() == count => {
             Completion::Held(Ok(held))
@@ -393,8 +395,12 @@ pub fn to_completion(expect: ExpectedReply, answer: Result<Message, PeerError>) 
     }
 }
 
-fn decode_received_block(head: BlockHead, bytes: Bytes) -> Result<Payload, PeerError> {
-    encoding::decode_block(head.hash, head.form, bytes, encoding::BLOCK_MAX).map_err(|error| {
+fn decode_received_block(
+    head: BlockHead,
+    bytes: Bytes,
+    wanted: LoadForm,
+) -> Result<Payload, PeerError> {
+    encoding::decode_block_as(head.hash, head.form, bytes, wanted).map_err(|error| {
         log::error!("received a damaged block {} from a peer: {error}", head.hash);
         PeerError::Corrupt
     })

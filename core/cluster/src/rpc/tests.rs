@@ -171,7 +171,7 @@ fn message_encodings_match_the_golden_file() {
 #[test]
 fn request_id_adds_at_most_sixteen_bytes() {
     let id = RequestId([0xab; 8]);
-    let effect = || PeerEffect::LoadBlock { hash: HASH };
+    let effect = || PeerEffect::LoadBlock { hash: HASH, form: LoadForm::Plain };
     let sent =
         |request| build_call(NODE, effect(), Origin { request, ..Origin::default() }).message;
     let without = sent(None);
@@ -238,7 +238,8 @@ fn reply_of_the_wrong_kind_is_malformed() {
     let lost = to_completion(ExpectedReply::Committed, Err(PeerError::TimedOut));
     assert!(matches!(lost, Completion::Committed(Err(PeerError::TimedOut))));
     let origin = Origin { background: true, ..Origin::default() };
-    let load = build_call(NODE, PeerEffect::LoadBlock { hash: HASH }, origin);
+    let load =
+        build_call(NODE, PeerEffect::LoadBlock { hash: HASH, form: LoadForm::Plain }, origin);
     assert_eq!(
         (load.priority, load.timeout),
         (Priority::Background, RequestTimeout::Idle(Duration::from_secs(60)))

@@ -14,7 +14,7 @@ use mews_http::{
 use mews_store::{
     Answer, Batch, Outcome, Read,
     block::{
-        Payload,
+        LoadForm, Payload,
         chore::{BlockChore, ChoreReport},
     },
 };
@@ -177,9 +177,19 @@ impl Cx {
         self.issue(Effect::At(at, PeerEffect::StoreBlock { block, then }))
     }
 
-    /// See [`PeerEffect::LoadBlock`].
+    /// [`Self::load_block_as`] in [`LoadForm::Plain`].
     pub fn load_block(&self, at: NodeId, hash: Hash) -> Wait<Result<Payload, PeerError>> {
-        self.issue(Effect::At(at, PeerEffect::LoadBlock { hash }))
+        self.load_block_as(at, hash, LoadForm::Plain)
+    }
+
+    /// See [`PeerEffect::LoadBlock`].
+    pub fn load_block_as(
+        &self,
+        at: NodeId,
+        hash: Hash,
+        form: LoadForm,
+    ) -> Wait<Result<Payload, PeerError>> {
+        self.issue(Effect::At(at, PeerEffect::LoadBlock { hash, form }))
     }
 
     /// See [`PeerEffect::Holds`].

@@ -274,6 +274,7 @@ impl FetchRun<'_> {
             }
         };
         let len = payload.len();
+        let received = payload.stored_len();
         // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
         let held = Guard::Held { block };
         let then = dequeue_batch(cx, block, value.clone()).with_guard(held);
@@ -284,9 +285,9 @@ impl FetchRun<'_> {
                     // The verification removes the damaged file. The next scrub does that, too.
                     log::warn!("cannot verify fetched block {block}: {error}");
                 }
-                Ok(FetchOutcome::Fetched { len })
+                Ok(FetchOutcome::Fetched { len, received })
             }
-            Ok(Outcome::Refused { .. }) => Ok(FetchOutcome::Fetched { len: 0 }),
+            Ok(Outcome::Refused { .. }) => Ok(FetchOutcome::Fetched { len: 0, received }),
             Err(error @ (PeerError::Disk(_) | PeerError::Full)) => {
                 Ok(FetchOutcome::StoreFailed { error })
             }
@@ -356,8 +357,8 @@ enum FetchOutcome {
     NotNeeded,
     /// Its file is sound and durable.
     Sound,
-    /// It was fetched, with `len` bytes uncompressed, and stored. Its row is removed from the queue.
-    Fetched { len: u32 },
+    /// It was fetched and stored, and has left the queue. Its `len` plain bytes took `received` bytes on the line.
+    Fetched { len: u32, received: u32 },
     /// No node provided it.
     Failed { reason: FailureReason },
     /// A node provided it, but no data directory could store it.
@@ -387,7 +388,7 @@ fn dequeue_batch(cx: &Cx, block: Hash, value: Stored) -> Batch {
     Batch::new(cx.now().wall, ops).with_guard(unchanged)
 }
 
-/// Compresses the block as this node stores blocks, if it arrived uncompressed.
+/// Compresses the block as this node stores blocks, if it arrived uncompressed: releases up to 0.6.0 send all blocks so.
 fn compress_if_configured(view: &View, payload: Payload) -> Payload {
     match (payload.plain_bytes(), view.config.compression) {
         (Some(plain), level @ Some(_)) => encoding::encode_block(plain, level),

@@ -84,8 +84,8 @@ impl Host {
             Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
                 return self.store_block(world, task, id, block, then);
             }
-            Effect::At(_, PeerEffect::LoadBlock { hash, .. }) => {
-                Completion::Loaded(self.process().files.load(hash))
+            Effect::At(_, PeerEffect::LoadBlock { hash, form }) => {
+                Completion::Loaded(self.process().files.load_as(hash, form))
             }
             Effect::At(_, PeerEffect::Holds(blocks)) => {
                 let process = self.process();

@@ -7,7 +7,7 @@ use zstd::{
     zstd_safe,
 };
 
-use super::{BlockEncoding, Payload};
+use super::{BlockEncoding, LoadForm, Payload};
 
 pub use mews_base::size::BLOCK_MAX;
 
@@ -67,7 +67,7 @@ pub fn decode_block(
     Ok(Payload { hash, len, form: BlockEncoding::Plain, bytes: plain })
 }
 
-/// Verifies a block from a peer and keeps its bytes as they are, for this node's disk. `max` bounds the plain bytes.
+/// Verifies a block and keeps its bytes as they are, for a disk or a peer. `max` bounds the plain bytes.
 pub fn verify_block(
     hash: Hash,
     form: BlockEncoding,
@@ -76,6 +76,19 @@ pub fn verify_block(
 ) -> Result<Payload, DecodeBlockError> {
     let len = decode_block(hash, form, stored.clone(), max)?.len;
     Ok(Payload { hash, len, form, bytes: stored })
+}
+
+/// Verifies a loaded block, and returns it in the `wanted` form.
+pub fn decode_block_as(
+    hash: Hash,
+    form: BlockEncoding,
+    stored: Bytes,
+    wanted: LoadForm,
+) -> Result<Payload, DecodeBlockError> {
+    match wanted {
+        LoadForm::Plain => decode_block(hash, form, stored, BLOCK_MAX),
+        LoadForm::Stored => verify_block(hash, form, stored, BLOCK_MAX),
+    }
 }
 
 fn compress_block(plain: &[u8], level: i32) -> Option<Vec<u8>> {

@@ -20,11 +20,11 @@ use mews_base::{error::PeerError, id::Hash, metrics::Metrics, time::Timestamp};
 
 pub use super::pins::BlockPin;
 use super::{
-    BlockEncoding, Payload,
+    BlockEncoding, LoadForm, Payload,
     chore::BlockHealth,
     dirs::{BlockDirs, CORRUPTED_SUFFIX, ORPHAN_SUFFIX},
     disk::{Disk, DiskError},
-    encoding::{BLOCK_MAX, decode_block},
+    encoding::decode_block_as,
     pins::PinCounts,
 };
 use crate::StoreError;
@@ -199,16 +199,28 @@ impl BlockStore {
     ///
     /// Damaged files stay. A reader may be cancelled before it queues the repair, and nobody would know of the gap.
     pub fn load(&self, hash: Hash) -> Result<Payload, PeerError> {
-        self.load_with(hash, OnDamage::Keep)
+        self.load_as(hash, LoadForm::Plain)
     }
 
-    pub(super) fn load_with(&self, hash: Hash, on_damage: OnDamage) -> Result<Payload, PeerError> {
-        let loaded = match self.try_load(hash, on_damage) {
+    /// [`BlockStore::load`], with the result in the `wanted` form.
+    pub fn load_as(&self, hash: Hash, wanted: LoadForm) -> Result<Payload, PeerError> {
+        self.load_with(hash, wanted, OnDamage::Keep)
+    }
+
+    pub(super) fn load_with(
+        &self,
+        hash: Hash,
+        wanted: LoadForm,
+        on_damage: OnDamage,
+    ) -> Result<Payload, PeerError> {
+        let loaded = match self.try_load(hash, wanted, on_damage) {
             Err(PeerError::Missing | PeerError::Corrupt) if self.restore_orphan(hash)? => {
-                self.try_load(hash, on_damage)
+                self.try_load(hash, wanted, on_damage)
             }
             // A pass may miss a block that is being moved: not yet in the first directory, no longer in the second.
-            Err(PeerError::Missing) if self.dirs.dirs.len() > 1 => self.try_load(hash, on_damage),
+            Err(PeerError::Missing) if self.dirs.dirs.len() > 1 => {
+                self.try_load(hash, wanted, on_damage)
+            }
             done => done,
         };
         if matches!(loaded, Err(PeerError::Missing)) {
@@ -218,10 +230,15 @@ impl BlockStore {
         loaded
     }
 
-    fn try_load(&self, hash: Hash, on_damage: OnDamage) -> Result<Payload, PeerError> {
+    fn try_load(
+        &self,
+        hash: Hash,
+        wanted: LoadForm,
+        on_damage: OnDamage,
+    ) -> Result<Payload, PeerError> {
         let mut error = PeerError::Missing;
         for (_, form, file) in self.dirs.candidate_paths(hash) {
-            match self.read_and_verify(hash, form, &file) {
+            match self.read_and_verify(hash, form, &file, wanted) {
                 Ok(FileState::Intact(payload)) => return Ok(payload),
                 Ok(FileState::Missing) => {}
                 Ok(FileState::Damaged(reason)) if on_damage == OnDamage::Keep => {
@@ -229,7 +246,7 @@ impl BlockStore {
                     error = PeerError::Corrupt;
                 }
                 Ok(FileState::Damaged(reason)) => {
-                    match self.quarantine_damaged(hash, form, &file, &reason) {
+                    match self.quarantine_damaged(hash, form, &file, wanted, &reason) {
                         Some(payload) => return Ok(payload),
                         None => error = PeerError::Corrupt,
                     }
@@ -367,6 +384,7 @@ impl BlockStore {
         hash: Hash,
         form: BlockEncoding,
         file: &str,
+        wanted: LoadForm,
     ) -> Result<FileState, DiskError> {
         let stored = match self.dirs.disk.read(file) {
             Ok(stored) => stored,
@@ -374,7 +392,7 @@ impl BlockStore {
             Err(error) => return Err(error),
         };
         self.metrics.blocks.bytes_read.add(stored.len() as u64);
-        Ok(match decode_block(hash, form, stored.into(), BLOCK_MAX) {
+        Ok(match decode_block_as(hash, form, stored.into(), wanted) {
             Ok(payload) => FileState::Intact(payload),
             Err(error) => FileState::Damaged(error.to_string()),
         })
@@ -387,10 +405,11 @@ impl BlockStore {
         hash: Hash,
         form: BlockEncoding,
         file: &str,
+        wanted: LoadForm,
         reason: &str,
     ) -> Option<Payload> {
         let found = self.pins.unless_pinned(hash, 0, || {
-            let found = self.read_and_verify(hash, form, file)?;
+            let found = self.read_and_verify(hash, form, file, wanted)?;
             if let FileState::Damaged(_) = found {
                 log::error!("{file}: {reason}; set aside as {file}{CORRUPTED_SUFFIX}");
                 // A power failure leaves empty files of unacknowledged writes on a sound disk.

@@ -44,6 +44,15 @@ pub enum BlockEncoding {
     Zstd,
 }
 
+/// The form in which a load returns its block. Both are verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadForm {
+    /// Uncompressed, for a reader of the contents.
+    Plain,
+    /// As on the holder's disk, for a block that is only passed on.
+    Stored,
+}
+
 impl Payload {
     /// The hash of the plain bytes, which is the block's name.
     pub fn hash(&self) -> Hash {
@@ -73,6 +82,11 @@ impl Payload {
     #[must_use]
     pub fn wrap_bytes(self, wrap: impl FnOnce(Bytes) -> Bytes) -> Self {
         Self { bytes: wrap(self.bytes), ..self }
+    }
+
+    /// The number of bytes on a disk or a line.
+    pub fn stored_len(&self) -> u32 {
+        u32::try_from(self.bytes.len()).unwrap_or(u32::MAX)
     }
 
     /// The bytes as they are stored and sent.

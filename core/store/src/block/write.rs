@@ -8,7 +8,7 @@ use std::{
 use mews_base::{error::PeerError, id::Hash};
 
 use super::{
-    BlockEncoding, Payload,
+    BlockEncoding, LoadForm, Payload,
     deferred::{DeferredBlock, DeferredFile},
     dirs::SpaceBudget,
     disk::{Disk, DiskError, SYNCFS_FILES_MIN},
@@ -186,7 +186,8 @@ impl BlockStore {
             if *found == form {
                 self.dirs.disk.read(file).is_ok_and(|stored| stored == **bytes)
             } else {
-                matches!(self.read_and_verify(block.hash(), *found, file), Ok(FileState::Intact(_)))
+                let state = self.read_and_verify(block.hash(), *found, file, LoadForm::Stored);
+                matches!(state, Ok(FileState::Intact(_)))
             }
         })?;
         Some((dir, file))

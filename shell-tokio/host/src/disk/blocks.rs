@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use mews_core::{
     block::{
-        Payload,
+        LoadForm, Payload,
         chore::{BlockChore, ChoreReport},
         deferred::DEFERRED_BLOCK_MAX,
         encoding,
@@ -50,7 +50,7 @@ pub struct Blocks<R> {
     pub files: Arc<BlockStore>,
     pub workers: Workers,
     /// Separate from the threads for files, so that uploads go on while a disk hangs.
-    hash_permits: Arc<Semaphore>,
+    pub hash_permits: Arc<Semaphore>,
     memory: BlockMemory,
     /// Half of the memory for loads. Background blocks may wait long for a slow link, and must not delay others.
     background_loads: Arc<Semaphore>,
@@ -168,23 +168,28 @@ impl<R: Runtime> Blocks<R> {
     }
 
     /// Reads a block and verifies it.
-    pub async fn load(&self, hash: Hash, is_background: bool) -> Result<Payload, PeerError> {
+    pub async fn load(
+        &self,
+        hash: Hash,
+        form: LoadForm,
+        is_background: bool,
+    ) -> Result<Payload, PeerError> {
         let share = if is_background {
             Arc::clone(&self.background_loads).acquire_owned().await.ok()
         } else {
             None
         };
         let permit = self.memory.reserve_for_load(self.block_max).await;
-        let block = self.load_reserved(hash).await?;
-        let is_counted = !is_background || block.len() > UNCOUNTED_BLOCK_MAX;
+        let block = self.load_reserved(hash, form).await?;
+        let is_counted = !is_background || block.stored_len() > UNCOUNTED_BLOCK_MAX;
         Ok(if is_counted { attach_permit(block, (share, permit)) } else { block })
     }
 
     /// Like [`Blocks::load`], but into memory that the response to a client has reserved.
-    pub async fn load_reserved(&self, hash: Hash) -> Result<Payload, PeerError> {
+    pub async fn load_reserved(&self, hash: Hash, form: LoadForm) -> Result<Payload, PeerError> {
         let load = move |files: &BlockStore| {
             let began = Instant::now();
-            let loaded = files.load(hash);
+            let loaded = files.load_as(hash, form);
             files.metrics().blocks.read_duration.record_duration(began.elapsed());
             loaded
         };

@@ -33,6 +33,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::{
     clock::Clock,
+    disk::workers::run_with_permit,
     drive::drive_task,
     host::Host,
     http::unproven::{UnprovenEntry, UnprovenLimiter},
@@ -189,10 +190,10 @@ pub(crate) async fn call_peer<R: Runtime>(
         }
     };
     let completion = match answer {
-        // Verifies the block on a thread for blocking work.
+        // Many compressed blocks can arrive at once, and each verification needs the memory of a plain one.
         Ok(message) if !message.payload.is_empty() => {
-            let verified =
-                host.runtime.run_blocking(move || rpc::to_completion(expected, Ok(message))).await;
+            let verify = move || rpc::to_completion(expected, Ok(message));
+            let verified = run_with_permit(&host.runtime, &host.blocks.hash_permits, verify).await;
             verified.unwrap_or_else(|error| rpc::to_completion(expected, Err(error)))
         }
         answer => rpc::to_completion(expected, answer),

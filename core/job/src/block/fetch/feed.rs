@@ -40,7 +40,7 @@ struct QueueFeed<'a> {
     run: &'a FetchRun<'a>,
     window: Window<BoxFuture<'a, Result<(Hash, FetchOutcome), PeerError>>>,
     in_flight: BTreeSet<Hash>,
-    /// The mean size of the last blocks. The queue is in order of hash, so the next ones are alike.
+    /// The mean size of the last blocks on the line. The queue is in order of hash, so the next ones are alike.
     mean_bytes: u32,
     /// With newer rates in its view.
     refreshed: Option<Cx>,
@@ -138,11 +138,11 @@ impl QueueFeed<'_> {
         self.has_postponed |= is_postponed;
         self.progress.checked += u64::from(!is_postponed);
         let mut wanted = 0;
-        if let FetchOutcome::Fetched { len } = outcome {
+        if let FetchOutcome::Fetched { len, received } = outcome {
             self.progress.fetched += 1;
             self.progress.bytes += u64::from(len);
             let weight = u32::try_from(self.window.max()).unwrap_or(1).div_ceil(8).max(2);
-            self.mean_bytes = self.mean_bytes - self.mean_bytes / weight + len / weight;
+            self.mean_bytes = self.mean_bytes - self.mean_bytes / weight + received / weight;
             wanted = self.size_window(block);
         }
         // In small steps, so that it follows the usual block, and only while it is used.
