@@ -1,4 +1,4 @@
-"""Runs a cluster of Mews or Garage in the sites of `sites.py`, for `lines`. Both stores have the same Admin API."""
+"""Runs a cluster of Mews or Garage in the sites of `sites.py`, for `lines` and `busy`. Both stores have the same Admin API."""
 
 import hashlib
 import hmac
@@ -89,12 +89,13 @@ class Node:
 
 
 class Cluster:
-    """Keeps three copies. The first letter of a node's name is its site and its zone. The node `g` is a gateway."""
+    """Keeps three copies, or one on a single node. The first letter of a node's name is its site and its zone. The node `g` is a gateway."""
 
     def __init__(self, store: str, binaries: Path, folder: Path, network: Network, names: list[str], cgroup: Cgroup | None,
-                 memory_max: int | None) -> None:
+                 memory_max: int | None, daemon: str = "mewsd") -> None:
         self.store, self.binaries, self.network, self.cgroup = store, binaries, network, cgroup
         self.memory_max = memory_max
+        self.daemon = daemon
         self.nodes = {name: Node(name, name[0], 3900 + 10 * at, folder / name) for at, name in enumerate(names)}
         self.first = self.nodes[names[0]]
         # Nothing is inherited, so that the clients have their default settings.
@@ -103,6 +104,12 @@ class Cluster:
 
     def lan_address(self, node: Node, api: int) -> str:
         return f"{self.network.lan_address(node.site)}:{node.first_port + api}"
+
+    def find_route(self, node: Node, api: int, remote_site: str | None) -> tuple[str, str]:
+        """A client's namespace, and the node's address from there. Without `remote_site`, the client is in the node's LAN."""
+        if remote_site:
+            return remote_site, f"{self.network.public_address(node.site)}:{node.first_port + api}"
+        return f"{node.site}-lan", self.lan_address(node, api)
 
     def rpc_address(self, node: Node) -> str:
         return f"{self.network.public_address(node.site)}:{node.first_port + RPC}"
@@ -116,16 +123,19 @@ class Cluster:
         config.write_text(f"""
             metadata_dir = "{node.folder}/meta"
             data_dir = "{node.folder}/data"
-            replication_factor = 3
+            replication_factor = {min(3, len(self.nodes))}
             rpc_bind_addr = "{self.rpc_address(node)}"
             rpc_public_addr = "{self.rpc_address(node)}"
             rpc_secret = "{SECRET}"
             bootstrap_peers = {peers}
-            s3_api = {{ api_bind_addr = "{self.lan_address(node, S3)}", s3_region = "{REGION}" }}
+            s3_api = {{ api_bind_addr = "0.0.0.0:{node.first_port + S3}", s3_region = "{REGION}" }}
             s3_web = {{ bind_addr = "{self.lan_address(node, WEB)}", root_domain = ".web" }}
             admin = {{ api_bind_addr = "{self.lan_address(node, ADMIN)}", admin_token = "{SECRET}" }}
         """)
-        command = [f"{self.binaries}/mewsd", "serve", "--config", str(config)] if self.store == "mews" else ["garage", "-c", str(config), "server"]
+        if self.store == "mews":
+            command = [f"{self.binaries}/{self.daemon}", "serve", "--config", str(config)]
+        else:
+            command = ["garage", "-c", str(config), "server"]
         if self.store == "mews" and self.memory_max and not self.cgroup:
             # Nothing enforces this limit, but the daemon sizes its buffers by it.
             pretend = f'mount -t tmpfs none /sys/fs/cgroup && echo {self.memory_max} > /sys/fs/cgroup/memory.max && exec "$@"'
@@ -154,11 +164,16 @@ class Cluster:
                           "layout", "config", "--primary-zone", primary_zone)
         self.call_admin(first, "ApplyClusterLayout", {"version": 1})
         require(lambda: self.read_health(first) == "healthy", "the new cluster is not healthy")
-        self.call_admin(first, "ImportKey", {"accessKeyId": KEY, "secretAccessKey": SECRET, "name": BUCKET})
         bucket = self.call_admin(first, "CreateBucket", {"globalAlias": BUCKET})["id"]
-        self.call_admin(first, "AllowBucketKey", {"bucketId": bucket, "accessKeyId": KEY, "permissions": dict(read=True, write=True, owner=True)})
+        self.add_key(KEY)
         self.call_admin(first, f"UpdateBucket?id={bucket}", {"websiteAccess": {"enabled": True, "indexDocument": "index.html"}})
         require(lambda: all(self.request_s3(node, "PUT", "ready", b"x", 10)[0] == 200 for node in self.nodes.values()), "writes still fail")
+
+    def add_key(self, access_key: str) -> None:
+        bucket = self.call_admin(self.first, f"GetBucketInfo?globalAlias={BUCKET}")["id"]
+        permissions = dict(read=True, write=True, owner=True)
+        self.call_admin(self.first, "ImportKey", {"accessKeyId": access_key, "secretAccessKey": SECRET, "name": f"{BUCKET}-{access_key[-6:]}"})
+        self.call_admin(self.first, "AllowBucketKey", {"bucketId": bucket, "accessKeyId": access_key, "permissions": permissions})
 
     def run_mews(self, node: Node, *arguments: str) -> str:
         command = [*prefix_command(f"{node.site}-lan"), f"{self.binaries}/mews", *arguments]
@@ -167,11 +182,13 @@ class Cluster:
             raise RuntimeError(f"mews failed: {done.stderr or done.stdout}")
         return done.stdout
 
-    def request_http(self, node: Node, api: int, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float) -> tuple[int, bytes]:
-        """Sends a request from the node's LAN. Status 0 means no answer."""
-        with enter_namespace(f"{node.site}-lan"):
+    def request_http(self, node: Node, api: int, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float,
+                     remote_site: str | None = None) -> tuple[int, bytes]:
+        """Status 0 means no answer."""
+        namespace, address = self.find_route(node, api, remote_site)
+        with enter_namespace(namespace):
             client = socket.socket()
-        with client, closing(http.client.HTTPConnection(self.lan_address(node, api))) as connection:
+        with client, closing(http.client.HTTPConnection(address)) as connection:
             try:
                 client.settimeout(max(0.001, timeout))
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -185,7 +202,8 @@ class Cluster:
             except (OSError, http.client.HTTPException):
                 return 0, b""
 
-    def request_s3(self, node: Node, method: str, key: str, body: bytes, timeout: float) -> tuple[int, bytes]:
+    def request_s3(self, node: Node, method: str, key: str, body: bytes, timeout: float, remote_site: str | None = None,
+                   access_key: str = KEY) -> tuple[int, bytes]:
         """Sends one request, without retries. An empty key names the bucket."""
         now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), f"/{BUCKET}/{key}".rstrip("/")
         headers = {"host": self.lan_address(node, S3), "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
@@ -195,8 +213,8 @@ class Cluster:
         for part in scope.split("/"):
             secret = hmac.digest(secret, part.encode(), "sha256")
         signature = hmac.digest(secret, f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(request.encode()).hexdigest()}".encode(), "sha256")
-        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY}/{scope},SignedHeaders={names},Signature={signature.hex()}"
-        return self.request_http(node, S3, method, path, headers, body, timeout)
+        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={access_key}/{scope},SignedHeaders={names},Signature={signature.hex()}"
+        return self.request_http(node, S3, method, path, headers, body, timeout, remote_site)
 
     def put_object(self, node: Node, key: str, size: int) -> None:
         """Writes an object that a scenario needs before it begins."""

@@ -1,4 +1,4 @@
-"""Simulates sites with household lines, for `lines`.
+"""Simulates sites with household lines, for `lines` and `busy`.
 
 The calling process is the router, so it needs network and mount namespaces of its own. A packet takes this path:
 
@@ -29,7 +29,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-LATE_SECONDS = 0.01
+LATE_SECONDS, LATE_PERCENT_MAX = 0.01, 2
 # Bytes on the line for each byte of TCP payload.
 OVERHEAD = 1500 / 1448
 
@@ -77,8 +77,9 @@ def enter_namespace(namespace: str) -> Iterator[None]:
 class Network:
     """Each site has two namespaces: SITE for its nodes, and SITE-lan for its clients. Lines are unlimited until `limit_lines`."""
 
-    def __init__(self, lines: dict[str, Line], loss_percent: float, congestion: str | None) -> None:
+    def __init__(self, lines: dict[str, Line], loss_percent: float, congestion: str | None, batch_seconds: float = 0.001) -> None:
         self.lines = lines
+        self.batch_seconds = batch_seconds
         self.numbers = {site: number for number, site in enumerate(lines, 1)}
         self.tuns: dict[int, int] = {}
         # Forwarded packets, and the late ones among them.
@@ -193,15 +194,17 @@ class Network:
                 self.packets[0] += 1
                 self.packets[1] += now - due > LATE_SECONDS
             # Batches need far less CPU time than one wake-up for each packet.
-            time.sleep(0.001)
+            time.sleep(self.batch_seconds)
 
 
 class RequestCounter:
-    """Counts the HTTP requests to a port in a site's LAN. It reads packets, because most clients do not report their retries."""
+    """Counts the HTTP requests from a namespace to a port. It reads packets, because most clients do not report their retries."""
 
-    def __init__(self, site: str, port: int) -> None:
+    def __init__(self, namespace: str, port: int) -> None:
         self.port, self.requests = port, 0
         self.failures: Counter[str] = Counter()
+        # For each request without an answer: its beginning, the side that closed the connection, and the seconds until then.
+        self.unanswered: list[tuple[str, str, float]] = []
         # Classic BPF: keep the packets that end a connection or a write, or that begin a request or a response.
         words = [int.from_bytes(word) for word in (b"HTTP", b"PUT ", b"POST", b"GET ", b"HEAD", b"DELE")]
         code = [
@@ -217,15 +220,15 @@ class RequestCounter:
             (0x06, 0, 0, 0),  # ret: drop
         ]
         program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in code))
-        with enter_namespace(f"{site}-lan"):
+        with enter_namespace(namespace):
             self.capture = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM)
         self.capture.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", len(code), ctypes.addressof(program)))
         self.capture.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 24)
-        self.capture.bind(("lan", ETH_P_ALL))
+        self.capture.bind(("lan" if namespace.endswith("-lan") else "wan", ETH_P_ALL))
         threading.Thread(target=self.read_packets, daemon=True).start()
 
     def read_packets(self) -> None:
-        waiting: set[int] = set()
+        waiting: dict[int, tuple[str, float]] = {}
         seen: set[tuple[int, int]] = set()
         while True:
             packet = self.capture.recv(256)
@@ -235,16 +238,17 @@ class RequestCounter:
             if self.port not in (source, target):
                 continue
             client, payload = target if source == self.port else source, packet[20 + (packet[32] >> 4) * 4:]
-            if re.match(rb"[A-Z]{3,6} /", payload) and (client, sequence) not in seen:
+            if (request := re.match(rb"[A-Z]{3,6} /[\w./-]*", payload)) and (client, sequence) not in seen:
                 seen.add((client, sequence))
-                waiting.add(client)
+                waiting[client] = request[0].decode(), time.monotonic()
                 self.requests += 1
             # Mews may have sent the beginning of a status line ahead, as heartbeats.
             elif source == self.port and client in waiting and (status := re.match(rb"(?:.*100 Continue\r\n\r\n)?[HTP/1. ]*([2-5]\d\d) ", payload)):
-                waiting.remove(client)
+                del waiting[client]
                 # Clients provoke 403, 404 and 409 when they probe for buckets and objects.
                 if int(status[1]) >= 400 and int(status[1]) not in (403, 404, 409):
                     self.failures[status[1].decode()] += 1
             if packet[33] & (FIN | RST) and client in waiting:
-                waiting.remove(client)
+                name, began = waiting.pop(client)
+                self.unanswered.append((name, "server" if source == self.port else "client", time.monotonic() - began))
                 self.failures["no answer"] += 1
