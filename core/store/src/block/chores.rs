@@ -188,18 +188,20 @@ impl BlockStore {
     fn rebalance(&self, hash: Hash) -> Result<bool, PeerError> {
         self.wait_for_unlink(hash)?;
         let _pin = self.pin(hash);
-        if self.is_only_in_preferred_dir(hash)? {
+        let preferred = self.dirs.rank_dirs(hash)[0];
+        let mut budget = self.dirs.space_budget();
+        let may_stay = !budget.is_spared(preferred, 0);
+        if may_stay && self.is_only_in_dir(hash, preferred)? {
             return Ok(false);
         }
         let copies = self.read_intact_copies(hash)?;
         let Some(first) = copies.first() else { return Ok(false) };
-        let preferred = self.dirs.rank_dirs(hash)[0];
-        let target = if first.dir == preferred {
+        let target = if may_stay && first.dir == preferred {
             // The file may be new, or from a time without syncs.
             self.make_durable(first.dir, hash, first.form, &first.file)?;
             first.dir
         } else {
-            match self.dirs.space_budget().allocate(hash, first.stored.len() as u64, &[]) {
+            match budget.allocate(hash, first.stored.len() as u64, &[]) {
                 Some(dir) if dir != first.dir => {
                     self.store_copy(dir, hash, first.form, &first.stored)?;
                     dir
@@ -221,9 +223,8 @@ impl BlockStore {
         Ok(moved)
     }
 
-    /// If true, a rebalance need not read or move the block.
-    fn is_only_in_preferred_dir(&self, hash: Hash) -> Result<bool, PeerError> {
-        let preferred = self.dirs.rank_dirs(hash)[0];
+    /// Reads no file.
+    fn is_only_in_dir(&self, hash: Hash, preferred: usize) -> Result<bool, PeerError> {
         let mut in_preferred = false;
         let mut elsewhere = false;
         for (dir, _, file) in self.dirs.candidate_paths(hash) {

@@ -13,7 +13,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -39,6 +39,9 @@ const LEAF_DIR_COUNT: usize = 1 << 16;
 
 /// The number of branch folders `ab`. With ten million blocks, each has 39,000 entries, which file systems index.
 const BRANCH_DIR_COUNT: usize = 1 << 8;
+
+/// Blocks spare this fraction of the database's disk. A fifth keeps them from causing the warning at 85 %.
+const DATABASE_ROOM_DIVISOR: u64 = 5;
 
 pub const MARKER_FILE: &str = "mews-marker";
 pub const MARKER_TEXT: &[u8] =
@@ -260,6 +263,7 @@ pub(super) struct BlockDirs {
     pub(super) disk: WatchedDisk,
     pub(super) dirs: Vec<BlockDir>,
     pub(super) reserve: Option<u64>,
+    pub(super) database_device: OnceLock<u64>,
 }
 
 impl BlockDirs {
@@ -302,7 +306,17 @@ impl BlockDirs {
             opened.push(BlockDir::open(&*disk, dir, watch).map_err(failed)?);
         }
         let watches = opened.iter().map(|dir| Arc::clone(&dir.watch)).collect();
-        Ok(Self { disk: WatchedDisk { inner: disk, dirs: watches }, dirs: opened, reserve })
+        let disk = WatchedDisk { inner: disk, dirs: watches };
+        Ok(Self { disk, dirs: opened, reserve, database_device: OnceLock::new() })
+    }
+
+    /// The last measurement of a directory, if the directory shares its file system with the database.
+    fn find_database_disk(&self, index: usize) -> Option<FileSystemInfo> {
+        let measured = self.dirs[index].measured.lock().unwrap_or_else(PoisonError::into_inner);
+        match *measured {
+            Some(Ok(info)) if self.database_device.get() == Some(&info.device) => Some(info),
+            Some(_) | None => None,
+        }
     }
 
     /// The directories in the block's order of preference. Writable ones come first, by weighted rendezvous hashing
@@ -358,10 +372,13 @@ pub(super) struct SpaceBudget<'a> {
 
 impl SpaceBudget<'_> {
     /// Takes `len` bytes from the first writable directory in the block's order that has room and is not in `refused`.
-    /// Failing ones come last.
+    /// Failing ones come last, after those that are [spared](Self::is_spared).
     pub(super) fn allocate(&mut self, hash: Hash, len: u64, refused: &[usize]) -> Option<usize> {
         let mut order = self.dirs.rank_dirs(hash);
-        order.sort_by_cached_key(|index| self.dirs.dirs[*index].watch.lock().is_failing);
+        order.sort_by_cached_key(|index| {
+            let is_failing = self.dirs.dirs[*index].watch.lock().is_failing;
+            (is_failing, self.is_spared(*index, len))
+        });
         let mut writable = order
             .into_iter()
             .filter(|index| !self.dirs.dirs[*index].read_only && !refused.contains(index));
@@ -373,6 +390,24 @@ impl SpaceBudget<'_> {
                 self.dirs.dirs[*index].watch.lock().record_refusal();
             }
             left.is_some()
+        })
+    }
+
+    /// Whether a directory should leave its space to the database, because another disk has more. A full database refuses
+    /// all uploads. Judges the state after `len` bytes have moved here, so that a rebalance does not move them back.
+    pub(super) fn is_spared(&mut self, index: usize, len: u64) -> bool {
+        let dirs = self.dirs;
+        let Some(info) = dirs.find_database_disk(index) else { return false };
+        let left = self.remaining_in(index).0.saturating_sub(len);
+        if left >= info.space.total / DATABASE_ROOM_DIVISOR {
+            return false;
+        }
+        dirs.dirs.iter().enumerate().any(|(other, dir)| {
+            let is_failing = dir.watch.lock().is_failing;
+            if dir.read_only || is_failing || dirs.find_database_disk(other).is_some() {
+                return false;
+            }
+            self.remaining_in(other).0.saturating_add(len) > left
         })
     }
 

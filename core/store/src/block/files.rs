@@ -184,6 +184,11 @@ impl BlockStore {
         Ok(())
     }
 
+    /// Names the device of the metadata database, so that blocks leave room there. An open database never moves.
+    pub fn set_database_device(&self, device: u64) {
+        self.dirs.database_device.get_or_init(|| device);
+    }
+
     pub fn dir_count(&self) -> usize {
         self.dirs.dirs.len()
     }

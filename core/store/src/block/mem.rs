@@ -22,6 +22,7 @@ struct MemDiskState {
     durable_names: Names,
     clock: u64,
     total: Option<u64>,
+    dir_sizes: BTreeMap<String, u64>,
     steps: u64,
     direct_writes: usize,
     failure: Option<InjectedFailure>,
@@ -77,6 +78,11 @@ impl MemDisk {
     /// Limits the total size of all files.
     pub fn set_capacity(&self, bytes: u64) {
         self.lock().total = Some(bytes);
+    }
+
+    /// Lets a directory report the space of a file system of its own. Writes ignore that size.
+    pub fn set_dir_size(&self, dir: &str, bytes: u64) {
+        self.lock().dir_sizes.insert(dir.to_owned(), bytes);
     }
 
     /// The number of operations so far that change something, syncs included.
@@ -508,8 +514,18 @@ impl Disk for MemDisk {
         Ok(())
     }
 
-    fn space(&self, _path: &str) -> Result<Space, DiskError> {
+    fn space(&self, path: &str) -> Result<Space, DiskError> {
         let state = self.lock();
+        if let Some(&total) = state.dir_sizes.get(path) {
+            let prefix = format!("{path}/");
+            let sizes = state.names.iter().map(|(name, entry)| match entry {
+                NameEntry::File(number) if name.starts_with(&prefix) => {
+                    state.inodes[number].bytes.len() as u64
+                }
+                NameEntry::File(_) | NameEntry::Dir => 0,
+            });
+            return Ok(Space { total, available: total.saturating_sub(sizes.sum()) });
+        }
         Ok(Space { total: state.total.unwrap_or(u64::MAX), available: state.free_bytes() })
     }
 }

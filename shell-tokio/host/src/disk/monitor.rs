@@ -152,6 +152,7 @@ impl DiskMonitor {
     fn measure_metadata(&self, now: Timestamp) {
         let measured =
             stat_file_system(&self.meta).map_err(|error| error.to_string()).and_then(|info| {
+                self.files.set_database_device(info.device);
                 let space = self.reserve.metadata_space().map_err(|error| error.to_string())?;
                 Ok(FileSystemInfo { space, ..info })
             });

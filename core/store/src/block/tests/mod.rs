@@ -3,6 +3,7 @@
 #![allow(clippy::wildcard_enum_match_arm)]
 
 mod crash;
+mod database_room;
 mod dirs;
 mod orphans;
 mod watch;
