@@ -73,7 +73,7 @@ fn judge_health(
         storage_nodes_up: storage_up().count(),
         storage_nodes_ok: storage_up().count(),
         storage_nodes_full: storage_up()
-            .filter(|it| it.has_full_data_disks() || it.has_used_up_space(true))
+            .filter(|it| it.has_full_data_disks() || it.has_full_metadata_disk())
             .count(),
         unwritable_directories: up().map(|node| node.condition.unwritable).sum(),
         failed_requests: up().map(|node| node.condition.failed).sum(),

@@ -17,6 +17,9 @@ use crate::{cluster, error::AdminError, usage};
 /// Assumes about 1 KiB of rows for a block of 1 MiB. Small objects need more.
 const DATA_PER_METADATA_BYTE: u64 = 1024;
 
+/// A value of [`api::SpaceLimit::resource`].
+const METADATA: &str = "metadata";
+
 pub(super) async fn get_statistics(
     cx: &Cx,
     shows_usage: bool,
@@ -64,6 +67,9 @@ pub(super) fn describe_free_space(status: &Status) -> api::GetClusterStatisticsR
         BinarySize(data_avail)
     );
     freeform.extend(limited_by.as_ref().map(|limit| format!("Limited by {}\n", limit.text)));
+    if data_avail > 0 && limited_by.as_ref().is_some_and(|limit| limit.resource == METADATA) {
+        freeform += "Far less fits in small objects, which are stored on that disk\n";
+    }
     if !unknown.is_empty() {
         freeform += &format!("Less may fit: the free space of {} is unknown\n", unknown.join(", "));
     }
@@ -79,10 +85,12 @@ pub(super) fn describe_free_space(status: &Status) -> api::GetClusterStatisticsR
 /// The bytes of blocks that a node can still take, and the resource that runs out then.
 fn find_limit(node: &NodeStatus, data: Space, name: &str) -> (u64, api::SpaceLimit) {
     let usable = |Space { total, available }| disk::Space { total, available }.usable_bytes(None);
-    let by_rows = |space| usable(space).saturating_mul(DATA_PER_METADATA_BYTE);
+    let by_rows = |Space { total, available }| {
+        disk::Space { total, available }.metadata_room().saturating_mul(DATA_PER_METADATA_BYTE)
+    };
     let (bytes, kind, space) = match node.condition.metadata {
         Some(metadata) if by_rows(metadata) < usable(data) => {
-            (by_rows(metadata), "metadata", metadata)
+            (by_rows(metadata), METADATA, metadata)
         }
         Some(_) | None => (usable(data), "data", data),
     };

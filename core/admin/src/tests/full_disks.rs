@@ -1,7 +1,11 @@
 //! Disks that fill up: what the status says, and what load balancers get.
 
 use mews_cluster::testing::create_disk;
-use mews_store::block::status::{DiskState, DiskStatus};
+use mews_store::block::{
+    checks::{FileSystemInfo, describe_metadata_dir},
+    disk,
+    status::{DiskState, DiskStatus},
+};
 
 use super::{
     problems::{lacking, three_nodes},
@@ -37,6 +41,36 @@ fn disks_that_uploads_have_filled_stop_writes_in_all_views() {
         assert_eq!((health.partitions_writable, health.storage_nodes_full), (0, 1));
         assert!(health.message.starts_with("Objects can be read, but not written"), "{health:?}");
         assert_eq!(status.list_problems()[0].code, "disk-full");
+    }
+}
+
+#[test]
+fn last_free_pages_of_a_full_database_promise_no_room() {
+    for (spare, state, promised) in
+        [(60 << 10, DiskState::Full, 0), (3 << 20, DiskState::Ok, 2 << 30)]
+    {
+        let available = RESERVE + spare;
+        let info = FileSystemInfo {
+            device: 0,
+            change_stamp: 0,
+            space: disk::Space { total: TOTAL, available },
+            used: TOTAL - available,
+            writable: true,
+            lacks_inodes: false,
+            is_nearly_full: true,
+        };
+        let metadata = describe_metadata_dir("/m", &Ok(info), Default::default(), false);
+        assert_eq!(metadata.state, state);
+        let (_, mut status) = single_node();
+        set_disks(&mut status.nodes[0], &[(DiskState::Ok, TOTAL)]);
+        status.nodes[0].condition.metadata = Some(Space { total: TOTAL, available });
+        status.nodes[0].disks.push(metadata);
+        let health = get_health(&status);
+        assert_eq!(health.partitions_writable > 0, promised > 0);
+        assert_eq!(health.is_serving, Some(true), "deletions must reach the node");
+        let answer = crate::space::describe_free_space(&status);
+        assert_eq!(answer.data_avail, promised);
+        assert_eq!(answer.freeform.contains("small objects"), promised > 0);
     }
 }
 

@@ -172,7 +172,7 @@ pub fn describe_metadata_dir(
         }
         Err(cause) => (DiskState::Failing, Some(cause.as_str())),
         Ok(info) if !info.writable => (DiskState::Failing, Some(READ_ONLY)),
-        Ok(info) if info.space.usable_bytes(None) == 0 => (DiskState::Full, None),
+        Ok(info) if info.space.metadata_room() == 0 => (DiskState::Full, None),
         Ok(_) => (DiskState::Ok, None),
     };
     let Space { total, available } =

@@ -53,6 +53,9 @@ const RESERVE_MIN: u64 = 16 << 20;
 /// The maximum part of the reserve that is kept for tombstone collection.
 const RESERVE_FLOOR_MAX: u64 = 16 << 20;
 
+/// Commits replace pages, so each measurement of a full database finds a few free ones. The next writes use them up.
+const METADATA_SLACK: u64 = 1 << 20;
+
 /// A block needs a file, and perhaps two new folders.
 pub const INODES_PER_BLOCK: u64 = 3;
 
@@ -83,6 +86,11 @@ impl Space {
     /// disk.
     pub fn usable_bytes(self, reserve: Option<u64>) -> u64 {
         self.available.saturating_sub(self.reserved_bytes(reserve))
+    }
+
+    /// The bytes of a metadata disk that reports may promise. Without any, the disk counts as full.
+    pub fn metadata_room(self) -> u64 {
+        self.usable_bytes(None).saturating_sub(METADATA_SLACK)
     }
 }
 

@@ -204,6 +204,12 @@ impl NodeStatus {
         are_all_full || self.has_used_up_space(false)
     }
 
+    /// Whether its database has room for a few more objects at most.
+    pub fn has_full_metadata_disk(&self) -> bool {
+        self.disks.iter().any(|disk| disk.is_metadata && disk.state == DiskState::Full)
+            || self.has_used_up_space(true)
+    }
+
     /// Whether only the reserve is left of its space for metadata, or for data. A faulty disk has no space either, but is not
     /// full.
     pub fn has_used_up_space(&self, is_metadata: bool) -> bool {

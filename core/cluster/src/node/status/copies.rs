@@ -133,7 +133,7 @@ impl Reach<'_> {
         let readers = reached().filter(|node| !node.recovering).count();
         let can_read = readers >= needed.read;
         let sound = || reached().filter(|node| node.find_faulty_metadata_disk().is_none());
-        let with_space = sound().filter(|node| !node.has_used_up_space(true));
+        let with_space = sound().filter(|node| !node.has_full_metadata_disk());
         Abilities {
             can_read,
             can_commit: can_read && sound().count() >= needed.write,
