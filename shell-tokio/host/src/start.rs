@@ -1,9 +1,13 @@
 //! The start: opens a node's directories and starts its host.
 
 pub(crate) mod abort;
+pub mod allocator;
 #[cfg(test)]
 mod ban_tests;
 pub(crate) mod config;
+mod copied_folder;
+#[cfg(test)]
+mod copied_folder_tests;
 pub mod daemon;
 mod data_dirs;
 #[cfg(test)]
@@ -28,7 +32,7 @@ mod salvage_tests;
 mod steps;
 pub(crate) mod store_dir;
 #[cfg(test)]
-mod store_dir_tests;
+pub(crate) mod store_dir_tests;
 
 use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 

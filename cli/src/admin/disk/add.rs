@@ -61,14 +61,14 @@ pub(super) fn add_disk(client: &Client, args: &DiskAdd) -> Result<Output, Failur
     let old = read_config(&local.config)?;
     let path = to_absolute(&args.directory)?;
     let own_data = to_absolute(&Path::new(local.dir.unwrap_or(".")).join(plan::DATA_DIR))?;
-    let mut present = config::list_data_dirs(&old);
+    let mut present = config::list_data_dirs(&old, Some(&own_data));
     if present.is_empty() {
-        present.push(own_data.clone());
+        present.push(own_data);
     }
     let bytes = check_disk(&path, &present, local.user, args.force)?;
     check_dirs_in_use(node, &present, &local.config)?;
-    let first = MeasuredDir { path: &own_data, bytes: measure_first_disk(node)? };
-    let new = config::add_data_dir(&old, first, MeasuredDir { path: &path, bytes });
+    let first_bytes = measure_first_disk(node)?;
+    let new = config::add_data_dir(&old, first_bytes, MeasuredDir { path: &path, bytes });
     let name = local.config.display();
     let new = new.ok_or_else(|| {
         Failure::Failed(format!(

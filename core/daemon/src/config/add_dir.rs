@@ -6,6 +6,9 @@ use toml::de::DeTable;
 
 use super::{copy::format_value, data_dirs::read_data_dirs, keys::TOP_LEVEL, reader::ConfigReader};
 
+/// Stands for an entry without a path, which follows the node's folder. No real path has this character.
+const OWN_DATA: &str = "\0";
+
 /// A directory, and the size of its file system.
 #[derive(Clone, Copy, Debug)]
 pub struct MeasuredDir<'a> {
@@ -23,9 +26,10 @@ impl MeasuredDir<'_> {
     }
 }
 
-/// Changes nothing but the value of `data_dir`. `first` is the node's directory if the file names none, and gives its
-/// size to a single one without a capacity. `None` if the file has errors, or the form `[[data_dir]]`.
-pub fn add_data_dir(text: &str, first: MeasuredDir<'_>, new: MeasuredDir<'_>) -> Option<String> {
+/// Changes nothing but the value of `data_dir`. `first_bytes` becomes the capacity of the node's present directory, if
+/// that has none. `None` if the file has errors, or the form `[[data_dir]]`.
+pub fn add_data_dir(text: &str, first_bytes: u64, new: MeasuredDir<'_>) -> Option<String> {
+    let first = MeasuredDir { path: OWN_DATA, bytes: first_bytes };
     let file = DeTable::parse(text).ok()?;
     let place = file.get_ref().get("data_dir").map(|value| value.span());
     let mut dirs = if place.is_some() { read_dirs(text)? } else { vec![first.to_data_dir()] };
@@ -55,16 +59,19 @@ fn read_dirs(text: &str) -> Option<Vec<DataDir>> {
     let mut reader = ConfigReader::new(text);
     let file = reader.parse()?;
     let top = reader.check_table(&TOP_LEVEL, &file);
-    let dirs = read_data_dirs(&mut reader, top);
+    let dirs = read_data_dirs(&mut reader, top, Some(OWN_DATA));
     if reader.errors.is_empty() { Some(dirs) } else { None }
 }
 
 fn format_line(dir: &DataDir) -> Option<String> {
-    let path = format_value(ValueType::Text, &dir.path)?;
+    let path = match dir.path.as_str() {
+        OWN_DATA => String::new(),
+        path => format!("path = {}, ", format_value(ValueType::Text, path)?),
+    };
     Some(if dir.read_only {
-        format!("  {{ path = {path}, read_only = true }},\n")
+        format!("  {{ {path}read_only = true }},\n")
     } else {
-        format!("  {{ path = {path}, capacity = \"{}\" }},\n", format_capacity(dir.capacity))
+        format!("  {{ {path}capacity = \"{}\" }},\n", format_capacity(dir.capacity))
     })
 }
 
@@ -95,17 +102,21 @@ mod tests {
     use super::*;
 
     fn add(text: &str) -> Option<String> {
-        let first = MeasuredDir { path: "/home/me/mews-data/data", bytes: 500_107_862_016 };
-        add_data_dir(text, first, MeasuredDir { path: "/mnt/disk2", bytes: 8_001_563_222_016 })
+        add_data_dir(
+            text,
+            500_107_862_016,
+            MeasuredDir { path: "/mnt/disk2", bytes: 8_001_563_222_016 },
+        )
     }
 
     #[test]
     fn new_disk_is_added_to_each_form_of_the_option_and_all_else_stays() {
         let new = "  { path = \"/mnt/disk2\", capacity = \"8T\" },\n]";
         for (before, after) in [
+            ("[s3_api]\n", "data_dir = [\n  { capacity = \"500G\" },\nNEW\n[s3_api]\n"),
             (
-                "[s3_api]\n",
-                "data_dir = [\n  { path = \"/home/me/mews-data/data\", capacity = \"500G\" },\nNEW\n[s3_api]\n",
+                "data_dir = [{ read_only = true }, { path = 'data', capacity = '2T' }]",
+                "data_dir = [\n  { read_only = true },\n  { path = \"data\", capacity = \"2T\" },\nNEW",
             ),
             (
                 "# mine\ndata_dir = '/d' # blocks\nblock_size = '4MiB'\n",
@@ -134,6 +145,7 @@ mod tests {
             "data_dir = '/mnt/disk2'",
             "[[data_dir]]\npath = '/a'\n",
             "data_dir = ",
+            "metadata_dir = '/m'",
             "date_dir = '/a'",
         ] {
             assert_eq!(add(text), None, "{text}");

@@ -9,7 +9,13 @@ use super::{
     trim_slashes,
 };
 
-pub(super) fn read_data_dirs(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Vec<DataDir> {
+/// An entry without a path stands for `own_data`, the directory `data` of the node's folder. A complete file has no folder.
+pub(super) fn read_data_dirs(
+    reader: &mut ConfigReader<'_>,
+    top: Table<'_, '_>,
+    own_data: Option<&str>,
+) -> Vec<DataDir> {
+    let own_data = if top.has("metadata_dir") { None } else { own_data };
     let before = reader.errors.len();
     let Some(Located { line, value }) = reader.text_or_tables(top, &DATA_DIR) else {
         if reader.errors.len() == before {
@@ -37,7 +43,7 @@ pub(super) fn read_data_dirs(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) 
     let several = tables.len() > 1;
     let mut dirs: Vec<DataDir> = Vec::new();
     for Located { line, value: table } in tables {
-        let Some(dir) = read_data_dir(reader, table, line, several) else { continue };
+        let Some(dir) = read_data_dir(reader, table, line, several, own_data) else { continue };
         if dirs.iter().any(|other| other.path == dir.path) {
             reader.error_at(line, format!("data_dir lists {} twice", dir.path));
         }
@@ -51,6 +57,7 @@ fn read_data_dir(
     table: Table<'_, '_>,
     line: usize,
     several: bool,
+    own_data: Option<&str>,
 ) -> Option<DataDir> {
     let before = reader.errors.len();
     let read_only = reader.bool(table, "read_only").unwrap_or(false);
@@ -59,7 +66,7 @@ fn read_data_dir(
     if reader.errors.len() > before {
         return None;
     }
-    let Some(path) = path else {
+    let Some(path) = path.or_else(|| own_data.map(str::to_owned)) else {
         reader.error_at(line, "path is missing in data_dir");
         return None;
     };

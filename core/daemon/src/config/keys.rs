@@ -413,7 +413,10 @@ pub(super) const DATA_DIR: Section = Section {
     keys: &[
         key(
             "path",
-            Required,
+            Described(
+                "`data` in the node's folder, also after a move of that folder; required in a file \
+                 with `metadata_dir`",
+            ),
             "\"/mnt/disk1\"",
             "Directory. Created if missing, unless it is read-only.",
         ),

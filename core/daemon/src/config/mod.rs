@@ -162,15 +162,18 @@ pub fn list_dirs(text: &str) -> Vec<String> {
     let mut reader = ConfigReader::new(text);
     let Some(file) = reader.parse() else { return Vec::new() };
     let top = reader.check_table(&TOP_LEVEL, &file);
-    read_path(&mut reader, top, "metadata_dir").into_iter().chain(list_data_dirs(text)).collect()
+    read_path(&mut reader, top, "metadata_dir")
+        .into_iter()
+        .chain(list_data_dirs(text, None))
+        .collect()
 }
 
-/// The same without the metadata directory.
-pub fn list_data_dirs(text: &str) -> Vec<String> {
+/// The same without the metadata directory. An entry without a path stands for `own_data`.
+pub fn list_data_dirs(text: &str, own_data: Option<&str>) -> Vec<String> {
     let mut reader = ConfigReader::new(text);
     let Some(file) = reader.parse() else { return Vec::new() };
     let top = reader.check_table(&TOP_LEVEL, &file);
-    data_dirs::read_data_dirs(&mut reader, top).into_iter().map(|dir| dir.path).collect()
+    data_dirs::read_data_dirs(&mut reader, top, own_data).into_iter().map(|dir| dir.path).collect()
 }
 
 /// Returns `None` only if a required value is missing, which is then among the errors.
@@ -217,9 +220,10 @@ fn read_setup(
     if meta.is_none() && reader.errors.len() == before {
         reader.error("metadata_dir is missing; set the directory of the metadata database");
     }
+    let own_data = base.and_then(|base| base.data_dirs.first()).map(|dir| dir.path.as_str());
     let data = match base {
         Some(base) if !top.has("data_dir") => base.data_dirs.clone(),
-        Some(_) | None => data_dirs::read_data_dirs(reader, top),
+        Some(_) | None => data_dirs::read_data_dirs(reader, top, own_data),
     };
     let listen = |option, address: Option<Located<SocketAddr>>| {
         address.map(|Located { value, .. }| Listen { option, address: value, is_optional: false })

@@ -173,6 +173,21 @@ pub fn describe_no_store(dir: &str) -> String {
     )
 }
 
+/// The refusal of a copied folder whose file `config` names `original` instead of its own `copy`. Release 0.6.0 started
+/// such a folder, so `original` may have blocks that `copy` lacks.
+pub fn describe_copied_folder(config: &str, original: &str, copy: &str) -> String {
+    // Without -n or -u, which would keep the truncated file of an interrupted run.
+    format!(
+        "this folder is a copy, but data_dir still names {original} in the original folder, which \
+         may have newer data. To merge both, stop the original node, and run:\n  cp -a {} {}\n\
+         Then replace {original} with {copy} in {config}, and start again. Never start the \
+         original after that.\nIf the data is in {original} on purpose, rename the unused {copy} \
+         instead",
+        mews_base::shell::quote(&format!("{original}/.")),
+        mews_base::shell::quote(copy)
+    )
+}
+
 /// Logged at a start without a command and without a [`LastStart`].
 pub const ADDRESSES_UNKNOWN: &str = "this directory has not recorded its addresses yet. If those \
      below are wrong, start once with --s3-addr, --rpc-addr, --web-addr or --admin-addr";

@@ -114,7 +114,7 @@ fn read_file_with_mode(path: &str) -> std::io::Result<SecretFile> {
 
 /// Lists everything about a setup's directories that would keep a daemon from starting, and adds other findings to `notes`.
 /// Changes nothing.
-pub fn check_paths(setup: &Setup, notes: &mut Vec<String>) -> std::io::Result<Vec<String>> {
+pub fn check_paths(setup: &Setup, notes: &mut Vec<String>) -> Result<Vec<String>, StartupError> {
     let explain = |key: &str, path: &str| {
         check_access(path, true).err().map(|it| format!("{key}: {}", it.explain(path)))
     };

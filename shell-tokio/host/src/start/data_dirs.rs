@@ -24,7 +24,6 @@ use mews_core::{
 use crate::{
     disk,
     start::{
-        machine::system_error,
         probe::{self, diagnose},
         store_dir::{DirLock, startup_error, try_lock_file, working_dir_disk},
     },
@@ -63,7 +62,7 @@ impl DataDirs {
         let policy = probe::read_policy(setup)?;
         let (facts, left_out, locks) = Default::default();
         let mut all = Self { policy, facts, left_out, locks };
-        let results = probe::visit_data_dirs(setup, policy, open_dir).map_err(system_error)?;
+        let results = probe::visit_data_dirs(setup, policy, open_dir)?;
         for (DataDir { path, .. }, result) in setup.data_dirs.iter().zip(results) {
             match result.unwrap_or(Err(ClaimError::Unusable(DirProblem::Hung))) {
                 Ok((facts, lock)) => {

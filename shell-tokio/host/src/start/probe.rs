@@ -24,7 +24,7 @@ use mews_core::{
     node::layouts,
 };
 
-use super::store_dir::startup_error;
+use super::{copied_folder::CopyCheck, machine::system_error, store_dir::startup_error};
 use crate::disk::if_found;
 
 pub(super) fn has_database(meta: &Path) -> Result<bool, StartupError> {
@@ -44,24 +44,33 @@ pub(super) fn read_policy(setup: &Setup) -> Result<DirPolicy, StartupError> {
 }
 
 /// Runs `work` for all data directories at once. `None` for one that hangs, if the node may start without it.
+/// Fails, and skips `work` there, if a directory is in the original of a copied folder.
 pub(super) fn visit_data_dirs<T: Send + 'static>(
     setup: &Setup,
     policy: DirPolicy,
     work: fn(&DataDir, DirPolicy) -> T,
-) -> io::Result<Vec<Option<T>>> {
+) -> Result<Vec<Option<T>>, StartupError> {
+    let copy_check = CopyCheck::new(setup);
+    let visit = move |dir: &DataDir| -> Result<T, StartupError> {
+        copy_check.check_dir(&dir.path).map_err(StartupError::explained)?;
+        Ok(work(dir, policy))
+    };
     if !policy.has_other_copies {
-        return Ok(setup.data_dirs.iter().map(|dir| Some(work(dir, policy))).collect());
+        return setup.data_dirs.iter().map(|dir| visit(dir).map(Some)).collect();
     }
     let mut results = Vec::new();
     for dir in setup.data_dirs.clone() {
         let (sender, result) = mpsc::sync_channel(1);
+        let visit = visit.clone();
         // Nobody waits for a late result.
-        thread::Builder::new().spawn(move || drop(sender.send(work(&dir, policy))))?;
+        thread::Builder::new()
+            .spawn(move || drop(sender.send(visit(&dir))))
+            .map_err(system_error)?;
         results.push(result);
     }
     let deadline = Instant::now() + Duration::from_secs(HUNG_SECONDS);
     let left = || deadline.saturating_duration_since(Instant::now());
-    Ok(results.iter().map(|result| result.recv_timeout(left()).ok()).collect())
+    results.iter().map(|result| result.recv_timeout(left()).ok().transpose()).collect()
 }
 
 pub(super) fn read_contents(dir: &str) -> Result<DirContents, DirProblem> {

@@ -305,7 +305,7 @@ fn add_environment(name: &str, mut setup: Setup) -> Result<Setup, Exit> {
 fn check_config(name: &str, path: &str) -> Result<String, Exit> {
     let ValidConfig { setup, mut warnings, .. } = read_config_for_start(name, path)?;
     let problems = config::check_paths(&setup, &mut warnings)
-        .map_err(|error| Exit::from_startup_error(name, &machine::system_error(error)))?;
+        .map_err(|error| Exit::from_startup_error(name, &error))?;
     if problems.is_empty() {
         return Ok(messages::config_is_valid(path, &warnings));
     }

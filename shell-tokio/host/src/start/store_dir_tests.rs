@@ -24,20 +24,20 @@ use mews_core::{
 use crate::start::store_dir::{OpenedNode, StoreDir};
 
 /// A directory of quickstart, removed on drop.
-pub(super) struct TestHome(pub PathBuf);
+pub(crate) struct TestHome(pub PathBuf);
 
 impl TestHome {
-    pub(super) fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("mews-place-{name}-{}", std::process::id()));
         drop(fs::remove_dir_all(&path));
         Self(path)
     }
 
-    pub(super) fn meta(&self, name: &str) -> PathBuf {
+    pub(crate) fn meta(&self, name: &str) -> PathBuf {
         self.0.join(plan::META_DIR).join(name)
     }
 
-    pub(super) fn setup(&self) -> Setup {
+    pub(crate) fn setup(&self) -> Setup {
         let line = ["quickstart", "--dir", self.0.to_str().expect("a plain name")];
         let Invocation::Quickstart(args) = args::parse("mewsd", &line.map(str::to_owned), |_| None)
         else {
@@ -61,7 +61,7 @@ impl TestHome {
     }
 }
 
-pub(super) fn open_node(setup: &Setup) -> Result<(StoreDir, OpenedNode), String> {
+pub(crate) fn open_node(setup: &Setup) -> Result<(StoreDir, OpenedNode), String> {
     let store_dir = StoreDir::open(setup).map_err(|startup_error| startup_error.to_string())?;
     let bounds = bounds::compute_limits(256, 1 << 30, 2);
     let rpc = std::net::SocketAddr::from(([127, 0, 0, 1], 3901));

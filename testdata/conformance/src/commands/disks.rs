@@ -23,6 +23,8 @@ fn disk_is_added_by_one_command_which_names_the_further_ones() {
 
     let text = cli.run_ok(&["disk", "add", &folder, "--force"]);
     cli.expect_err(&["disk", "add", &folder, "--force"], 1, "already");
+    let config = fs::read_to_string(cli.daemon.dir().join(plan::CONFIG_FILE)).expect("written");
+    assert_eq!(config.matches("path =").count(), 1, "`data` follows its folder: {config}");
     cli.daemon.restart();
     wait_until("the node has the disk", || cli.run_ok(&["disk", "list"]).contains(&folder));
     let commands: Vec<&str> = text.lines().filter_map(|it| it.strip_prefix("  mews ")).collect();
@@ -49,6 +51,7 @@ fn disk_is_refused_within_a_node_and_if_the_restart_would_lose_another() {
     assert_eq!(added["path"], locate("second"));
     cli.daemon.restart();
     wait_until("the node has the disk", || cli.run_ok(&["disk", "list"]).contains("/second"));
+    cli.run_ok(&["disk", "add", &locate("further"), "--force"]);
     fs::remove_file(cli.daemon.dir().join(plan::CONFIG_FILE)).expect("removed");
     cli.expect_err(&["disk", "add", &locate("third"), "--force"], 1, "/second, but would not");
 }
