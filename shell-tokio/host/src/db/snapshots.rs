@@ -222,33 +222,46 @@ impl Snapshots {
         if is_daily { &self.daily_dirs } else { std::slice::from_ref(&self.dir) }
     }
 
-    /// Creates a directory of snapshots, and removes the remains of a crash from it.
-    fn prepare_place(&self, dir: &Path) -> io::Result<Place> {
+    /// Creates a directory of snapshots, and removes the remains of a crash from it. `None` if `is_private` rejects it.
+    fn prepare_place(&self, dir: &Path, is_private: PrivacyCheck) -> io::Result<Option<Place>> {
         self.check_mounted(dir)?;
         disk::create_dirs(dir)?;
         remove_dir_if_exists(&dir.join(plan::SNAPSHOT_PARTIAL))?;
-        Ok(Place {
+        if !is_private(dir)? {
+            return Ok(None);
+        }
+        Ok(Some(Place {
             dir: dir.display().to_string(),
             is_other_device: fs::metadata(dir)?.dev() != fs::metadata(&self.database)?.dev(),
             space: disk::read_space(dir)?.0,
-        })
+        }))
     }
 
-    /// The directory for the next snapshot. One that fails is skipped, if there are others.
-    fn choose_dir(&self, is_daily: bool) -> Result<PathBuf, PeerError> {
+    /// The directory for the next snapshot. One that fails or is not private is skipped, if there are others.
+    fn choose_dir(&self, is_daily: bool, is_private: PrivacyCheck) -> Result<PathBuf, PeerError> {
         let mut places = Vec::new();
         let mut failure = None;
         for dir in self.select_dirs(is_daily) {
-            match self.prepare_place(dir) {
-                Ok(place) => places.push(place),
+            match self.prepare_place(dir, is_private) {
+                Ok(Some(place)) => places.push(place),
+                Ok(None) => {
+                    log::info!("no snapshot goes to {}: all users can read it", dir.display())
+                }
                 Err(error) => {
                     log::warn!("cannot use {} for a snapshot: {error}", dir.display());
-                    failure = Some(disk_error(dir, &error));
+                    let is_full = is_daily && disk::is_full(&error);
+                    failure = Some(if is_full { PeerError::Full } else { disk_error(dir, &error) });
                 }
             }
         }
-        if let Some(error) = failure.filter(|_| places.is_empty()) {
-            return Err(error);
+        if places.is_empty() {
+            if let Some(error) = failure {
+                return Err(error);
+            }
+            // No data disk is private. A snapshot beside the database still allows an undo.
+            let place = self.prepare_place(&self.dir, is_private);
+            let place = place.map_err(|error| disk_error(&self.dir, &error))?;
+            places.push(place.ok_or_else(|| refuse_public_dir(&self.dir))?);
         }
         let len = fs::metadata(&self.database).map_err(|e| disk_error(&self.database, &e))?.len();
         let place = snapshots::choose_place(&places, len, is_daily).map_err(|reason| {
@@ -269,14 +282,15 @@ impl Snapshots {
         pause_factor: u32,
     ) -> Result<(), PeerError> {
         let is_daily = snapshots::parse_name(name).is_some_and(|id| id.is_daily);
-        let dir = self.choose_dir(is_daily)?;
+        // The operator has chosen the place of the other kinds.
+        let is_private: PrivacyCheck = if is_daily { can_keep_private } else { |_| Ok(true) };
+        let dir = self.choose_dir(is_daily, is_private)?;
         // Not a valid name of a snapshot, so that the remains of a crash are never taken for one.
         let partial = dir.join(plan::SNAPSHOT_PARTIAL);
         let path = dir.join(name);
         disk::create_dirs(&partial).map_err(|error| disk_error(&partial, &error))?;
         let file = partial.join(plan::DATABASE);
-        let private = if is_daily { check_private(&partial) } else { Ok(()) };
-        let copied = private.and_then(|()| self.copy_database(db, &file, pause_factor));
+        let copied = self.copy_database(db, &file, pause_factor);
         let made = copied.and_then(|rows| {
             if is_daily {
                 write_checksum(&partial, pause_factor).map_err(|it| disk_error(&partial, &it))?;
@@ -438,16 +452,28 @@ fn disk_error(path: &Path, error: &io::Error) -> PeerError {
     PeerError::Disk(format!("{}: {error}", path.display()))
 }
 
-/// Fails if the file system has ignored the mode of a new directory, as exFAT and some network shares do.
-fn check_private(dir: &Path) -> Result<(), PeerError> {
-    let mode = fs::metadata(dir).map_err(|error| disk_error(dir, &error))?.mode();
-    if mode & 0o007 == 0 {
-        return Ok(());
+/// Whether a snapshot in this directory would be hidden from other users.
+type PrivacyCheck = fn(&Path) -> io::Result<bool>;
+
+/// False if the file system ignores the mode of a new directory, as NTFS, exFAT and some network shares do.
+fn can_keep_private(dir: &Path) -> io::Result<bool> {
+    let is_private = |dir: &Path| fs::metadata(dir).map(|found| found.mode() & 0o007 == 0);
+    if is_private(dir)? {
+        return Ok(true);
     }
-    Err(PeerError::Disk(format!(
-        "all users can read {}, and a snapshot contains the secrets of access keys",
-        disk::parent_dir(dir).display()
-    )))
+    let trial = dir.join(plan::SNAPSHOT_PARTIAL);
+    disk::create_dirs(&trial)?;
+    let keeps_mode = is_private(&trial)?;
+    remove_dir_if_exists(&trial)?;
+    Ok(keeps_mode)
+}
+
+fn refuse_public_dir(dir: &Path) -> PeerError {
+    PeerError::Disk(format!(
+        "all users can read {}, and a snapshot contains the secrets of access keys. Mount its \
+         disk with umask=077, or set metadata_snapshots_dir to another disk",
+        dir.display()
+    ))
 }
 
 /// The entries of a directory, which need not exist.
@@ -502,4 +528,40 @@ fn verify_and_mark_copy(path: &Path) -> Result<(), String> {
     let file = file.map_err(|error| error.to_string())?;
     let backend = FileBackend::new(file).map_err(|error| error.to_string())?;
     copy::adopt_as_copy(backend).map_err(|error: OpenError| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use mews_core::block::files::DataDir;
+
+    use super::*;
+    use crate::start::store_dir_tests::{TestHome, open_node};
+
+    #[test]
+    fn daily_snapshot_passes_over_disks_that_all_users_can_read() {
+        let home = TestHome::new("public-disks");
+        let locate = |name: &str| home.0.join(name).display().to_string();
+        let dir = |name| DataDir { path: locate(name), capacity: 1, read_only: false };
+        let mut setup = Setup { data_dirs: ["ext4", "ntfs"].map(dir).to_vec(), ..home.setup() };
+        open_node(&setup).unwrap();
+        let choose = |setup: &Setup| {
+            Snapshots::new(setup).choose_dir(true, |dir| Ok(dir.iter().all(|part| part != "ntfs")))
+        };
+        assert_eq!(choose(&setup), Ok(home.0.join("ext4").join(DAILY_DIR)));
+        setup.data_dirs.remove(0);
+        assert_eq!(choose(&setup), Ok(home.meta(plan::SNAPSHOTS_DIR)));
+        setup.snapshots_dir = Some(locate("ntfs/chosen"));
+        assert_eq!(choose(&setup), Err(refuse_public_dir(&home.0.join("ntfs/chosen"))));
+    }
+
+    #[test]
+    fn readable_directory_keeps_snapshots_private_if_its_file_system_has_modes() {
+        let home = TestHome::new("public-dir");
+        fs::create_dir(&home.0).unwrap();
+        fs::set_permissions(&home.0, fs::Permissions::from_mode(0o755)).unwrap();
+        assert!(can_keep_private(&home.0).unwrap());
+        assert_eq!(list_dir(&home.0).unwrap().len(), 0);
+    }
 }
