@@ -125,6 +125,8 @@ pub struct Cluster {
     pub before_merge: Option<ClusterHook>,
     /// Local effects complete only after all calls and timers.
     pub slow_disks: bool,
+    /// The node whose commits never complete. A task that waits for one fails the test.
+    pub hung_disk: Option<usize>,
     /// All layouts that have been in force, as far as the nodes remember.
     layouts: BTreeMap<u64, Layout>,
     /// The nodes that may have rows of forgotten layouts.
@@ -171,6 +173,7 @@ impl Cluster {
             forced_version: 0,
             before_merge: None,
             slow_disks: false,
+            hung_disk: None,
             layouts: BTreeMap::new(),
             former_holders: BTreeSet::new(),
             network: Box::new(|_| Delivery::Answered),
@@ -327,11 +330,19 @@ impl Cluster {
         let mut running =
             RunningTask::start(host, task, BodyReader::new(bytes::Bytes::new(), None));
         while let Some((id, step)) = running.queue.pop_front() {
-            running.finish_effect(host, id, step);
+            let is_hung = self.hung_disk == Some(at)
+                && matches!(&step, EffectStep::Effect(effect) if is_commit(effect));
+            if !is_hung {
+                running.finish_effect(host, id, step);
+            }
         }
         drop(running);
         Arc::into_inner(slot).and_then(OnceLock::into_inner).expect("a request is answered")
     }
+}
+
+fn is_commit(effect: &Effect) -> bool {
+    matches!(effect, Effect::At(_, PeerEffect::Commit(_)))
 }
 
 struct PendingCall {
@@ -502,6 +513,9 @@ impl Session {
             };
             if effect.at().is_some_and(|to| to != node_id(self.node_index)) {
                 self.send_call(cluster, id, *effect);
+                continue;
+            }
+            if cluster.hung_disk == Some(self.node_index) && is_commit(&effect) {
                 continue;
             }
             if matches!(*effect, Effect::Client(ClientEffect::Respond { .. })) {

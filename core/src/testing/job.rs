@@ -44,7 +44,8 @@ impl Host {
     /// Runs a task without a client to its end.
     pub fn run_task(&mut self, task: Task) {
         let mut running = self.start_task(task);
-        while !running.is_done() {
+        // Detached effects outlive their task.
+        while !running.is_done() || !running.queue.is_empty() {
             running.advance(self, 0);
         }
     }

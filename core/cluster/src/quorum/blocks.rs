@@ -150,9 +150,7 @@ pub async fn queue_block_repair(cx: &Cx, block: Hash) {
     if queued.is_ok_and(|rows| rows.iter().all(Option::is_none)) {
         let due = cx.now().wall;
         let batch = Batch::new(due, vec![Op::Enqueue { due, job: QueueItem::Fetch { block } }]);
-        let committed = cx.commit(cx.view().node, batch.with_guard(Guard::Held { block })).await;
-        if let Err(error) = committed {
-            log::error!("cannot queue block {block} for fetching: {error}");
-        }
+        // The disk may hang. If the commit fails, the next read or the scrub queues the block.
+        cx.commit(cx.view().node, batch.with_guard(Guard::Held { block })).detach();
     }
 }

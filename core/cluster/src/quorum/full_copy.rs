@@ -133,7 +133,7 @@ async fn read_from_quorum(cx: &Cx, read: &Read) -> Result<Vec<Answer>, PeerError
         .map(|(_, answer)| check_answer(read, answer))
         .collect::<Result<_, _>>()?;
     if !damaged.is_empty() {
-        Box::pin(restore_rows(cx, &damaged, (read, &merge_replica_answers(read, &answers)?))).await;
+        restore_rows(cx, &damaged, (read, &merge_replica_answers(read, &answers)?));
     }
     Ok(answers)
 }

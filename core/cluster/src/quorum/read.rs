@@ -128,7 +128,7 @@ pub(super) async fn read_and_repair(
         match Box::pin(repair).await? {
             RepairOutcome::Done => {
                 if !damaged.is_empty() {
-                    Box::pin(restore_rows(cx, &damaged, (&read, &merged))).await;
+                    restore_rows(cx, &damaged, (&read, &merged));
                 }
                 return Ok(Some(merged));
             }

@@ -9,6 +9,7 @@ use mews_store::{
     },
 };
 
+use super::write::PendingCommit;
 use crate::{effect::PeerError, task::Cx};
 
 /// Whether a node has failed because of a damaged row.
@@ -27,28 +28,36 @@ pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerEr
     Ok(answer)
 }
 
-/// Gives nodes with a damaged row the rows of a read quorum of the others. Sound rows merge as usual. Failures are
-/// ignored, because the next read and the repair of tables try again.
-pub(super) async fn restore_rows(cx: &Cx, nodes: &[NodeId], (read, merged): (&Read, &Answer)) {
-    let ops = build_restore_ops(read, merged);
-
-    for node in nodes.iter().filter(|_| !ops.is_empty()) {
-        log::warn!("repaired a damaged row of node {node} from other replicas");
-        let commit = cx.commit(*node, Batch::new(cx.now().wall, ops.clone()));
-        if *node != cx.view().node {
+/// Gives nodes with a damaged row the rows of a read quorum of the others. Sound rows merge as usual. The read does not
+/// wait, because a damaged disk may also hang. After a failure, the next read and the repair of tables try again.
+pub(super) fn restore_rows(cx: &Cx, nodes: &[NodeId], (read, merged): (&Read, &Answer)) {
+    for node in nodes {
+        if let Some(commit) = begin_restore(cx, *node, read, merged) {
             commit.detach();
-        } else if let Err(error) = commit.await {
-            log::error!("cannot repair a damaged row: {error}");
         }
     }
 }
 
-/// Restores rows of the own node from the others' answers, if it cannot answer itself because of a damaged row.
+/// Restores rows of the own node from the others' answers, if it cannot answer itself because of a damaged row. Waits
+/// for the commit.
 pub async fn restore_local_rows(cx: &Cx, read: &Read, merged: &Answer) {
     let answer = cx.read(cx.view().node, read.clone()).await;
-    if answer.is_err_and(|error| is_damaged_row_error(&error)) {
-        restore_rows(cx, &[cx.view().node], (read, merged)).await;
+    if answer.is_err_and(|error| is_damaged_row_error(&error))
+        && let Some(commit) = begin_restore(cx, cx.view().node, read, merged)
+        && let Err(error) = commit.await
+    {
+        log::error!("cannot repair a damaged row: {error}");
     }
+}
+
+/// `None` if the answer has no row to restore.
+fn begin_restore(cx: &Cx, node: NodeId, read: &Read, merged: &Answer) -> Option<PendingCommit> {
+    let ops = build_restore_ops(read, merged);
+    if ops.is_empty() {
+        return None;
+    }
+    log::warn!("repaired a damaged row of node {node} from other replicas");
+    Some(cx.commit(node, Batch::new(cx.now().wall, ops)))
 }
 
 fn build_restore_ops(read: &Read, merged: &Answer) -> Vec<Op> {
