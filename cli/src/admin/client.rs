@@ -405,7 +405,9 @@ fn select_endpoint(admin: &ServerUrl, s3: &NodeEndpoint, web: &NodeEndpoint) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::tests::{response_with_body, start_server};
+    use crate::client::tests::{
+        list_page_edges, response_with_body, split_into_pages, start_server,
+    };
 
     fn client_at(url: &str) -> Client {
         Client::for_import_source(url, "t0ken".to_owned()).unwrap()
@@ -465,6 +467,20 @@ mod tests {
             let text = failure.to_string();
             assert_eq!(text.contains("may have taken effect"), is_unknown, "{text}");
             assert_eq!(text.contains("--show-secret"), is_unknown, "{text}");
+        }
+    }
+
+    #[test]
+    fn list_by_offset_is_complete_at_the_edges_of_its_pages() {
+        for count in list_page_edges(5) {
+            let items: Vec<_> = (0..count).collect();
+            let answer = |page: &[usize]| vec![response_with_body(&json!(page).to_string())];
+            let (addr, server) = start_server(split_into_pages(&items, 5).map(answer).collect());
+            let all = client_at(&format!("http://{addr}")).send_for_pages(Call::ListKeys, 5);
+            assert_eq!(all.unwrap(), json!(items));
+            for (number, request) in server.join().unwrap().iter().enumerate().skip(1) {
+                assert!(request.contains(&format!("offset={} ", number * 5)), "{request}");
+            }
         }
     }
 

@@ -45,6 +45,18 @@ pub fn response_with_body(body: &str) -> &'static str {
     format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).leak()
 }
 
+/// The lengths of lists that end just before, at and just after their first and second page.
+pub fn list_page_edges(page: usize) -> [usize; 6] {
+    [page - 1, page, page + 1, 2 * page - 1, 2 * page, 2 * page + 1]
+}
+
+/// The pages of a server that marks the end of its list only by a short page, which may be empty.
+pub fn split_into_pages<T>(items: &[T], page: usize) -> impl Iterator<Item = &[T]> {
+    let full = items.chunks_exact(page);
+    let rest = full.remainder();
+    full.chain([rest])
+}
+
 /// An address that refuses connections. The sockets keep its port from other processes.
 pub fn reserve_refusing_addr() -> (SocketAddr, (TcpListener, TcpStream)) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -7,7 +7,7 @@ use mews_admin_api::{api, call};
 
 use super::model::{grant::Permissions, inventory::TEMPORARY_KEY_NAME};
 use crate::admin::{
-    Client, Failure,
+    Client, Failure, LIST_PAGE_SIZE,
     change::{Change, ChangeApplier, KeyAccess},
     expire, key,
 };
@@ -25,7 +25,7 @@ pub struct TemporaryKey<'a> {
 impl<'a> TemporaryKey<'a> {
     /// Creates the key. First deletes the expired keys that killed imports have left behind.
     pub fn new(client: &'a Client) -> Result<Self, Failure> {
-        for key in client.fetch(call::ListKeys, &[])? {
+        for key in client.get_all(call::ListKeys, LIST_PAGE_SIZE)?.parse()? {
             if key.name == TEMPORARY_KEY_NAME && key.expired {
                 client.call(call::DeleteKey, &[("id", &key.id)])?;
             }

@@ -13,6 +13,9 @@ use crate::{
     terminal,
 };
 
+/// The limit of S3 for one DeleteObjects.
+const DELETIONS_MAX: usize = 1000;
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct VersionPageXml {
@@ -27,7 +30,7 @@ struct VersionPageXml {
     next_version_id_marker: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct VersionXml {
     /// URL-encoded.
@@ -131,16 +134,18 @@ fn delete_pages(client: &Client, bucket_id: &str) -> Result<(), Failure> {
     })
 }
 
-/// The two requests for a page. The current version of a key is deleted after all its others, so that no interruption
+/// The requests for a page. The current version of a key is deleted after all its others, so that no interruption
 /// makes an older one current. `waiting` has the current version of a key that continues on the next page.
-fn order_deletions(page: VersionPageXml, waiting: &mut Vec<VersionXml>) -> [Vec<VersionXml>; 2] {
+fn order_deletions(page: VersionPageXml, waiting: &mut Vec<VersionXml>) -> Vec<Vec<VersionXml>> {
     let listed = page.version.into_iter().chain(page.delete_marker);
     let (mut current, older): (Vec<_>, _) = listed.partition(|version| version.is_latest);
     current.append(waiting);
     let continues =
         |version: &mut VersionXml| page.is_truncated && version.key == page.next_key_marker;
     waiting.extend(current.extract_if(.., continues));
-    [older, current]
+    // With the waiting version, a full page exceeds one request.
+    let requests = older.chunks(DELETIONS_MAX).chain(current.chunks(DELETIONS_MAX));
+    requests.map(<[VersionXml]>::to_vec).collect()
 }
 
 fn delete_versions<'a>(
@@ -218,6 +223,7 @@ fn decode_key(encoded: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::tests::list_page_edges;
 
     /// Each version is its key and a number. Number 9 is the current one.
     fn build_page(versions: &[&str], next_key: &str) -> VersionPageXml {
@@ -236,6 +242,31 @@ mod tests {
     }
 
     #[test]
+    fn full_pages_are_deleted_within_the_limit_of_a_request() {
+        let to_version = |key: &String| VersionXml {
+            key: key.clone(),
+            version_id: "null".to_owned(),
+            is_latest: true,
+        };
+        for count in list_page_edges(1000) {
+            let keys: Vec<_> = (0..count).map(|number| format!("{number:04}")).collect();
+            let mut waiting = Vec::new();
+            let mut deleted = Vec::new();
+            for listed in keys.chunks(1000) {
+                let next_key = if listed.last() == keys.last() { "" } else { &listed[999] };
+                let version = listed.iter().map(to_version).collect();
+                let page = VersionPageXml { version, ..build_page(&[], next_key) };
+                for request in order_deletions(page, &mut waiting) {
+                    assert!(request.len() <= 1000, "{count} objects");
+                    deleted.extend(request.into_iter().map(|version| version.key));
+                }
+            }
+            deleted.sort();
+            assert_eq!(deleted, keys);
+        }
+    }
+
+    #[test]
     fn current_version_is_deleted_after_all_older_ones_of_its_key() {
         let pages = [
             build_page(&["a9", "a1", "b9", "b3"], "b"),
@@ -247,9 +278,6 @@ mod tests {
         let names = |versions: Vec<VersionXml>| {
             versions.into_iter().map(|version| version.version_id).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(
-            requests.map(names).collect::<Vec<_>>(),
-            ["a1 b3", "a9", "b2", "", "b1", "c9 b9"]
-        );
+        assert_eq!(requests.map(names).collect::<Vec<_>>(), ["a1 b3", "a9", "b2", "b1", "c9 b9"]);
     }
 }

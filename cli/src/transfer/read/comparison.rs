@@ -112,7 +112,7 @@ mod tests {
     use super::*;
     use crate::client::{
         S3Store,
-        tests::{response_with_body, start_server},
+        tests::{list_page_edges, response_with_body, split_into_pages, start_server},
     };
 
     /// An HTTP response with a listing of these keys. `rest` has further elements.
@@ -151,6 +151,18 @@ mod tests {
         let (source, server) = serve_pages(pages);
         assert_eq!(compare_buckets(&source, None).unwrap(), ["a 10", "b 10", "c 10"]);
         assert!(server.join().unwrap()[1].contains("&start-after=b&marker=b "));
+    }
+
+    #[test]
+    fn listing_without_is_truncated_is_complete_at_the_edges_of_its_pages() {
+        for count in list_page_edges(1000) {
+            let keys: Vec<_> = (0..count).map(|number| format!("{number:04}")).collect();
+            let keys: Vec<_> = keys.iter().map(String::as_str).collect();
+            let pages = split_into_pages(&keys, 1000).map(|page| build_page(page, ""));
+            let (source, _) = serve_pages(pages.collect());
+            let expected: Vec<_> = keys.iter().map(|key| format!("{key} 10")).collect();
+            assert_eq!(compare_buckets(&source, None).unwrap(), expected);
+        }
     }
 
     #[test]
