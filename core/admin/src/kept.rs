@@ -27,7 +27,7 @@ use mews_store::{
 
 use crate::{error::AdminError, row};
 
-const OBJECTS_PER_PAGE: usize = 500;
+pub(super) const OBJECTS_PER_PAGE: usize = 500;
 
 /// How long a recovery waits for the restoration. The layout change waits for the request meanwhile.
 const RESTORATION_WAIT: Duration = Duration::from_secs(8);

@@ -47,7 +47,7 @@ use crate::{
 };
 
 /// The most buckets or versions in a page.
-const PAGE_RECORDS_MAX: usize = 1000;
+pub(super) const PAGE_RECORDS_MAX: usize = 1000;
 
 /// A page ends with the record that reaches this size. The largest record of an object has some 100 KiB.
 const PAGE_BYTES_MAX: usize = 3 << 20;

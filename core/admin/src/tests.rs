@@ -18,6 +18,7 @@ mod limits;
 mod listings;
 mod names;
 mod objects;
+mod pages;
 mod permissions;
 mod problems;
 mod public;

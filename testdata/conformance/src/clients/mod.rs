@@ -109,6 +109,12 @@ fn the_console_works_in_a_browser(binary: &Path) {
     run_on_single_node(binary, ClientScript::Browser("console_client.mjs"));
 }
 
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_console_is_complete_at_the_edges_of_pages() {
+    ClientScript::Browser("console_pages.mjs").run(&Daemon::start(&programs::mewsd()));
+}
+
 fn the_console_replaces_destroyed_nodes(binary: &Path) {
     run_with_own_daemons(ClientScript::Browser("console_nodes.mjs"), binary);
 }
