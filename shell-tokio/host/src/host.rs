@@ -151,7 +151,7 @@ impl<R: Runtime> Host<R> {
             }
             PeerEffect::Commit(batch) => {
                 let is_replicated = batch.is_replicated();
-                let outcome = self.writer.commit(batch, None).await;
+                let outcome = self.writer.commit(batch, None, abandoned).await;
                 self.finish_write(outcome, is_replicated)
             }
             PeerEffect::StoreBlock { block, then } => {

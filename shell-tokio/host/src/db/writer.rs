@@ -22,11 +22,17 @@ use mews_core::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{db::commit_timer::CommitTimer, disk::ballast::Ballast, start::abort::AbortOnPanic};
+use crate::{
+    db::commit_timer::CommitTimer, disk::ballast::Ballast, peer::DETACHED_EFFECTS_MAX,
+    runtime::race, start::abort::AbortOnPanic,
+};
 
-/// Batches in the writer's queue. Each belongs to an effect in progress, so the requests in flight bound their number.
+/// Batches in the writer's queue. Each further one waits only as long as its task does.
 /// A queue as long as a group keeps the writer busy.
 const QUEUE_LEN: usize = store::group::GROUP_BATCHES_MAX;
+
+// A hung disk keeps a group and the queue. If these took all permits, no task with a detached effect could end.
+const _: () = assert!(store::group::GROUP_BATCHES_MAX + QUEUE_LEN < DETACHED_EFFECTS_MAX);
 
 /// Bytes of deferred blocks in a transaction, before its last one. Its record is a copy of them.
 const GROUP_BLOCK_BYTES_MAX: usize = 512 << 10;
@@ -97,22 +103,41 @@ impl Writer {
     }
 
     /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its disk is full.
+    /// Once `abandoned`, it does not wait for room in the queue.
     pub async fn commit(
         &self,
         batch: Batch,
         block: Option<Box<StoredBlock>>,
+        abandoned: impl Future<Output = ()>,
     ) -> Result<Outcome, PeerError> {
         if self.ballast.is_waiting() {
             return Err(PeerError::MetadataFull);
         }
         self.ballast.retry_if_refused(|| self.reserve.admit(&batch))?;
         let (done, outcome) = oneshot::channel();
-        let closed = PeerError::Store(StoreError::Closed);
-        if self.queue.send((batch, CommitWaiter { done, block })).await.is_err() {
-            return Err(closed);
-        }
-        outcome.await.map_err(|_| closed)?.map_err(PeerError::Store)
+        let place = reserve_place(&self.queue, abandoned).await?;
+        place.send((batch, CommitWaiter { done, block }));
+        outcome.await.unwrap_or(Err(StoreError::Closed)).map_err(PeerError::Store)
     }
+}
+
+/// Waits for room in the queue, but only until `abandoned`. Otherwise, detached commits would pile up behind a hung disk.
+async fn reserve_place<T>(
+    queue: &mpsc::Sender<T>,
+    abandoned: impl Future<Output = ()>,
+) -> Result<mpsc::Permit<'_, T>, PeerError> {
+    // On tokio, `reserve` may yield although the queue has room.
+    if let Ok(place) = queue.try_reserve() {
+        return Ok(place);
+    }
+    let reserved =
+        async { queue.reserve().await.map_err(|_| PeerError::Store(StoreError::Closed)) };
+    let given_up = async {
+        abandoned.await;
+        Err(PeerError::Busy)
+    };
+    // Boxed, because the future of each effect would have its size.
+    Box::pin(race(reserved, given_up)).await
 }
 
 fn run_writer(
@@ -231,7 +256,24 @@ fn next_checkpoint_interval(interval: usize, took: Duration, database_len: u64) 
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
+    use futures_util::FutureExt;
+
     use super::*;
+
+    #[test]
+    fn abandoned_commit_takes_a_free_place_but_waits_for_none() {
+        let (queue, mut batches) = mpsc::channel(1);
+        let reserve_abandoned = || reserve_place(&queue, ready(())).now_or_never().unwrap();
+        reserve_abandoned().unwrap().send(());
+        assert_eq!(reserve_abandoned().err(), Some(PeerError::Busy));
+
+        let mut awaited = Box::pin(reserve_place(&queue, pending()));
+        assert!(awaited.as_mut().now_or_never().is_none());
+        batches.try_recv().unwrap();
+        assert!(awaited.now_or_never().unwrap().is_ok());
+    }
 
     #[test]
     fn slow_checkpoints_become_smaller_and_fast_ones_larger() {

@@ -26,8 +26,8 @@ pub const HANDSHAKES_MAX: usize = 64;
 pub const ACCEPTED_LINKS_MAX: usize = 1024;
 
 /// Effects that continue after the end of their task, in total. Other limits bound their memory: the upload buffers for
-/// blocks, the windows of the connections for messages. None takes longer than a peer's timeout. Without a permit, a
-/// task waits for its effects.
+/// blocks, the windows of the connections for messages. Only those in the writer's queue can outlast a peer's timeout.
+/// Without a permit, a task waits for its effects.
 pub const DETACHED_EFFECTS_MAX: usize = 4096;
 
 /// Bytes in one read from a peer's socket at most: four records.
