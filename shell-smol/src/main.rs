@@ -6,7 +6,7 @@ mod workers;
 use std::process::ExitCode;
 
 use mews_core::daemon::{bounds::ResourceLimits, setup::Setup, startup::StartupError};
-use mews_host::start::{daemon, machine::system_error, process};
+use mews_host::start::{allocator::limit_malloc_arenas, daemon, machine::system_error, process};
 use runtime::Smol;
 use workers::Workers;
 
@@ -28,19 +28,3 @@ fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError
     let runtime = Smol::new(workers, bounds.count_pool_threads(setup.data_dirs.len()));
     workers.block_on(daemon::run(runtime, setup, bounds))
 }
-
-/// See [`ResourceLimits::count_malloc_arenas`]. An operator's `MALLOC_ARENA_MAX` takes precedence.
-#[cfg(target_env = "gnu")]
-fn limit_malloc_arenas(count: usize) {
-    let count = count.try_into().unwrap_or(libc::c_int::MAX);
-    // SAFETY: no other thread runs yet.
-    if std::env::var_os("MALLOC_ARENA_MAX").is_none()
-        && unsafe { libc::mallopt(libc::M_ARENA_MAX, count) } == 0
-    {
-        log::warn!("cannot limit the arenas of the allocator: the daemon will use more memory");
-    }
-}
-
-/// Other C libraries have no such setting.
-#[cfg(not(target_env = "gnu"))]
-fn limit_malloc_arenas(_count: usize) {}

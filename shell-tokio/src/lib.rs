@@ -8,7 +8,7 @@ mod runtime;
 use std::time::Duration;
 
 use mews_core::daemon::{bounds::ResourceLimits, setup::Setup, startup::StartupError};
-use mews_host::start::{daemon, machine::system_error};
+use mews_host::start::{allocator::limit_malloc_arenas, daemon, machine::system_error};
 use runtime::Tokio;
 use tokio::runtime::Builder;
 
@@ -26,19 +26,3 @@ pub fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupE
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
 }
-
-/// See [`ResourceLimits::count_malloc_arenas`]. An operator's `MALLOC_ARENA_MAX` takes precedence.
-#[cfg(target_env = "gnu")]
-fn limit_malloc_arenas(count: usize) {
-    let count = count.try_into().unwrap_or(libc::c_int::MAX);
-    // SAFETY: no other thread runs yet.
-    if std::env::var_os("MALLOC_ARENA_MAX").is_none()
-        && unsafe { libc::mallopt(libc::M_ARENA_MAX, count) } == 0
-    {
-        log::warn!("cannot limit the arenas of the allocator: the daemon will use more memory");
-    }
-}
-
-/// Other C libraries have no such setting.
-#[cfg(not(target_env = "gnu"))]
-fn limit_malloc_arenas(_count: usize) {}

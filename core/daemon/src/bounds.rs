@@ -4,15 +4,15 @@
 pub struct ResourceLimits {
     /// Client connections of the S3 API and of websites. Further ones are refused with 503.
     pub connections: usize,
-    /// Bytes of request bodies in block buffers.
+    /// Bytes of request bodies in block buffers, and of the new blocks of copies.
     pub upload_bytes: usize,
-    /// Bytes of blocks being sent to clients.
+    /// Bytes of blocks being sent to clients, or read for their checksums.
     pub download_bytes: usize,
     /// Signed downloads that may pause. Further ones are closed when they stall.
     pub signed_pauses: usize,
     /// The same for anonymous downloads.
     pub anonymous_pauses: usize,
-    /// Bytes of blocks read from disk for other nodes, copies and background jobs. Separate, so that slow clients do
+    /// Bytes of blocks read from disk for other nodes and background jobs. Separate, so that slow clients do
     /// not stall these.
     pub load_bytes: usize,
     /// The page cache of the database, in bytes.
@@ -37,7 +37,7 @@ impl ResourceLimits {
     /// The arenas of glibc's allocator. Each keeps freed blocks of its own, and by default the pool's threads fill eight for
     /// each core. Only about one thread for each core allocates at a time.
     pub fn count_malloc_arenas(&self) -> usize {
-        2 * self.worker_threads
+        self.worker_threads
     }
 }
 

@@ -22,7 +22,7 @@ use super::{
 const CHUNK_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 
 /// redb's page cache for the copy. Rows come in order, so most pages are written once.
-const CACHE_BYTES: usize = 16 << 20;
+const CACHE_BYTES: usize = 2 << 20;
 
 /// The first row that is not copied yet; `None` after the last table.
 type CopyCursor = Option<(Table, Vec<u8>)>;

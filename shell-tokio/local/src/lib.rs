@@ -1,5 +1,10 @@
 //! The node of this machine: its directory, and the user whose files it has. `mews` and both daemons use the same rules.
+//!
+//! It also wraps the calls to the C library for `mews-host`, which forbids unsafe code.
 
+#[cfg(target_env = "gnu")]
+pub mod glibc;
+pub mod socket;
 mod user;
 
 use std::{

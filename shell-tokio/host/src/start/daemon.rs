@@ -77,6 +77,7 @@ pub async fn run<R: Runtime>(
         return joined
             .and(ended.map_err(|it| StartupError::DatabaseFailed { reason: it.to_string() }));
     }
+    start::allocator::spawn_trimmer().map_err(system_error)?;
     let salvage_failure = store_dir.salvage_failure.get().cloned();
     let salvage_due = salvage::spawn_watcher(&host, &setup.metadata_dir, salvage_failure)?;
     let late_disk = late_disks::spawn_watcher(&store_dir, setup, &host.blocks.files)?;
