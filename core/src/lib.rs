@@ -198,8 +198,8 @@
 pub use mews_admin as admin;
 pub use mews_admin_api as admin_api;
 pub use mews_cluster::{
-    acme, alert, effect, flow, history, node, options, placement, problem, quorum, rpc, task,
-    trust, view,
+    acme, alert, effect, flow, history, lease, node, options, placement, problem, quorum, rpc,
+    task, trust, view,
 };
 pub use mews_daemon as daemon;
 pub use mews_domain as domain;

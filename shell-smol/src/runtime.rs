@@ -59,8 +59,6 @@ impl Runtime for Smol {
     type Listener = Async<TcpListener>;
     type Stream = Stream;
 
-    const READ_BUFFER: usize = READ_BYTES_MAX;
-
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_cancellable(task).detach();
     }

@@ -62,8 +62,6 @@ impl Runtime for Tokio {
     type Listener = TcpListener;
     type Stream = TokioIo<TcpStream>;
 
-    const READ_BUFFER: usize = 256 << 10;
-
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         drop(self.spawn_boxed(Box::pin(task)));
     }

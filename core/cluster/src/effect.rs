@@ -30,6 +30,7 @@ use crate::{
         Record,
         search::{Filter, SearchResult},
     },
+    lease::{Lease, LeaseRequest},
     node::{
         control::{AnyAnswer, AnyCommand},
         pace::Waits,
@@ -52,6 +53,8 @@ pub enum Effect {
     Local(LocalEffect),
     /// The connection of the task's client performs it. Jobs and the requests of peers have no client.
     Client(ClientEffect),
+    /// Memory for a block that the task loads next, from any node → [`Completion::Leased`].
+    Lease(LeaseRequest),
     /// How long the task has waited for others since its last report, for [`Node::record_waits`](crate::node::Node::record_waits).
     /// No completion.
     Waited(Waits),
@@ -162,6 +165,7 @@ impl Effect {
             Self::Client(ClientEffect::Respond { .. }) => "Respond",
             Self::Client(ClientEffect::Reserve { .. }) => "Reserve",
             Self::Client(ClientEffect::Send(_)) => "Send",
+            Self::Lease(_) => "Lease",
             Self::Waited(_) => "Waited",
             Self::Record(_) => "Record",
             Self::Cancel(_) => "Cancel",
@@ -288,6 +292,8 @@ pub enum Completion {
     Collected(Result<Bytes, BodyError>),
     /// Whether the memory is reserved.
     Reserved(bool),
+    /// `None` if the task has asked for spare memory, and there is none.
+    Leased(Option<Lease>),
     /// The unsent rest, which is usually empty.
     Sent(Result<Bytes, ClientGone>),
 }
@@ -311,6 +317,7 @@ impl Completion {
             | Self::Pulled(_)
             | Self::Collected(_)
             | Self::Reserved(_)
+            | Self::Leased(_)
             | Self::Searched(_)
             | Self::Sent(_) => None,
         }

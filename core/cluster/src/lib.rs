@@ -11,6 +11,7 @@ pub mod effect;
 pub mod flow;
 pub mod history;
 pub mod job;
+pub mod lease;
 pub mod node;
 pub mod options;
 pub mod placement;

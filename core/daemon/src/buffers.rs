@@ -2,17 +2,20 @@
 //! which slow clients are evicted while others wait: a download pauses, an upload is closed.
 //! Performs no IO; `mews-host` wraps it for both daemons.
 
+mod pace;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     net::IpAddr,
     time::Duration,
 };
 
-use mews_base::time::Instant;
+use mews_base::{id::Tenant, time::Instant};
+pub use pace::DeliveryPace;
+use pace::{ClientPace, JointPace};
 
-/// The minimum throughput, in bytes per second, of a client that holds memory while others wait for it. 1 Mbit/s: a
-/// block of 1 MiB takes 8 s.
-const CLIENT_RATE_MIN: u64 = 128 << 10;
+/// Bytes in one read from a client at most. Each upload keeps a few such buffers outside the pools, also while it waits.
+pub const READ_BUFFER: usize = 64 << 10;
 
 /// The part of a response that the kernel buffers in addition to the bytes in flight. By default, it buffers up to 4
 /// MiB and then reports no progress until a third of that is sent, which hides a stalled client for long.
@@ -30,10 +33,6 @@ pub fn is_nearby(client: IpAddr) -> bool {
     }
 }
 
-/// The maximum delay of a client behind [`CLIENT_RATE_MIN`]. The kernel requests more once half of [`UNSENT_BYTES_MAX`] is sent: every 2 s
-/// at that pace.
-const CLIENT_LAG_MAX: Duration = Duration::from_secs(2);
-
 /// The waiting time for memory after which slow clients are evicted. At 1 Gbit/s, a buffer is released every 8 ms.
 const EVICTION_DELAY: Duration = Duration::from_millis(500);
 
@@ -41,13 +40,18 @@ const EVICTION_DELAY: Duration = Duration::from_millis(500);
 /// too.
 const HEADROOM_DIVISOR: usize = 8;
 
-/// The interval of [`Buffers::evict_slow_clients`] while requests wait. Behind clients that have just stalled, a wait ends after
-/// `CLIENT_LAG_MAX` plus one interval. Behind clients that stalled earlier, it ends after `EVICTION_DELAY` plus one interval.
+/// The interval of [`Buffers::evict_slow_clients`] while requests wait.
 pub const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Blocks that an upload may hold while others need the memory: as many as keep a near disk busy, and one that is being
 /// received. More are for nodes that are far away.
 const UPLOAD_BLOCKS_MAX: usize = 4;
+
+/// Stays free for tenants without memory, so that their requests do not wait for the slow line of another tenant.
+const NEWCOMER_BYTES: usize = 1 << 20;
+
+/// Requests up to this size are [urgent](Urgency::Urgent): their memory returns soon.
+const SMALL_REQUEST_MAX: usize = 256 << 10;
 
 /// Identifies a client of one [`Buffers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,15 +69,31 @@ pub enum Direction {
     Upload,
     /// To clients. A client that holds a block gets another one only while half of the memory is free.
     Download,
-    /// To other nodes, copies and background jobs. Served strictly in order: a copy may hold a block while it waits for
-    /// an earlier one, which it requested first. In any other order, copies could deadlock.
+    /// To other nodes and background jobs. Served strictly in order.
     Internal,
+}
+
+/// The place of a request among those of its tenant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Urgency {
+    /// In order of arrival.
+    #[default]
+    Normal,
+    /// Such requests get every second grant.
+    Urgent,
+    /// The first of several blocks from a [patient](mews_http::patience) client, which has not begun to send. It waits
+    /// while [`Self::Admitted`] requests do, so about as many such uploads run as the memory holds.
+    Deferred,
+    /// A block from a patient client that has begun to send. Heartbeats no longer keep that client from timing out.
+    Admitted,
 }
 
 /// A request for memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryRequest {
     pub client: ClientId,
+    pub tenant: Tenant,
+    pub urgency: Urgency,
     pub bytes: usize,
     /// Whether the client is unsigned. All unsigned clients together get half of the memory.
     pub is_anonymous: bool,
@@ -88,9 +108,13 @@ pub struct Buffers {
     /// Bytes held by unsigned clients.
     anonymous_bytes: usize,
     clients: BTreeMap<ClientId, ClientUsage>,
+    /// The tenants of these clients.
+    tenants: BTreeMap<Tenant, TenantUsage>,
     queue: VecDeque<Waiter>,
-    /// Whether the newest request is served next.
-    newest_first: bool,
+    /// Whether the next grant may go to another request than the oldest.
+    may_overtake: bool,
+    /// Whether an evicted client has released memory since the last such grant.
+    is_flooded: bool,
     last_ticket: u64,
 }
 
@@ -102,21 +126,21 @@ struct Waiter {
 }
 
 #[derive(Debug, Default)]
+struct TenantUsage {
+    clients: usize,
+    bytes: usize,
+    pace: JointPace,
+}
+
+#[derive(Debug, Default)]
 struct ClientUsage {
+    /// That of the request with which the connection began to hold memory.
+    tenant: Tenant,
     blocks: usize,
     bytes: usize,
     anonymous_bytes: usize,
-    /// The time since which the daemon waits for the client.
-    waiting_since: Option<Instant>,
-    /// The delay behind [`CLIENT_RATE_MIN`] at that time.
-    lag: Duration,
+    pace: ClientPace,
     evicted: bool,
-}
-
-impl ClientUsage {
-    fn lag_at(&self, now: Instant) -> Duration {
-        self.lag + self.waiting_since.map_or(Duration::ZERO, |since| now.since(since))
-    }
 }
 
 impl Buffers {
@@ -128,8 +152,10 @@ impl Buffers {
             free: capacity,
             anonymous_bytes: 0,
             clients: BTreeMap::new(),
+            tenants: BTreeMap::new(),
             queue: VecDeque::new(),
-            newest_first: false,
+            may_overtake: false,
+            is_flooded: false,
             last_ticket: 0,
         }
     }
@@ -165,17 +191,34 @@ impl Buffers {
         self.queue.retain(|waiter| waiter.ticket != ticket);
     }
 
+    /// A [deferred](Urgency::Deferred) client has begun to send without waiting for its turn.
+    pub fn admit_client(&mut self, client: ClientId) {
+        for Waiter { request, .. } in &mut self.queue {
+            if request.client == client && request.urgency == Urgency::Deferred {
+                request.urgency = Urgency::Admitted;
+            }
+        }
+    }
+
     pub fn release(&mut self, request: MemoryRequest) {
         self.free += request.bytes;
         debug_assert!(self.free <= self.capacity, "more memory was released than allocated");
         let usage = self.clients.get_mut(&request.client).expect("it holds what it gives back");
+        let tenant = self.tenants.get_mut(&usage.tenant).expect("each client has a tenant");
         usage.blocks -= 1;
         usage.bytes -= request.bytes;
+        tenant.bytes -= request.bytes;
+        self.is_flooded |= usage.evicted;
         if request.is_anonymous {
             self.anonymous_bytes -= request.bytes;
             usage.anonymous_bytes -= request.bytes;
         }
         if usage.blocks == 0 {
+            usage.pace.end_wait(&mut tenant.pace);
+            tenant.clients -= 1;
+            if tenant.clients == 0 {
+                self.tenants.remove(&usage.tenant);
+            }
             self.clients.remove(&request.client);
         }
     }
@@ -183,19 +226,52 @@ impl Buffers {
     /// Returns the next request for which there is enough memory. Call it until it returns `None` after
     /// [`Buffers::enqueue`], [`Buffers::cancel`] and [`Buffers::release`].
     pub fn grant_next(&mut self) -> Option<Ticket> {
-        // Alternates between the oldest and the newest request. Otherwise, a flood of stalling clients would keep all
-        // others from the front of the queue.
-        let may = |waiter: &Waiter| self.is_eligible(&waiter.request);
-        let next = match self.newest_first {
-            true => self.queue.iter().rposition(may),
-            false => self.queue.iter().position(may),
-        };
-        // Smaller requests do not overtake, or a large one might wait forever.
-        let next = next.filter(|at| self.queue[*at].request.bytes <= self.free)?;
+        let next = self.choose_waiter()?;
+        // No other request takes its turn, or a large one might wait forever.
+        if !self.has_room_for(&self.queue[next].request) {
+            return None;
+        }
         let Waiter { ticket, request, .. } = self.queue.remove(next)?;
         self.allocate(&request);
-        self.newest_first = !self.newest_first && self.direction != Direction::Internal;
+        if self.may_overtake {
+            self.is_flooded = false;
+        }
+        self.may_overtake = !self.may_overtake && self.direction != Direction::Internal;
         Some(ticket)
+    }
+
+    /// The index of the next request: one of the tenant with the least memory.
+    fn choose_waiter(&self) -> Option<usize> {
+        let requests = self.queue.iter().map(|waiter| &waiter.request).enumerate();
+        let eligible = requests.filter(|(_, request)| self.is_eligible(request));
+        let tenants = eligible.clone().map(|(_, request)| request.tenant);
+        let tenant = tenants.min_by_key(|it| self.tenants.get(it).map(|usage| usage.bytes))?;
+        let of_tenant = eligible.filter(|(_, request)| request.tenant == tenant);
+        let defers = of_tenant.clone().any(|(_, request)| request.urgency == Urgency::Admitted);
+        let mut due =
+            of_tenant.filter(|(_, request)| !defers || request.urgency != Urgency::Deferred);
+        let chosen = match (self.may_overtake, self.is_flooded) {
+            (false, _) => due.next(),
+            // A flood of stalling clients would keep all others from the front of the queue.
+            (true, true) => due.next_back(),
+            (true, false) => due.min_by_key(|(_, request)| {
+                request.urgency != Urgency::Urgent && request.bytes > SMALL_REQUEST_MAX
+            }),
+        };
+        chosen.map(|(at, _)| at)
+    }
+
+    fn has_room_for(&self, request: &MemoryRequest) -> bool {
+        // A pool of a few large blocks has none to spare.
+        let leaves_room = self.direction != Direction::Internal
+            && self.tenants.contains_key(&request.tenant)
+            && request.bytes.max(NEWCOMER_BYTES) <= self.capacity / HEADROOM_DIVISOR;
+        self.free >= request.bytes + if leaves_room { NEWCOMER_BYTES } else { 0 }
+    }
+
+    /// Whether a client without any memory waits for some.
+    pub fn is_exhausted(&self) -> bool {
+        self.queue.iter().any(|waiter| !self.clients.contains_key(&waiter.request.client))
     }
 
     /// Whether requests wait for memory.
@@ -205,19 +281,31 @@ impl Buffers {
 
     /// The daemon starts to wait for a client, to send or to receive.
     pub fn wait_for_client(&mut self, now: Instant, client: ClientId) {
-        if let Some(usage) = self.clients.get_mut(&client) {
-            usage.waiting_since.get_or_insert(now);
+        if let Some((usage, joint)) = self.find_usage(client) {
+            usage.pace.begin_wait(now, joint);
         }
     }
 
     /// A client has moved this many bytes. The wait for it ends until the next [`Buffers::wait_for_client`], because the
     /// daemon's own delays do not count.
     pub fn record_progress(&mut self, now: Instant, client: ClientId, bytes: usize) {
-        if let Some(usage) = self.clients.get_mut(&client) {
-            let credit = Duration::from_millis(bytes as u64 * 1000 / CLIENT_RATE_MIN);
-            usage.lag = usage.lag_at(now).saturating_sub(credit);
-            usage.waiting_since = None;
+        if let Some((usage, joint)) = self.find_usage(client) {
+            usage.pace.record_progress(now, bytes as u64, joint);
         }
+    }
+
+    /// Lets an evicted client keep its memory until it falls behind again.
+    pub fn cancel_eviction(&mut self, client: ClientId) {
+        if let Some((usage, joint)) = self.find_usage(client) {
+            std::mem::take(&mut usage.pace).end_wait(joint);
+            usage.evicted = false;
+        }
+    }
+
+    fn find_usage(&mut self, client: ClientId) -> Option<(&mut ClientUsage, &mut JointPace)> {
+        let usage = self.clients.get_mut(&client)?;
+        let tenant = self.tenants.get_mut(&usage.tenant).expect("each client has a tenant");
+        Some((usage, &mut tenant.pace))
     }
 
     /// Whether [`Buffers::evict_slow_clients`] evicted the client.
@@ -225,7 +313,7 @@ impl Buffers {
         self.clients.get(&client).is_some_and(|usage| usage.evicted)
     }
 
-    /// Evicts clients slower than `CLIENT_RATE_MIN`, the slowest first. Evicts only as many as hold the memory for overdue
+    /// Evicts slow clients, the slowest first. Evicts only as many as hold the memory for overdue
     /// requests and some headroom.
     pub fn evict_slow_clients(&mut self, now: Instant) -> Vec<ClientId> {
         // A client that already holds memory can release it itself, so its requests evict no other client.
@@ -246,9 +334,7 @@ impl Buffers {
         let mut slow: Vec<(Duration, ClientId)> = self
             .clients
             .iter()
-            .filter(|(_, usage)| !usage.evicted && usage.waiting_since.is_some())
-            .map(|(client, usage)| (usage.lag_at(now), *client))
-            .filter(|(behind, _)| *behind >= CLIENT_LAG_MAX)
+            .filter_map(|(client, usage)| Some((self.find_evictable_lag(now, usage)?, *client)))
             .collect();
         slow.sort_unstable_by(|a, b| b.cmp(a));
         let mut chosen = Vec::new();
@@ -264,9 +350,23 @@ impl Buffers {
         chosen
     }
 
+    /// The lag of a client that is slow enough for eviction. A download only pauses then. An upload loses all that it
+    /// has sent, and its retry would share the same line.
+    fn find_evictable_lag(&self, now: Instant, usage: &ClientUsage) -> Option<Duration> {
+        let joint = &self.tenants[&usage.tenant].pace;
+        let is_excused = self.direction == Direction::Upload && usage.pace.shares_line(now, joint);
+        if usage.evicted || is_excused { None } else { usage.pace.find_excess_lag(now, joint) }
+    }
+
     fn allocate(&mut self, request: &MemoryRequest) {
         self.free -= request.bytes;
         let usage = self.clients.entry(request.client).or_default();
+        if usage.blocks == 0 {
+            usage.tenant = request.tenant;
+        }
+        let tenant = self.tenants.entry(usage.tenant).or_default();
+        tenant.clients += usize::from(usage.blocks == 0);
+        tenant.bytes += request.bytes;
         usage.blocks += 1;
         usage.bytes += request.bytes;
         if request.is_anonymous {
@@ -294,211 +394,6 @@ impl Buffers {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at_millis(millis: u64) -> Instant {
-        Instant::default().after(Duration::from_millis(millis))
-    }
-
-    fn signed_request(client: u64) -> MemoryRequest {
-        MemoryRequest { client: ClientId(client), bytes: 10, is_anonymous: false }
-    }
-
-    fn anonymous_request(client: u64) -> MemoryRequest {
-        MemoryRequest { is_anonymous: true, ..signed_request(client) }
-    }
-
-    /// Returns memory for this many blocks, all held by clients that have stalled since the start. Client 1 was first.
-    fn stalled_buffers(direction: Direction, blocks: u64) -> Buffers {
-        let mut buffers = Buffers::new(direction, usize::try_from(blocks).unwrap() * 10);
-        for client in 1..=blocks {
-            buffers.enqueue(at_millis(0), signed_request(client));
-            assert!(buffers.grant_next().is_some());
-            buffers.wait_for_client(at_millis(client), ClientId(client));
-        }
-        buffers
-    }
-
-    #[test]
-    fn grants_alternate_between_oldest_and_newest_request() {
-        let mut buffers = Buffers::new(Direction::Upload, 10);
-        let tickets: Vec<Ticket> =
-            (0..5).map(|client| buffers.enqueue(at_millis(0), signed_request(client))).collect();
-        let mut served = Vec::new();
-        for client in [0, 4, 1, 3, 2] {
-            served.push(buffers.grant_next().unwrap());
-            assert_eq!(buffers.grant_next(), None, "there is memory for one");
-            buffers.release(signed_request(client));
-        }
-        assert_eq!(served, [0, 4, 1, 3, 2].map(|at| tickets[at]));
-        assert!(!buffers.has_waiters());
-    }
-
-    #[test]
-    fn internal_requests_are_granted_in_fifo_order() {
-        let mut buffers = Buffers::new(Direction::Internal, 20);
-        let tickets: Vec<Ticket> =
-            (0..5).map(|client| buffers.enqueue(at_millis(0), signed_request(client))).collect();
-        let served = (0..5).map(|client| {
-            let ticket = buffers.grant_next().unwrap();
-            buffers.release(signed_request(client));
-            ticket
-        });
-        assert_eq!(served.collect::<Vec<_>>(), tickets);
-    }
-
-    #[test]
-    fn large_request_is_not_overtaken_and_is_capped_at_capacity() {
-        let mut buffers = Buffers::new(Direction::Upload, 20);
-        buffers.enqueue(at_millis(0), signed_request(1));
-        buffers.grant_next().unwrap();
-        let large =
-            buffers.enqueue(at_millis(0), MemoryRequest { bytes: 1000, ..signed_request(2) });
-        buffers.enqueue(at_millis(0), signed_request(3));
-        buffers.newest_first = false;
-        assert_eq!(buffers.grant_next(), None);
-        buffers.release(signed_request(1));
-        assert_eq!(buffers.grant_next(), Some(large));
-        buffers.release(MemoryRequest { bytes: buffers.clamp_size(1000), ..signed_request(2) });
-        assert!(buffers.grant_next().is_some());
-    }
-
-    #[test]
-    fn downloads_prefetch_only_while_half_of_memory_is_free() {
-        let mut buffers = Buffers::new(Direction::Download, 40);
-        assert!(buffers.try_prefetch(signed_request(1)) && buffers.try_prefetch(signed_request(1)));
-        assert!(!buffers.try_prefetch(signed_request(1)), "less than half would be free");
-        buffers.enqueue(at_millis(0), signed_request(1));
-        assert_eq!(buffers.grant_next(), None, "it holds some");
-        let other = buffers.enqueue(at_millis(0), signed_request(2));
-        assert_eq!(buffers.grant_next(), Some(other));
-        buffers.release(signed_request(1));
-        buffers.release(signed_request(1));
-        assert!(buffers.grant_next().is_some(), "it holds none");
-    }
-
-    #[test]
-    fn upload_gets_extra_blocks_only_while_a_quarter_of_memory_is_free() {
-        let all = |blocks: usize| {
-            let mut buffers = Buffers::new(Direction::Upload, blocks * 10);
-            for _ in 0..blocks {
-                buffers.enqueue(at_millis(0), signed_request(1));
-            }
-            let held = std::iter::from_fn(|| buffers.grant_next()).count();
-            buffers.enqueue(at_millis(0), signed_request(2));
-            (held, buffers.grant_next().is_some())
-        };
-        assert_eq!(all(4), (4, false), "they leave for the disk");
-        assert_eq!(all(6), (4, true));
-        assert_eq!(all(20), (15, true));
-    }
-
-    #[test]
-    fn the_short_last_block_of_an_upload_waits_no_longer_than_the_others() {
-        let mut buffers = Buffers::new(Direction::Upload, 100);
-        for client in [1, 1, 1, 2, 2, 2, 3, 3, 3] {
-            buffers.enqueue(at_millis(0), signed_request(client));
-            assert!(buffers.grant_next().is_some());
-        }
-        buffers.enqueue(at_millis(0), MemoryRequest { bytes: 1, ..signed_request(1) });
-        assert!(buffers.grant_next().is_some());
-    }
-
-    #[test]
-    fn anonymous_requests_get_at_most_half_of_memory() {
-        let mut buffers = Buffers::new(Direction::Download, 40);
-        for client in 1..=3 {
-            buffers.enqueue(at_millis(0), anonymous_request(client));
-        }
-        assert!(buffers.grant_next().is_some() && buffers.grant_next().is_some());
-        assert_eq!(buffers.grant_next(), None);
-        let signed = buffers.enqueue(at_millis(0), signed_request(4));
-        assert_eq!(buffers.grant_next(), Some(signed));
-        let mut small = Buffers::new(Direction::Download, 10);
-        small.enqueue(at_millis(0), anonymous_request(1));
-        assert!(small.grant_next().is_some(), "one block is never too much");
-    }
-
-    #[test]
-    fn only_as_many_slow_clients_as_needed_are_evicted() {
-        for direction in [Direction::Upload, Direction::Download] {
-            let mut buffers = stalled_buffers(direction, 4);
-            assert_eq!(buffers.evict_slow_clients(at_millis(60_000)), [], "nobody waits");
-            buffers.enqueue(at_millis(60_000), signed_request(8));
-            buffers.enqueue(at_millis(60_000), signed_request(9));
-            assert_eq!(
-                buffers.evict_slow_clients(at_millis(60_499)),
-                [],
-                "some memory may come back by itself"
-            );
-            assert_eq!(
-                buffers.evict_slow_clients(at_millis(60_500)),
-                [1, 2, 3].map(ClientId),
-                "two, and headroom"
-            );
-            assert!(buffers.is_evicted(ClientId(1)) && !buffers.is_evicted(ClientId(4)));
-            assert_eq!(
-                buffers.evict_slow_clients(at_millis(62_000)),
-                [],
-                "that much is about to come back"
-            );
-            buffers.release(signed_request(1));
-            buffers.release(signed_request(2));
-            assert!(buffers.grant_next().is_some() && buffers.grant_next().is_some());
-        }
-    }
-
-    #[test]
-    fn client_at_minimum_rate_is_not_evicted() {
-        let mut buffers = stalled_buffers(Direction::Download, 2);
-        buffers.enqueue(at_millis(0), signed_request(9));
-        let slow = ClientId(1);
-        let steady = ClientId(2);
-        // The steady client moves what the kernel requests at once, just in time. The slow one moves half of that.
-        for turn in 1..=5 {
-            for (client, bytes) in [(slow, UNSENT_BYTES_MAX / 4), (steady, UNSENT_BYTES_MAX / 2)] {
-                buffers.record_progress(at_millis(turn * 2000), client, bytes as usize);
-                buffers.wait_for_client(at_millis(turn * 2000), client);
-            }
-        }
-        assert_eq!(buffers.evict_slow_clients(at_millis(11_900)), [slow]);
-        assert!(!buffers.is_evicted(steady));
-    }
-
-    #[test]
-    fn server_delays_evict_no_client() {
-        let mut buffers = stalled_buffers(Direction::Upload, 1);
-        buffers.record_progress(at_millis(100), ClientId(1), 10);
-        buffers.enqueue(at_millis(100), signed_request(9));
-        assert_eq!(
-            buffers.evict_slow_clients(at_millis(60_000)),
-            [],
-            "its block is on the way to the disk"
-        );
-    }
-
-    #[test]
-    fn anonymous_waiters_evict_only_anonymous_clients() {
-        let mut buffers = Buffers::new(Direction::Download, 60);
-        for wanted in
-            [signed_request(1), anonymous_request(2), anonymous_request(3), anonymous_request(4)]
-        {
-            buffers.enqueue(at_millis(0), wanted);
-            buffers.grant_next().unwrap();
-            buffers.wait_for_client(at_millis(0), wanted.client);
-        }
-        buffers.enqueue(at_millis(0), anonymous_request(5));
-        assert_eq!(buffers.grant_next(), None);
-        assert_eq!(buffers.evict_slow_clients(at_millis(5000)), [ClientId(4)]);
-    }
-
-    #[test]
-    fn cancelled_memory_request_leaves_the_queue() {
-        let mut buffers = stalled_buffers(Direction::Upload, 1);
-        let ticket = buffers.enqueue(at_millis(0), signed_request(9));
-        buffers.cancel(ticket);
-        assert!(!buffers.has_waiters());
-        assert_eq!(buffers.evict_slow_clients(at_millis(60_000)), []);
-    }
-}
+mod line_tests;
+#[cfg(test)]
+mod tests;

@@ -156,7 +156,7 @@ impl Chunker {
     }
 
     /// The buffer size for the next piece.
-    fn next_buffer_size(&mut self, max: usize) -> usize {
+    pub fn next_buffer_size(&mut self, max: usize) -> usize {
         let left = self.decoder().remaining().and_then(|left| usize::try_from(left).ok());
         left.map_or(max, |left| max.min(self.plain.len().saturating_add(left)))
     }

@@ -1,4 +1,4 @@
-//! Keeps boto3 and the AWS CLI waiting behind a slow uplink.
+//! Keeps boto3 and the AWS CLI waiting behind a slow uplink, or for memory.
 //!
 //! They send ten parts at once, and give up on each after a minute of silence. A thin line cannot keep ten parts moving.
 //! But they send no body while the answer to `Expect: 100-continue` is arriving, and each byte of an answer renews their

@@ -403,6 +403,7 @@ pub fn hash_effect(effect: &Effect) -> u64 {
         Effect::Local(LocalEffect::Notify { document, .. }) => 12 ^ (document.len() as u64) << 8,
         Effect::At(_, PeerEffect::Ask(call)) => 8 ^ (call.parameters.len() as u64) << 8,
         Effect::Client(ClientEffect::Reserve { bytes, .. }) => 11 ^ u64::from(*bytes) << 8,
+        Effect::Lease(request) => 15 ^ u64::from(request.bytes) << 8,
         Effect::Client(ClientEffect::Open(_)) => 3,
         Effect::Client(ClientEffect::Pull { .. }) => 4,
         Effect::Client(ClientEffect::Collect { .. }) => 5,
@@ -495,6 +496,7 @@ pub fn describe_completion(completion: &Completion) -> String {
         | Completion::Pulled(_)
         | Completion::Collected(_)
         | Completion::Reserved(_)
+        | Completion::Leased(_)
         | Completion::Sent(_)) => {
             let text = format!("{other:?}");
             format!("→ {} {}", digest_debug(&text), truncate_text(&text))

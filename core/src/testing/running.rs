@@ -11,6 +11,7 @@ use crate::{
     },
     history::{Record, search::Search},
     http::ResponseHead,
+    lease::Lease,
     s3::early_answer::find_late_failure,
     store::{Batch, Outcome, read},
     task::Task,
@@ -301,6 +302,10 @@ impl RunningTask {
             Effect::Client(ClientEffect::Reserve { spare, .. }) => {
                 Completion::Reserved(!spare || !host.faults.no_spare_memory)
             }
+            Effect::Lease(request) if request.is_spare && host.faults.no_spare_memory => {
+                Completion::Leased(None)
+            }
+            Effect::Lease(_) => Completion::Leased(Some(Lease::default())),
             Effect::Client(ClientEffect::Send(bytes)) => {
                 if bytes.is_empty() {
                     self.reply.is_unfinished = false;

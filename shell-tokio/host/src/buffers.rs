@@ -15,9 +15,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use mews_core::daemon::{
-    bounds::ResourceLimits,
-    buffers::{Buffers, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket},
+use mews_core::{
+    daemon::{
+        bounds::ResourceLimits,
+        buffers::{
+            Buffers, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket, Urgency,
+        },
+    },
+    id::Tenant,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -53,11 +58,24 @@ impl BlockMemory {
 
     /// Waits for memory for a block that is not sent to a client.
     pub async fn reserve_for_load(&self, bytes: usize) -> MemoryPermit {
-        self.loads.new_client().reserve(bytes, false).await
+        self.loads.new_client().reserve(bytes, Claim::default()).await
+    }
+
+    /// Whether uploads wait for their turn.
+    pub fn are_uploads_waiting(&self) -> bool {
+        self.uploads.lock().buffers.is_exhausted()
     }
 }
 
-/// The two directions of a client's connection.
+/// The sender and the rank of a [`MemoryRequest`].
+#[derive(Clone, Copy, Default)]
+pub struct Claim {
+    pub tenant: Tenant,
+    pub urgency: Urgency,
+    pub is_anonymous: bool,
+}
+
+/// The two directions of a client's connection, or of a task's leases.
 #[derive(Clone)]
 pub struct ConnectionMemory {
     /// From the client.
@@ -179,19 +197,38 @@ struct ClientState {
 }
 
 impl PoolClient {
-    /// Waits for this many bytes. `is_anonymous` if the request is anonymous.
-    pub fn reserve(&self, bytes: usize, is_anonymous: bool) -> ReserveFuture {
-        self.0.is_signed.store(!is_anonymous, Ordering::Relaxed);
+    /// Waits for this many bytes.
+    pub fn reserve(&self, bytes: usize, claim: Claim) -> ReserveFuture {
+        self.0.is_signed.store(!claim.is_anonymous, Ordering::Relaxed);
         let bytes = self.0.pool.lock().buffers.clamp_size(bytes);
-        let request = MemoryRequest { client: self.0.id, bytes, is_anonymous };
+        let request = self.build_request(bytes, claim);
         ReserveFuture { client: self.clone(), request, ticket: None }
     }
 
     /// Reserves this many bytes, if that leaves plenty for others.
-    pub fn reserve_spare(&self, bytes: usize, is_anonymous: bool) -> Option<MemoryPermit> {
-        let request = MemoryRequest { client: self.0.id, bytes, is_anonymous };
+    pub fn reserve_spare(&self, bytes: usize, claim: Claim) -> Option<MemoryPermit> {
+        let request = self.build_request(bytes, claim);
         let taken = self.0.pool.lock().buffers.try_prefetch(request);
         taken.then(|| MemoryPermit::new(self.clone(), request))
+    }
+
+    fn build_request(&self, bytes: usize, claim: Claim) -> MemoryRequest {
+        let Claim { tenant, urgency, is_anonymous } = claim;
+        MemoryRequest { client: self.0.id, tenant, urgency, bytes, is_anonymous }
+    }
+
+    pub fn holds_memory(&self) -> bool {
+        self.0.held_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// See [`Buffers::admit_client`].
+    pub fn admit_client(&self) {
+        self.0.pool.lock().buffers.admit_client(self.0.id);
+    }
+
+    /// See [`Buffers::cancel_eviction`].
+    pub fn cancel_eviction(&self) {
+        self.0.pool.lock().buffers.cancel_eviction(self.0.id);
     }
 
     /// Takes a place among the paused downloads, if one is free.
@@ -339,19 +376,19 @@ impl ResponseMemory {
     }
 
     /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for spare memory.
-    pub fn reserve_spare(&self, bytes: u32, is_anonymous: bool) -> bool {
-        let permit = self.client.reserve_spare(bytes as usize, is_anonymous);
+    pub fn reserve_spare(&self, bytes: u32, claim: Claim) -> bool {
+        let permit = self.client.reserve_spare(bytes as usize, claim);
         let reserved = permit.is_some();
         self.permits.lock().extend(permit);
         reserved
     }
 
     /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for memory that is worth waiting for.
-    pub async fn reserve(self, bytes: u32, is_anonymous: bool) {
+    pub async fn reserve(self, bytes: u32, claim: Claim) {
         // A response waits only while it has no loaded block. Any reservation left is from a block that could not be
         // loaded. Responses that kept theirs would wait for each other.
         self.release_reservations();
-        let permit = self.client.reserve(bytes as usize, is_anonymous).await;
+        let permit = self.client.reserve(bytes as usize, claim).await;
         self.permits.lock().push_back(permit);
     }
 
@@ -410,8 +447,9 @@ mod tests {
     fn waiter_is_woken_when_memory_is_released() {
         let pool = new_pool();
         let woken = Arc::new(WakeFlag::default());
-        let first = woken.poll(&mut pool.new_client().reserve(100, false)).expect("all is free");
-        let mut second = pool.new_client().reserve(10, false);
+        let first =
+            woken.poll(&mut pool.new_client().reserve(100, Claim::default())).expect("all is free");
+        let mut second = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut second).is_none() && !woken.take());
         drop(first);
         assert!(woken.take());
@@ -422,15 +460,16 @@ mod tests {
     fn cancelled_reservation_passes_memory_to_next_waiter() {
         let pool = new_pool();
         let woken = Arc::new(WakeFlag::default());
-        let first = woken.poll(&mut pool.new_client().reserve(10, false)).expect("all is free");
-        let mut second = pool.new_client().reserve(10, false);
-        let mut third = pool.new_client().reserve(10, false);
+        let first =
+            woken.poll(&mut pool.new_client().reserve(10, Claim::default())).expect("all is free");
+        let mut second = pool.new_client().reserve(10, Claim::default());
+        let mut third = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut second).is_none() && woken.poll(&mut third).is_none());
-        // The last of the two is served first, and then dropped.
+        // The second is served, and then dropped.
         drop(first);
-        drop(third);
-        assert!(woken.poll(&mut second).is_some());
-        let mut withdrawn = pool.new_client().reserve(10, false);
+        drop(second);
+        assert!(woken.poll(&mut third).is_some());
+        let mut withdrawn = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut withdrawn).is_some());
     }
 
@@ -439,13 +478,13 @@ mod tests {
         let pool = new_pool();
         let woken = Arc::new(WakeFlag::default());
         let response = ResponseMemory::new(pool.new_client());
-        assert!(!response.reserve_spare(10, false), "it would take more than half");
-        let mut reserving = Box::pin(response.clone().reserve(10, false));
+        assert!(!response.reserve_spare(10, Claim::default()), "it would take more than half");
+        let mut reserving = Box::pin(response.clone().reserve(10, Claim::default()));
         assert!(woken.poll(&mut reserving).is_some());
         let sent = response.attach_next_permit(Bytes::from_static(b"0123456789"));
         let rest = sent.slice(9..);
         drop((sent, reserving, response));
-        let mut next = pool.new_client().reserve(10, false);
+        let mut next = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut next).is_none());
         drop(rest);
         assert!(woken.poll(&mut next).is_some());
@@ -457,7 +496,7 @@ mod tests {
         let memory = BlockMemory::new(&bounds, Clock::start()).expect("threads");
         let pause = |is_anonymous| {
             let client = memory.new_connection_memory().download;
-            drop(client.reserve(1, is_anonymous));
+            drop(client.reserve(1, Claim { is_anonymous, ..Claim::default() }));
             client.reserve_pause()
         };
         let fill = |is_anonymous| (0..200).filter_map(|_| pause(is_anonymous)).collect::<Vec<_>>();
@@ -474,7 +513,7 @@ mod tests {
         let woken = Arc::new(WakeFlag::default());
         let response = ResponseMemory::new(pool.new_client());
         for _ in 0..2 {
-            let mut reserving = Box::pin(response.clone().reserve(10, false));
+            let mut reserving = Box::pin(response.clone().reserve(10, Claim::default()));
             assert!(woken.poll(&mut reserving).is_some(), "it is all that there is");
         }
     }
@@ -485,8 +524,8 @@ mod tests {
             MemoryPool::with_watchdog(Direction::Download, 10, Clock::start()).expect("a thread");
         let stalled = pool.new_client();
         let woken = Arc::new(WakeFlag::default());
-        let held = woken.poll(&mut stalled.reserve(10, false)).expect("all is free");
-        let mut next = pool.new_client().reserve(10, false);
+        let held = woken.poll(&mut stalled.reserve(10, Claim::default())).expect("all is free");
+        let mut next = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut next).is_none());
         let mut evicted = std::future::poll_fn(|cx| stalled.poll_evicted(cx));
         while woken.poll(&mut evicted).is_none() {

@@ -15,7 +15,8 @@ use futures_util::{
 use mews_core::{
     effect::{ClientEffect, Completion, Effect, EffectId, PeerEffect},
     http::decode::BodyError,
-    id::NodeId,
+    id::{NodeId, Tenant},
+    lease::LeaseRequest,
     rpc::Origin,
     task::Task,
     time::Instant,
@@ -23,6 +24,7 @@ use mews_core::{
 use tokio::sync::oneshot;
 
 use crate::{
+    buffers::{Claim, ConnectionMemory},
     host::Host,
     http::{body_reader::BodyReader, request_client::RequestClient},
     runtime::{Runtime, race, sleep},
@@ -38,7 +40,7 @@ struct PendingEffect<R: Runtime> {
     id: EffectId,
     /// `None` once it is cancelled.
     future: Option<Pin<Box<dyn Future<Output = EffectResult<R>> + Send>>>,
-    /// Dropped once the task no longer waits for an effect at another node.
+    /// Dropped once the task no longer waits for a write, or for an effect at another node.
     abandon_on_drop: Option<oneshot::Sender<Infallible>>,
 }
 
@@ -58,6 +60,9 @@ impl<R: Runtime> Future for PendingEffect<R> {
 struct Driver<'a, R: Runtime> {
     host: &'a Arc<Host<R>>,
     origin: Origin,
+    tenant: Tenant,
+    /// The holder of the task's leases, from the first one on.
+    leases: Option<ConnectionMemory>,
     client: Option<RequestClient<R>>,
     pending: FuturesUnordered<PendingEffect<R>>,
     /// Completed immediately, while the task's effects were polled.
@@ -72,7 +77,15 @@ pub(crate) async fn drive_task<R: Runtime>(
 ) -> Option<RequestClient<R>> {
     let pending = FuturesUnordered::new();
     let origin = task.origin();
-    let mut driver = Driver { host, origin, client, pending, completed: Vec::new() };
+    let mut driver = Driver {
+        host,
+        origin,
+        tenant: Tenant::default(),
+        leases: None,
+        client,
+        pending,
+        completed: Vec::new(),
+    };
     let mut is_disconnected = driver.client.is_none();
     task.start(host.clock.now());
     loop {
@@ -80,6 +93,7 @@ pub(crate) async fn drive_task<R: Runtime>(
         driver.origin = task.origin();
         if let (Some(client), Some(tenant)) = (&mut driver.client, task.tenant()) {
             client.mark_proven(tenant);
+            driver.tenant = tenant;
         }
         while let Some((id, effect)) = task.poll_effect() {
             driver.perform(id, effect);
@@ -139,6 +153,7 @@ impl<R: Runtime> Driver<'_, R> {
                 self.start_effect(id, async move { (host.perform_local(effect).await, None) });
             }
             Effect::Client(effect) => self.perform_for_client(id, effect),
+            Effect::Lease(request) => self.lease_memory(id, request),
             Effect::Record(record) => self.host.history.append_record(&record),
             Effect::Waited(waits) => {
                 self.host.with_node_now(|node, now| node.record_waits(now, &waits));
@@ -164,21 +179,33 @@ impl<R: Runtime> Driver<'_, R> {
             return self.start_effect(id, load);
         }
         let (abandon_on_drop, abandoned) = oneshot::channel();
-        let may_abandon = at != host.id || matches!(effect, PeerEffect::StoreBlock { .. });
+        let may_abandon = at != host.id
+            || matches!(effect, PeerEffect::Commit(_) | PeerEffect::StoreBlock { .. });
         let abandon_on_drop = may_abandon.then_some(abandon_on_drop);
         let abandoned = async { drop(abandoned.await) };
         let future = async move { (host.perform_at(at, effect, origin, abandoned).await, None) };
         self.pending.push(PendingEffect { id, future: Some(Box::pin(future)), abandon_on_drop });
     }
 
+    fn lease_memory(&mut self, id: EffectId, request: LeaseRequest) {
+        let host = Arc::clone(self.host);
+        let tenant = self.tenant;
+        let memory = self.leases.get_or_insert_with(|| host.blocks.new_connection_memory()).clone();
+        self.start_effect(id, async move {
+            (Completion::Leased(host.blocks.lease_memory(&memory, tenant, request).await), None)
+        });
+    }
+
     fn perform_for_client(&mut self, id: EffectId, effect: ClientEffect) {
+        let tenant = self.tenant;
+        let claim = move |is_anonymous| Claim { tenant, is_anonymous, ..Claim::default() };
         match effect {
             ClientEffect::Open(decoder) => self.client().open_body(decoder),
             ClientEffect::Respond { head, body } => self.client().respond(head, body),
             ClientEffect::Pull { block, inline } => match self.client().body_reader.take() {
                 None => self.completed.push((id, Completion::Pulled(Err(BodyError::Incomplete)))),
                 Some(mut body_reader) => self.start_effect(id, async move {
-                    let pulled = body_reader.pull(block, inline).await;
+                    let pulled = body_reader.pull(tenant, block, inline).await;
                     (Completion::Pulled(pulled), Some(body_reader))
                 }),
             },
@@ -187,18 +214,18 @@ impl<R: Runtime> Driver<'_, R> {
                     self.completed.push((id, Completion::Collected(Err(BodyError::Incomplete))))
                 }
                 Some(mut body_reader) => self.start_effect(id, async move {
-                    let collected = body_reader.collect(max).await;
+                    let collected = body_reader.collect(tenant, max).await;
                     (Completion::Collected(collected), Some(body_reader))
                 }),
             },
             ClientEffect::Reserve { bytes, spare: true, public } => {
-                let reserved = self.client().memory.reserve_spare(bytes, public);
+                let reserved = self.client().memory.reserve_spare(bytes, claim(public));
                 self.completed.push((id, Completion::Reserved(reserved)));
             }
             ClientEffect::Reserve { bytes, spare: false, public } => {
                 let memory = self.client().memory.clone();
                 self.start_effect(id, async move {
-                    memory.reserve(bytes, public).await;
+                    memory.reserve(bytes, claim(public)).await;
                     (Completion::Reserved(true), None)
                 });
             }
@@ -216,6 +243,10 @@ impl<R: Runtime> Driver<'_, R> {
     /// Whether the blocks that the task loads have memory already.
     fn has_reserved(&self) -> bool {
         self.client.as_ref().is_some_and(|client| client.memory.has_reserved())
+            || self
+                .leases
+                .as_ref()
+                .is_some_and(|it| it.upload.holds_memory() || it.download.holds_memory())
     }
 
     /// Abandons the effects that the task no longer waits for. A write that has its quorum does not wait until a busy

@@ -33,9 +33,6 @@ pub trait Runtime: Clone + Send + Sync + 'static {
 
     type Stream: Read + Write + Unpin + Send + Sync + 'static;
 
-    /// Bytes in one read of a request's body at most. Each body in progress uses a buffer of this size.
-    const READ_BUFFER: usize;
-
     /// Runs a task to its end. A panic ends only this task.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static);
 

@@ -18,6 +18,7 @@ macro_rules! test_both_daemons {
 
 mod admin;
 mod backup;
+mod busy_board;
 mod clients;
 mod cluster;
 mod commands;

@@ -121,6 +121,7 @@ fn plan_turn(cx: &Cx, position: Position, len: usize, unread: Option<u64>) -> Op
         bytes: (copies * len) as u64,
         unread: unread.unwrap_or(u64::MAX),
         rate,
+        is_urgent: false,
     })
 }
 
@@ -154,6 +155,7 @@ pub async fn take_uplink_turn(
     cx: &Cx,
     block: &Payload,
     unread: Option<u64>,
+    is_urgent: bool,
 ) -> Result<Option<UplinkTurn>, UplinkFull> {
     // The blocks of jobs yield to those of requests, so a job with a turn would hold up the uploads.
     if !cx.serves_request() {
@@ -164,6 +166,7 @@ pub async fn take_uplink_turn(
     let Some(turn) = turn.filter(|_| is_large_block(cx.view(), block.len())) else {
         return Ok(None);
     };
+    let turn = UplinkTurn { is_urgent, ..turn };
     loop {
         match cx.ask(control::TakeTurn(turn)).await {
             Admission::Now => return Ok(Some(turn)),

@@ -29,6 +29,7 @@ use crate::{
         ClientEffect, ClientGone, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
         PulledChunk, ResponseBody, SnapshotCommand, SnapshotId, SnapshotListing,
     },
+    lease::{Lease, LeasePurpose, LeaseRequest},
     node::{
         control::{AnyCommand, Command, Renew},
         pace::Operation,
@@ -305,6 +306,18 @@ impl Cx {
     /// See [`ClientEffect::Reserve`].
     pub fn reserve_memory(&self, bytes: u32, spare: bool, public: bool) -> Wait<bool> {
         self.issue(Effect::Client(ClientEffect::Reserve { bytes, spare, public }))
+    }
+
+    /// See [`Effect::Lease`]. Tasks could deadlock if they waited while they hold a loaded block.
+    pub async fn lease_memory(&self, bytes: u32, purpose: LeasePurpose) -> Lease {
+        let request = LeaseRequest { bytes, purpose, is_spare: false };
+        let leased = self.issue::<Option<Lease>>(Effect::Lease(request)).await;
+        leased.expect("the host refuses only spare memory")
+    }
+
+    /// See [`LeaseRequest::is_spare`].
+    pub fn lease_spare_memory(&self, bytes: u32, purpose: LeasePurpose) -> Wait<Option<Lease>> {
+        self.issue(Effect::Lease(LeaseRequest { bytes, purpose, is_spare: true }))
     }
 
     /// See [`ClientEffect::Send`].

@@ -20,6 +20,7 @@ use crate::{
     alert::Receipt,
     effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotListing},
     history::search::SearchResult,
+    lease::Lease,
     node::control::AnyAnswer,
 };
 
@@ -58,6 +59,7 @@ completes!(
     Pulled => Result<PulledChunk, BodyError>,
     Collected => Result<Bytes, BodyError>,
     Reserved => bool,
+    Leased => Option<Lease>,
     Searched => Result<SearchResult, String>,
     Sent => Result<Bytes, ClientGone>,
 );

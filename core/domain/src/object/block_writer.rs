@@ -24,6 +24,7 @@ use mews_base::{
 use mews_cluster::{
     effect::{Chunk, PeerError, PulledChunk, choose_log_level},
     flow::{self, Window},
+    lease::{Lease, LeasePurpose},
     quorum,
     task::Cx,
     view::View,
@@ -237,6 +238,8 @@ pub struct BlockWriter<'a> {
     block_max: u32,
     /// Whether the first block and the intent are stored. On a single node, no row leads to other blocks before that.
     is_intent_stored: bool,
+    /// Whether the next block is the first of a copy, which does not wait for the uplink.
+    is_urgent: bool,
     window: Window<StoreFuture<'a>>,
 }
 
@@ -251,18 +254,19 @@ impl<'a> BlockWriter<'a> {
             offset: 0,
             block_max: 0,
             is_intent_stored: false,
+            is_urgent: false,
             window,
         }
     }
 
-    /// A writer for data whose intent is stored already.
+    /// A writer for a copy, whose intent is stored already.
     pub(super) fn with_stored_intent(
         cx: &'a Cx,
         position: Position,
         data: VersionId,
         intent: IntentRow,
     ) -> Self {
-        Self { is_intent_stored: true, ..Self::new(cx, position, data, intent) }
+        Self { is_intent_stored: true, is_urgent: true, ..Self::new(cx, position, data, intent) }
     }
 
     /// Receives a body, starting with its first block.
@@ -297,6 +301,23 @@ impl<'a> BlockWriter<'a> {
         self.window.run_during(other).await
     }
 
+    /// Memory for the next block of a copy. Without spare memory, it waits for the blocks in flight first.
+    pub(super) async fn lease_memory(
+        &mut self,
+        bytes: u32,
+        purpose: LeasePurpose,
+    ) -> Result<Lease, PeerError> {
+        while !self.window.is_empty() {
+            let spare = self.cx.lease_spare_memory(bytes, purpose);
+            if let Some(lease) = self.window.run_during(spare).await {
+                return Ok(lease);
+            }
+            let (_, stored) = self.window.next().await.expect("the window is not empty");
+            stored?;
+        }
+        Ok(self.cx.lease_memory(bytes, purpose).await)
+    }
+
     /// Begins to store the next block, once the window has room. `unread` bytes follow the block, if that is known.
     pub(super) async fn push(
         &mut self,
@@ -314,7 +335,9 @@ impl<'a> BlockWriter<'a> {
         } else {
             None
         };
-        let turn = quorum::take_uplink_turn(refreshed.as_ref().unwrap_or(cx), &block, unread);
+        let is_urgent = std::mem::take(&mut self.is_urgent);
+        let turn =
+            quorum::take_uplink_turn(refreshed.as_ref().unwrap_or(cx), &block, unread, is_urgent);
         let turn = self.window.run_during(turn).await;
         let turn = turn.map_err(|quorum::UplinkFull| ObjectError::UplinkFull)?;
         let min_window = if turn.is_some() { SLOW_LINE_BLOCKS_IN_FLIGHT } else { BLOCKS_IN_FLIGHT };

@@ -4,6 +4,7 @@
 //! [references](super::references). The steps of consecutive pages overlap, so a further page adds one round trip.
 //!
 //! Blocks that the copy cuts or encrypts are new. A [`BlockWriter`] stores them, with the window of an upload.
+//! Each loaded block has a [`Lease`]. A copy waits for the memory of one block, and takes more only from spare memory.
 
 use std::ops::Range;
 
@@ -17,6 +18,7 @@ use mews_base::{
 use mews_cluster::{
     effect::PeerError,
     flow::Window,
+    lease::{Lease, LeasePurpose},
     quorum,
     task::Cx,
     view::{SlowRates, View},
@@ -191,7 +193,8 @@ async fn copy_slices(
     recode: &Reencryption,
 ) -> Result<(BlockListRef, u64, u64, DigestValues), ObjectError> {
     let Referrer { cx, data, .. } = dest;
-    let read_all = options.md5 || options.checksum.is_some() || recode.is_needed();
+    let needs_digests = options.md5 || options.checksum.is_some();
+    let is_new = |slice: &BlockSlice| slice.take < slice.block_len || recode.is_needed();
     let decryptor = recode.decryptor.as_ref();
     let page_blocks = choose_page_size(cx.view());
     let mut slices = slices.with_page_size(page_blocks);
@@ -205,25 +208,50 @@ async fn copy_slices(
     let mut block_max = 0;
     let mut loads = Window::new(BLOCKS_IN_MEMORY);
     let mut ended = false;
+    // The next slice, if there was no spare memory for it.
+    let mut postponed = None;
     loop {
         while !ended && !loads.is_full() {
-            let next = loads.run_during(slices.next(cx));
-            match writer.run_during(pages.run_during(next)).await? {
-                Some(slice) => loads.push(load_if_needed(cx, slice, read_all, decryptor)),
-                None => ended = true,
-            }
+            let next = match postponed.take() {
+                Some(slice) => Some(slice),
+                None => {
+                    writer.run_during(pages.run_during(loads.run_during(slices.next(cx)))).await?
+                }
+            };
+            let Some(slice) = next else {
+                ended = true;
+                break;
+            };
+            let purpose = match (is_new(&slice), new_len) {
+                (true, 0) => LeasePurpose::StoreFirst,
+                (true, _) => LeasePurpose::Store,
+                (false, _) => LeasePurpose::Read,
+            };
+            let lease = if purpose == LeasePurpose::Read && !needs_digests {
+                None
+            } else if loads.is_empty() {
+                Some(pages.run_during(writer.lease_memory(slice.block_len, purpose)).await?)
+            } else {
+                let spare = loads.run_during(cx.lease_spare_memory(slice.block_len, purpose));
+                let Some(lease) = writer.run_during(pages.run_during(spare)).await else {
+                    postponed = Some(slice);
+                    break;
+                };
+                Some(lease)
+            };
+            loads.push(load_if_leased(cx, slice, lease, decryptor));
         }
         let Some(next) = writer.run_during(pages.run_during(loads.next())).await else { break };
-        let (slice, bytes) = next?;
-        if let Some(bytes) = &bytes {
+        let (slice, loaded) = next?;
+        if let Some((bytes, _)) = &loaded {
             digests.update(bytes);
         }
         let end = offset + u64::from(slice.take);
-        match bytes {
-            Some(bytes) if slice.take < slice.block_len || recode.is_needed() => {
+        match loaded {
+            Some((bytes, lease)) if is_new(&slice) => {
                 new_len += u64::from(slice.take);
                 let bytes = recode.encrypt_at(offset, bytes);
-                let block = encode_block(bytes, cx.view().config.compression);
+                let block = lease.attach_to(encode_block(bytes, cx.view().config.compression));
                 let store = Box::pin(writer.push(block, Some(len - end)));
                 pages.run_during(loads.run_during(store)).await?;
             }
@@ -266,19 +294,15 @@ fn choose_page_size(view: &View) -> usize {
     if is_any_slow { SLOW_LINE_PAGE_BLOCKS } else { PAGE_BLOCKS }
 }
 
-/// Reads a piece. Loads its bytes only if needed: for a digest, or because the block is cut.
-async fn load_if_needed(
+/// Loads the bytes of a piece that needs them: for a digest, or for a new block.
+async fn load_if_leased(
     cx: &Cx,
     slice: BlockSlice,
-    always: bool,
+    lease: Option<Lease>,
     decryptor: Option<&Decryptor>,
-) -> Result<(BlockSlice, Option<Bytes>), PeerError> {
-    let bytes = if always || slice.take < slice.block_len {
-        Some(load_slice(cx, slice, decryptor).await?)
-    } else {
-        None
-    };
-    Ok((slice, bytes))
+) -> Result<(BlockSlice, Option<(Bytes, Lease)>), PeerError> {
+    let Some(lease) = lease else { return Ok((slice, None)) };
+    Ok((slice, Some((load_slice(cx, slice, decryptor).await?, lease))))
 }
 
 /// Writes a page of the block list, by offset, and then its references. Returns the blocks to store again.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::id::{Hash, Position, VersionId};
-use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx};
+use mews_cluster::{effect::PeerError, flow::Window, lease::LeasePurpose, quorum, task::Cx};
 use mews_store::{
     Batch, Guard, Outcome, block::encoding::encode_block, table::block::BlockListRow,
 };
@@ -66,6 +66,7 @@ impl Referrer<'_> {
     /// Reads a block, and stores it on a write quorum together with its reference.
     pub async fn store_again(self, row: BlockListRow) -> Result<(), PeerError> {
         let Self { cx, position, data } = self;
+        let lease = cx.lease_memory(row.len, LeasePurpose::Store).await;
         let block = quorum::load_block(cx, row.block, row.len).await?;
         // A load decompresses the block.
         let encode = |plain| encode_block(plain, cx.view().config.compression);
@@ -73,7 +74,8 @@ impl Referrer<'_> {
         let refreshed = quorum::refresh_line_rates(cx).await;
         let batch = Batch::new(cx.now().wall, vec![block_ref_op(position, data, row.block)]);
         // The batch has no guards, so it cannot be refused.
-        quorum::store_block(refreshed.as_ref().unwrap_or(cx), block, batch).await?;
+        quorum::store_block(refreshed.as_ref().unwrap_or(cx), lease.attach_to(block), batch)
+            .await?;
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use mews_base::{
 use mews_cluster::{
     effect::ClientGone,
     flow::{Either, either},
+    lease::LeasePurpose,
     quorum,
     task::Cx,
 };
@@ -256,6 +257,7 @@ async fn compute_missing_crcs(
             BlockSlices::new(upload.target.position, &source, part.size, 0..part.size, &[]);
         let mut hasher = Hasher::new(crc);
         while let Some(slice) = slices.next(cx).await? {
+            let _lease = cx.lease_memory(slice.block_len, LeasePurpose::Read).await;
             let load = load_slice(cx, slice, decryptor.as_ref());
             // Otherwise each retry of a client that has timed out would add a read of the whole object.
             match either(cx.wait_for_disconnect(), load).await {

@@ -262,6 +262,29 @@ fn encrypting_copy_stores_several_blocks_in_a_round_trip() {
 }
 
 #[test]
+fn copies_and_completions_hold_one_leased_block_without_spare_memory() {
+    for root in ROOTS {
+        let mut host = setup_host();
+        let req = prepare_long_request(&mut host, root);
+        host.faults.no_spare_memory = true;
+        host.trace.clear();
+        let mut running = host.begin(req);
+        while running.step_first(&mut host, "Lease") || running.step(&mut host) {
+            assert!(
+                running.in_flight("LoadBlock") + running.in_flight("StoreBlock") <= 1,
+                "{root}"
+            );
+            assert!(count_effects(&host, "LoadBlock") <= count_effects(&host, "Lease"), "{root}");
+        }
+        assert!(running.reply.text().contains(root), "{}", running.reply.text());
+        assert_eq!(count_effects(&host, "LoadBlock"), BLOCKS);
+        if root != "CopyPartResult" {
+            assert_eq!(get_ok(&mut host, "/bucket/to"), source_data());
+        }
+    }
+}
+
+#[test]
 fn disconnect_ends_a_copy_and_drops_its_data() {
     for is_part in [false, true] {
         let mut host = setup_host();

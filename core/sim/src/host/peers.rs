@@ -309,6 +309,7 @@ fn find_peer_error(completion: &Completion) -> Option<&PeerError> {
         | Completion::Pulled(_)
         | Completion::Collected(_)
         | Completion::Reserved(_)
+        | Completion::Leased(_)
         | Completion::Sent(_) => None,
     }
 }

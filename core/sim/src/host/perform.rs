@@ -10,6 +10,7 @@ use mews_core::{
     },
     id::{Hash, NodeId},
     job::Job,
+    lease::Lease,
     rpc::Origin,
     store::{
         Answer, Applied, Batch, Outcome, Read, StoreError, Table,
@@ -144,6 +145,7 @@ impl Host {
                 Completion::Collected(body.collect(max))
             }
             Effect::Client(ClientEffect::Reserve { .. }) => Completion::Reserved(true),
+            Effect::Lease(_) => Completion::Leased(Some(Lease::default())),
             Effect::Client(ClientEffect::Send(bytes)) => {
                 let Some(running) = self.find_task(task) else { return };
                 let response = running.response.as_mut().expect("a head comes before its body");

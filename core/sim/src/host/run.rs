@@ -335,7 +335,7 @@ impl Host {
                 let now = self.now(world);
                 self.process().node.record_waits(now, &waits);
             }
-            effect @ (Effect::At(..) | Effect::Local(_) | Effect::Client(_)) => {
+            effect @ (Effect::At(..) | Effect::Local(_) | Effect::Client(_) | Effect::Lease(_)) => {
                 let origin = self.find_task(task).map(|running| running.task.origin());
                 let origin = origin.expect("it gave the effect");
                 let held = self.hold_filter.is_some_and(|held| held(&effect, self.node));

@@ -2,11 +2,13 @@
 
 use std::{
     io,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use futures_util::future::maybe_done;
 use mews_core::{
     block::{
         LoadForm, Payload,
@@ -15,16 +17,17 @@ use mews_core::{
         encoding,
         files::BlockStore,
     },
-    daemon::bounds::ResourceLimits,
+    daemon::{bounds::ResourceLimits, buffers::Urgency},
     effect::PeerError,
-    id::Hash,
+    id::{Hash, Tenant},
+    lease::{Lease, LeasePurpose, LeaseRequest},
     store::{Batch, Outcome, read, redb::Db},
     view::Config,
 };
 use tokio::sync::Semaphore;
 
 use crate::{
-    buffers::{self, BlockMemory, ConnectionMemory, MemoryPermit, PoolClient},
+    buffers::{self, BlockMemory, Claim, ConnectionMemory, MemoryPermit, PoolClient},
     clock::Clock,
     db::writer::{StoredBlock, Writer},
     disk::{
@@ -95,8 +98,45 @@ impl<R: Runtime> Blocks<R> {
     }
 
     /// Waits for a buffer for a client's upload.
-    pub async fn reserve_upload_buffer(&self, client: &PoolClient, bytes: usize) -> UploadBuffer {
-        UploadBuffer::reserve(client, &self.files, bytes).await
+    pub async fn reserve_upload_buffer(
+        &self,
+        client: &PoolClient,
+        bytes: usize,
+        claim: Claim,
+    ) -> UploadBuffer {
+        UploadBuffer::new(client.reserve(bytes, claim).await, &self.files, bytes)
+    }
+
+    pub fn are_uploads_waiting(&self) -> bool {
+        self.memory.are_uploads_waiting()
+    }
+
+    /// Performs [`Effect::Lease`](mews_core::effect::Effect::Lease).
+    pub async fn lease_memory(
+        &self,
+        memory: &ConnectionMemory,
+        tenant: Tenant,
+        request: LeaseRequest,
+    ) -> Option<Lease> {
+        let bytes = request.bytes as usize;
+        let (client, urgency) = match request.purpose {
+            // The memory returns without a wait for any client.
+            LeasePurpose::Read => (&memory.download, Urgency::Urgent),
+            LeasePurpose::Store => (&memory.upload, Urgency::Normal),
+            LeasePurpose::StoreFirst => (&memory.upload, Urgency::Urgent),
+        };
+        let claim = Claim { tenant, urgency, is_anonymous: false };
+        let permit = if request.is_spare {
+            client.reserve_spare(bytes, claim)?
+        } else {
+            client.reserve(bytes, claim).await
+        };
+        Some(match request.purpose {
+            LeasePurpose::Read => Lease::new(permit),
+            LeasePurpose::Store | LeasePurpose::StoreFirst => {
+                Lease::new(UploadBuffer::new(permit, &self.files, bytes))
+            }
+        })
     }
 
     /// Hashes a block and compresses it where that helps. Its memory is released once the block is dropped everywhere.
@@ -141,8 +181,9 @@ impl<R: Runtime> Blocks<R> {
             };
             Ok(StoredBlock { deferred: set.writers.store(payload.clone()).await?, _pin: pin })
         });
+        let mut abandoned = pin!(maybe_done(abandoned));
         let given_up = async {
-            abandoned.await;
+            abandoned.as_mut().await;
             loop {
                 R::sleep_until(Instant::now() + ABANDON_INTERVAL).await;
                 if self.files.has_slow_dir() {
@@ -152,7 +193,7 @@ impl<R: Runtime> Blocks<R> {
         };
         let stored = Box::new(race(stored, given_up).await?);
         drop(block);
-        writer.commit(then.with_stored_block(hash), Some(stored)).await
+        writer.commit(then.with_stored_block(hash), Some(stored), abandoned).await
     }
 
     /// Boxed, because the future of each effect would have its size.
@@ -185,7 +226,7 @@ impl<R: Runtime> Blocks<R> {
         Ok(if is_counted { attach_permit(block, (share, permit)) } else { block })
     }
 
-    /// Like [`Blocks::load`], but into memory that the response to a client has reserved.
+    /// Like [`Blocks::load`], but into memory that the task has reserved or leased.
     pub async fn load_reserved(&self, hash: Hash, form: LoadForm) -> Result<Payload, PeerError> {
         let load = move |files: &BlockStore| {
             let began = Instant::now();
@@ -221,9 +262,7 @@ pub struct UploadBuffer {
 }
 
 impl UploadBuffer {
-    /// Waits for memory for this many bytes from a client.
-    async fn reserve(client: &PoolClient, files: &Arc<BlockStore>, bytes: usize) -> Self {
-        let permit = client.reserve(bytes, false).await;
+    fn new(permit: MemoryPermit, files: &Arc<BlockStore>, bytes: usize) -> Self {
         let bytes = bytes as u64;
         files.metrics().blocks.buffer_used.add(bytes);
         Self { _permit: permit, files: Arc::clone(files), bytes }

@@ -4,42 +4,61 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mews_core::{
-    daemon::chunker::{ChunkContent, Chunker, ChunkerStep},
+    daemon::{
+        buffers::Urgency,
+        chunker::{ChunkContent, Chunker, ChunkerStep},
+    },
     effect::{Chunk, PulledChunk},
     http::decode::{BodyDecoder, BodyError},
+    id::Tenant,
 };
 
-use crate::{disk::blocks::UploadBuffer, host::Host, http::IncomingBody, runtime::Runtime};
+use crate::{
+    buffers::Claim, disk::blocks::UploadBuffer, host::Host, http::IncomingBody, runtime::Runtime,
+};
 
 pub struct BodyReader<R: Runtime> {
     host: Arc<Host<R>>,
     body: IncomingBody<R>,
     chunker: Chunker,
     permit: Option<UploadBuffer>,
+    /// That of the next block.
+    urgency: Urgency,
 }
 
 impl<R: Runtime> BodyReader<R> {
-    pub fn new(host: Arc<Host<R>>, body: IncomingBody<R>) -> Self {
+    pub fn new(host: Arc<Host<R>>, body: IncomingBody<R>, is_patient: bool) -> Self {
         let mut chunker = Chunker::default();
         if body.is_at_end() {
             chunker.end(Vec::new());
         }
-        Self { host, body, chunker, permit: None }
+        let urgency = if is_patient { Urgency::Deferred } else { Urgency::Normal };
+        Self { host, body, chunker, permit: None, urgency }
     }
 
     pub(crate) fn set_decoder(&mut self, decoder: Box<dyn BodyDecoder>) {
         self.chunker.open(decoder);
     }
 
-    pub(crate) async fn pull(&mut self, block: u32, inline: u32) -> Result<PulledChunk, BodyError> {
+    pub(crate) async fn pull(
+        &mut self,
+        tenant: Tenant,
+        block: u32,
+        inline: u32,
+    ) -> Result<PulledChunk, BodyError> {
         let clock = self.host.clock;
         let mut queued = Duration::ZERO;
+        if self.urgency == Urgency::Deferred {
+            let began = clock.mono();
+            self.wait_for_admission(tenant, block, inline).await;
+            queued += clock.mono().since(began);
+        }
         loop {
             match self.chunker.pull(block, inline)? {
                 ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
                 ChunkerStep::NeedMemory(bytes) => {
                     let began = clock.mono();
-                    self.reserve_buffer(bytes).await;
+                    self.reserve_buffer(tenant, self.urgency, bytes).await;
                     queued += clock.mono().since(began);
                 }
                 ChunkerStep::Done(cut) => {
@@ -61,11 +80,13 @@ impl<R: Runtime> BodyReader<R> {
     }
 
     /// Reads the whole body.
-    pub(crate) async fn collect(&mut self, max: u32) -> Result<Bytes, BodyError> {
+    pub(crate) async fn collect(&mut self, tenant: Tenant, max: u32) -> Result<Bytes, BodyError> {
         loop {
             match self.chunker.collect(max)? {
                 ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
-                ChunkerStep::NeedMemory(bytes) => self.reserve_buffer(bytes).await,
+                ChunkerStep::NeedMemory(bytes) => {
+                    self.reserve_buffer(tenant, Urgency::Normal, bytes).await
+                }
                 ChunkerStep::Done(document) => return Ok(document),
             }
         }
@@ -78,7 +99,7 @@ impl<R: Runtime> BodyReader<R> {
 
     /// Reads and drops the rest, if that is worthwhile.
     pub(crate) async fn drain(self) {
-        let Self { body, chunker, permit, host: _host } = self;
+        let Self { body, chunker, permit, host: _host, .. } = self;
         let is_over = chunker.is_complete();
         drop((chunker, permit));
         if !is_over {
@@ -86,8 +107,21 @@ impl<R: Runtime> BodyReader<R> {
         }
     }
 
-    async fn reserve_buffer(&mut self, bytes: usize) {
-        self.permit = Some(self.host.blocks.reserve_upload_buffer(self.body.memory(), bytes).await);
+    /// Reserves the first block of a patient client before the first read, which sends `100 Continue`.
+    async fn wait_for_admission(&mut self, tenant: Tenant, block: u32, inline: u32) {
+        let bytes = self.chunker.next_buffer_size(block as usize);
+        // A body of less than a block never waits again, so it delays no admitted upload.
+        let urgency = if bytes < block as usize { Urgency::Normal } else { Urgency::Deferred };
+        if bytes > inline as usize {
+            self.reserve_buffer(tenant, urgency, bytes).await;
+        }
+        self.urgency = Urgency::Admitted;
+    }
+
+    async fn reserve_buffer(&mut self, tenant: Tenant, urgency: Urgency, bytes: usize) {
+        let claim = Claim { tenant, urgency, is_anonymous: false };
+        let buffer = self.host.blocks.reserve_upload_buffer(self.body.memory(), bytes, claim);
+        self.permit = Some(buffer.await);
         self.chunker.grant(bytes);
     }
 }

@@ -112,7 +112,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         let (reply, response) = oneshot::channel();
         let ConnectionMemory { upload, download } = self.memory.clone();
         let body = IncomingBody::new(self.host.clock, body, &self.limits, upload, drain);
-        let body_reader = BodyReader::new(Arc::clone(&self.host), body);
+        let body_reader = BodyReader::new(Arc::clone(&self.host), body, heartbeat.is_some());
         let client = RequestClient::new(reply, body_reader, download, Arc::clone(&self.slot));
         let host = Arc::clone(&self.host);
         let serving = Some(Box::pin(async move {
@@ -235,7 +235,8 @@ impl<R: Runtime> ResponseFuture<R> {
         if let (Some((timer, due)), Some(busy)) = (self.heartbeat.as_deref_mut(), &self.busy) {
             while timer.has_passed(cx, *due) {
                 *due = busy.host.clock.mono().after(HEARTBEAT_INTERVAL);
-                busy.idle.set_heartbeat_due(busy.host.is_uplink_slow());
+                let may_wait = busy.host.is_uplink_slow() || busy.host.blocks.are_uploads_waiting();
+                busy.idle.set_heartbeat_due(may_wait);
             }
         }
     }

@@ -173,7 +173,7 @@ impl<R: Runtime> Server<R> {
     async fn send_rejection(&self, stream: R::Stream, reject: Reject) {
         let clock = self.host.clock;
         let idle = IdleTracker::new(clock.mono());
-        let memory = self.host.blocks.new_connection_memory().download;
+        let memory = self.host.blocks.new_connection_memory();
         let mut stream =
             TimedStream::<R>::new(MaybeTlsStream::Plain(stream), clock, &self.limits, idle, memory);
         let refusal = reject.to_wire();
@@ -219,13 +219,7 @@ impl<R: Runtime> Server<R> {
         // A connection opened after the stop gets one response.
         let is_late = *stop.borrow();
         let memory = self.host.blocks.new_connection_memory();
-        let io = TimedStream::<R>::new(
-            stream,
-            clock,
-            &self.limits,
-            idle.clone(),
-            memory.download.clone(),
-        );
+        let io = TimedStream::<R>::new(stream, clock, &self.limits, idle.clone(), memory.clone());
         let requests = RequestService {
             host: Arc::clone(&self.host),
             api: self.api,
@@ -243,7 +237,7 @@ impl<R: Runtime> Server<R> {
             .keep_alive(!is_late)
             .max_headers(self.limits.header_count)
             .max_header_size(self.limits.head_bytes)
-            .max_buf_size(R::READ_BUFFER)
+            .max_buf_size(buffers::READ_BUFFER)
             .serve_connection(io, requests);
         let stopping = async {
             match is_late {

@@ -15,6 +15,7 @@ use std::{
 
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use mews_core::{
+    daemon::buffers::DeliveryPace,
     http::{
         limits::{Limits, ProgressDeadline},
         patience::Heartbeats,
@@ -24,7 +25,7 @@ use mews_core::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
-    buffers::PoolClient,
+    buffers::ConnectionMemory,
     clock::Clock,
     http::outbox::Outbox,
     mutex::Mutex,
@@ -136,11 +137,11 @@ pub struct TimedStream<R: Runtime> {
     /// When the first bytes of the next head arrived, and the idle period that this ended.
     head_start: Option<(Instant, Instant)>,
     write_pace: ProgressDeadline,
+    delivery: DeliveryPace,
     heartbeats: Heartbeats,
     /// The next bytes from hyper that were written from the [`Outbox`] already.
     skip: usize,
-    /// The memory of the responses.
-    memory: PoolClient,
+    memory: ConnectionMemory,
     /// Held from the first pause of a response to its end.
     pause: Option<OwnedSemaphorePermit>,
     read_deadline: Deadline<R>,
@@ -152,13 +153,13 @@ fn timeout_error(what: &'static str) -> io::Error {
 }
 
 impl<R: Runtime> TimedStream<R> {
-    /// The service must keep `idle` up to date. Responses hold `memory`.
+    /// The service must keep `idle` up to date.
     pub fn new(
         stream: MaybeTlsStream<R>,
         clock: Clock,
         limits: &Limits,
         idle: IdleTracker,
-        memory: PoolClient,
+        memory: ConnectionMemory,
     ) -> Self {
         let write_pace = ProgressDeadline::of_write(limits);
         let read_deadline = Deadline::new(clock);
@@ -172,6 +173,7 @@ impl<R: Runtime> TimedStream<R> {
             idle,
             head_start,
             write_pace,
+            delivery: DeliveryPace::default(),
             heartbeats: Heartbeats::default(),
             skip: 0,
             memory,
@@ -271,6 +273,12 @@ impl<R: Runtime> TimedStream<R> {
         self.record_write(flushed.map_ok(|()| 0)).map_ok(drop)
     }
 
+    /// Whether the client of a blocked write still reads. False if the system cannot tell.
+    fn is_client_reading(&mut self) -> bool {
+        let queued = mews_local::socket::count_queued_bytes(self.stream.socket_fd());
+        queued.is_some_and(|queued| self.delivery.check_progress(self.clock.mono(), queued))
+    }
+
     fn is_write_overdue(&mut self, cx: &mut Context<'_>) -> bool {
         self.write_pace.deadline().is_some_and(|until| self.write_deadline.has_passed(cx, until))
     }
@@ -283,7 +291,7 @@ impl<R: Runtime> TimedStream<R> {
     ) -> Poll<io::Result<usize>> {
         let written = self.record_write(written);
         if written.is_pending()
-            && (self.memory.poll_evicted(cx).is_ready() || self.is_write_overdue(cx))
+            && (self.memory.download.poll_evicted(cx).is_ready() || self.is_write_overdue(cx))
         {
             return Poll::Ready(Err(timeout_error("the client reads too slowly")));
         }
@@ -296,7 +304,8 @@ impl<R: Runtime> TimedStream<R> {
         match &written {
             Poll::Ready(Ok(n)) => {
                 self.write_pace.record_progress(now, *n as u64);
-                self.memory.record_progress(*n);
+                self.delivery.record_write(*n);
+                self.memory.download.record_progress(*n);
             }
             Poll::Ready(Err(_)) => {}
             Poll::Pending => self.write_pace.resume(now),
@@ -371,6 +380,10 @@ impl<R: Runtime> Write for TimedStream<R> {
             let count = ready!(self.track_write(cx, written))?;
             self.heartbeats.record_sent(count);
             self.idle.set_heartbeat_due(false);
+            // On a congested line, the first heartbeat may come too late to hold the body back.
+            if rustix::io::ioctl_fionread(self.stream.socket_fd())? > 0 {
+                self.memory.upload.admit_client();
+            }
         }
         if self.flush_outbox(cx)?.is_ready() {
             if self.idle.is_idle() {
@@ -387,13 +400,18 @@ impl<R: Runtime> Write for TimedStream<R> {
             // The next turn starts the timer again.
             cx.waker().wake_by_ref();
         }
-        if is_overdue || self.memory.poll_evicted(cx).is_ready() {
-            self.pause = self.pause.take().or_else(|| self.memory.reserve_pause());
-            if self.pause.is_none() {
+        if is_overdue || self.memory.download.poll_evicted(cx).is_ready() {
+            self.pause = self.pause.take().or_else(|| self.memory.download.reserve_pause());
+            if self.pause.is_some() {
+                let written = self.idle.lock_outbox().end_piece(cx);
+                self.skip += written;
+            } else if !is_overdue && self.is_client_reading() {
+                self.memory.download.cancel_eviction();
+                // The next turn waits for the client again.
+                cx.waker().wake_by_ref();
+            } else {
                 return Poll::Ready(Err(timeout_error("too many downloads are paused")));
             }
-            let written = self.idle.lock_outbox().end_piece(cx);
-            self.skip += written;
         }
         Poll::Pending
     }

@@ -7,6 +7,7 @@ mod renewal_info;
 
 use std::{
     io::{self, ErrorKind, IoSlice},
+    os::fd::BorrowedFd,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -215,6 +216,15 @@ type SecureStream<R> = TokioIo<TlsStream<TokioIo<TlsSniffer<<R as Runtime>::Stre
 pub enum MaybeTlsStream<R: Runtime> {
     Plain(R::Stream),
     Secure(Box<SecureStream<R>>),
+}
+
+impl<R: Runtime> MaybeTlsStream<R> {
+    pub fn socket_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Self::Plain(stream) => R::socket_fd(stream),
+            Self::Secure(stream) => R::socket_fd(&stream.inner().get_ref().0.inner().stream),
+        }
+    }
 }
 
 macro_rules! each {

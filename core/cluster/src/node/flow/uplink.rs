@@ -43,6 +43,9 @@ pub struct UplinkTurn {
     pub unread: u64,
     /// The bytes per second of the line.
     pub rate: u64,
+    /// Whether the block goes at once, as the first of a copy does: its client hears nothing until a block is stored.
+    /// It takes no place from the others, which a stream of short copies would starve. Memory bounds such blocks.
+    pub is_urgent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +126,7 @@ impl Uplink {
     }
 
     pub fn take_turn(&mut self, now: Instant, turn: UplinkTurn) -> Admission {
-        let UplinkTurn { request, tenant, bytes, unread, rate } = turn;
+        let UplinkTurn { request, tenant, bytes, unread, rate, is_urgent } = turn;
         let of_tenant = self.uploads.values().filter(|upload| upload.tenant == tenant);
         let waiting =
             of_tenant.map(|upload| upload.waiting).sum::<u64>() * self.tenants.len() as u64;
@@ -132,6 +135,9 @@ impl Uplink {
         }
         let upload = self.register_upload(now, turn);
         upload.unread = unread;
+        if is_urgent {
+            return Admission::Now;
+        }
         upload.waiting = bytes;
         let rank = |upload: &UploadState| {
             let state = &self.tenants[&upload.tenant];
@@ -163,7 +169,9 @@ impl Uplink {
     }
 
     pub fn end_turn(&mut self, turn: UplinkTurn) {
-        if let Some(upload) = self.uploads.get_mut(&turn.request) {
+        if let Some(upload) = self.uploads.get_mut(&turn.request)
+            && !turn.is_urgent
+        {
             upload.sending = upload.sending.saturating_sub(turn.bytes);
         }
     }

@@ -16,6 +16,7 @@ fn build_turn(upload: u8, blocks_unread: u64) -> UplinkTurn {
         bytes: BLOCK,
         unread: blocks_unread * BLOCK,
         rate: RATE,
+        is_urgent: false,
     }
 }
 
@@ -103,6 +104,8 @@ fn only_new_uploads_are_refused_once_five_minutes_of_blocks_wait() {
     let admitted = (1..=255).take_while(|upload| ask(*upload) == ASK_AGAIN).count() as u64;
     assert_eq!(admitted, (300 * RATE).div_ceil(BLOCK));
     assert_eq!([ask(255), ask(1)], [Admission::Refused, ASK_AGAIN]);
+    let copy = UplinkTurn { is_urgent: true, ..build_turn(255, 9) };
+    assert_eq!(uplink.take_turn(Instant(0), copy), Admission::Refused);
     let other = UplinkTurn { tenant: Tenant::of("other"), ..build_turn(255, 9) };
     assert_eq!(uplink.take_turn(Instant(0), other), ASK_AGAIN);
 }
@@ -118,4 +121,14 @@ fn one_long_upload_gets_as_many_turns_as_eight_short_ones_of_another_tenant() {
         winner == 9
     });
     assert_eq!(won.count(), 20);
+}
+
+#[test]
+fn first_blocks_of_copies_go_at_once_and_starve_no_upload() {
+    let mut uplink = fill_uplink();
+    for copy in 1..=10 {
+        let first = UplinkTurn { is_urgent: true, ..build_turn(copy, 3) };
+        assert_eq!(uplink.take_turn(Instant(0), first), Admission::Now);
+    }
+    assert_eq!(pass_turn(&mut uplink, 1, 0, &[build_turn(1, 2), build_turn(20, 1)]), 20);
 }

@@ -1,0 +1,143 @@
+//! More transfers at once than a node has memory for.
+
+use std::{
+    io::{BufRead, BufReader, Read, Write},
+    net::TcpStream,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use crate::{
+    daemon::{BUCKET, Daemon},
+    metrics::read_metric,
+    signed::{self, presign_target},
+};
+
+const MIB: usize = 1 << 20;
+
+/// The blocks of a board that one key may hold.
+const UPLOAD_BLOCKS: usize = 15;
+
+const TIMEOUT: Duration = Duration::from_secs(100);
+
+/// A transfer on a shared line moves a piece in each step: a third of 1 Mbit/s.
+const PIECE: usize = 10_000;
+const STEP: Duration = Duration::from_millis(250);
+
+test_both_daemons! {
+    slow_uploads_stay_open_while_boto3_waits_with_heartbeats,
+    slow_downloads_stay_open_beyond_the_limit_of_pauses,
+}
+
+fn start_board(binary: &Path) -> Daemon {
+    Daemon::start_with(binary, &[("MEWS_MEMORY_LIMIT", "256MiB")])
+}
+
+fn send_head(daemon: &Daemon, method: &str, target: &str, fields: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(daemon.s3()).expect("the daemon listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    let head = format!("{method} {target} HTTP/1.1\r\nHost: {}\r\n{fields}\r\n", daemon.s3());
+    stream.write_all(head.as_bytes()).expect("the daemon reads");
+    stream
+}
+
+fn begin_upload(daemon: &Daemon, number: usize, fields: &str) -> TcpStream {
+    let target = presign_target(daemon, "PUT", &format!("photo-{number}"), &[]);
+    send_head(daemon, "PUT", &target, &format!("Content-Length: {MIB}\r\n{fields}"))
+}
+
+/// Reads a head, and no byte beyond it.
+fn read_status(stream: &TcpStream) -> String {
+    let lines = BufReader::with_capacity(1, stream).lines().map(|line| line.expect("a head"));
+    let head: String = lines.take_while(|line| !line.is_empty()).collect();
+    head.split_whitespace().nth(1).expect("a status").to_owned()
+}
+
+fn send_to_each(streams: &[TcpStream], len: usize) {
+    for mut stream in streams {
+        stream.write_all(&vec![7; len]).expect("the upload is open");
+    }
+}
+
+fn wait_until(goal: &str, is_reached: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_reached() {
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting for {goal}");
+        thread::sleep(STEP);
+    }
+}
+
+fn slow_uploads_stay_open_while_boto3_waits_with_heartbeats(binary: &Path) {
+    const STEPS: usize = 20;
+    let daemon = &start_board(binary);
+    let slow: Vec<_> = (0..UPLOAD_BLOCKS).map(|number| begin_upload(daemon, number, "")).collect();
+    send_to_each(&slow, PIECE);
+    wait_until("full buffers", || read_metric(daemon, "block_ram_buffer_free_kb") as usize <= 1024);
+    let fields = "User-Agent: Botocore/1.40.0\r\nExpect: 100-continue\r\n";
+    let mut patient = begin_upload(daemon, UPLOAD_BLOCKS, fields);
+    for _ in 1..STEPS {
+        send_to_each(&slow, PIECE);
+        thread::sleep(STEP);
+    }
+    let mut early = [0; 64];
+    let len = patient.peek(&mut early).expect("a heartbeat");
+    assert!(len > 0 && b"HTTP/1.1".starts_with(early[..len].trim_ascii_end()), "{early:?}");
+    send_to_each(&slow, MIB - STEPS * PIECE);
+    assert_eq!(read_status(&patient), "100");
+    patient.write_all(&vec![7; MIB]).expect("the upload is open");
+    for stream in slow.iter().chain([&patient]) {
+        assert_eq!(read_status(stream), "200");
+    }
+}
+
+fn slow_downloads_stay_open_beyond_the_limit_of_pauses(binary: &Path) {
+    /// A board has 32 places for anonymous pauses, and memory for six further downloads.
+    const DOWNLOADS: usize = 44;
+    const SLOW_TIME: Duration = Duration::from_secs(25);
+    let daemon = &start_board(binary);
+    let policy = serde_json::json!({"Version": "2012-10-17", "Statement": [{
+        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+        "Resource": format!("arn:aws:s3:::{BUCKET}/*"),
+    }]});
+    assert_eq!(signed::put(daemon, "?policy=", policy.to_string().as_bytes()).status, 204);
+    let video = (0..251).collect::<Vec<u8>>().repeat(3 * MIB / 251);
+    assert_eq!(signed::put(daemon, "video", &video).status, 200);
+    let began = Instant::now();
+    let download = |mut stream: TcpStream| {
+        assert_eq!(read_status(&stream), "200");
+        let mut received = vec![0; video.len()];
+        for piece in received.chunks_mut(PIECE) {
+            stream.read_exact(piece).expect("the download is open");
+            if began.elapsed() < SLOW_TIME {
+                thread::sleep(STEP);
+            }
+        }
+        assert!(received == video);
+    };
+    thread::scope(|scope| {
+        for _ in 0..DOWNLOADS {
+            let stream = send_head(daemon, "GET", &format!("/{BUCKET}/video"), "");
+            // A growing buffer would acknowledge the bytes in rare bursts, unlike a line.
+            rustix::net::sockopt::set_socket_recv_buffer_size(&stream, 64 << 10).expect("a buffer");
+            scope.spawn(move || download(stream));
+        }
+    });
+}
+
+#[test]
+fn memory_returns_to_the_system_after_a_burst() {
+    const UPLOADS: usize = 96;
+    let daemon = &Daemon::start_with(crate::programs::mewsd(), &[("MEWS_MEMORY_LIMIT", "16GiB")]);
+    assert_eq!(signed::put(daemon, "warm-up", &vec![7; MIB]).status, 200);
+    let (before, _) = daemon.memory_usage();
+    let growth = || daemon.memory_usage().0.saturating_sub(before) as usize / MIB;
+    let uploads: Vec<_> = (0..UPLOADS).map(|number| begin_upload(daemon, number, "")).collect();
+    send_to_each(&uploads, MIB - 1);
+    wait_until("the burst", || growth() >= UPLOADS * 3 / 4);
+    send_to_each(&uploads, 1);
+    for stream in uploads {
+        assert_eq!(read_status(&stream), "200");
+    }
+    wait_until("the trim", || growth() <= UPLOADS / 3);
+}
