@@ -3,6 +3,7 @@
 mod access;
 mod bucket_creation;
 mod buckets;
+mod compression;
 mod conditional;
 mod copies;
 mod copy_trips;
@@ -12,6 +13,7 @@ mod deletion;
 mod deletion_race;
 mod digests;
 mod events;
+mod hung_disk;
 mod late_commits;
 mod layouts;
 mod lifecycle;

@@ -10,6 +10,7 @@ use mews_core::{
     },
     id::{Hash, NodeId},
     job::Job,
+    lease::Lease,
     rpc::Origin,
     store::{
         Answer, Applied, Batch, Outcome, Read, StoreError, Table,
@@ -90,8 +91,8 @@ impl Host {
             Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
                 return self.store_block(world, task, id, block, then);
             }
-            Effect::At(_, PeerEffect::LoadBlock { hash, .. }) => {
-                Completion::Loaded(self.process().files.load(hash))
+            Effect::At(_, PeerEffect::LoadBlock { hash, form }) => {
+                Completion::Loaded(self.process().files.load_as(hash, form))
             }
             Effect::At(_, PeerEffect::Holds(blocks)) => {
                 let process = self.process();
@@ -150,6 +151,7 @@ impl Host {
                 Completion::Collected(body.collect(max))
             }
             Effect::Client(ClientEffect::Reserve { .. }) => Completion::Reserved(true),
+            Effect::Lease(_) => Completion::Leased(Some(Lease::default())),
             Effect::Client(ClientEffect::Send(bytes)) => {
                 let Some(running) = self.find_task(task) else { return };
                 let response = running.response.as_mut().expect("a head comes before its body");
