@@ -110,7 +110,9 @@ impl NodeStatus {
     /// Whether it refuses a whole block or a row for lack of space, which is also true with a faulty disk.
     pub fn is_full(&self) -> bool {
         let mut spaces = [self.disk, self.condition.metadata].into_iter().flatten();
-        spaces.any(|space| space.is_full()) || self.has_full_data_disks()
+        spaces.any(|space| space.is_full())
+            || self.has_full_data_disks()
+            || self.has_full_metadata_disk()
     }
 }
 
@@ -133,7 +135,7 @@ impl Reach<'_> {
         let readers = reached().filter(|node| !node.recovering).count();
         let can_read = readers >= needed.read;
         let sound = || reached().filter(|node| node.find_faulty_metadata_disk().is_none());
-        let with_space = sound().filter(|node| !node.has_full_metadata_disk());
+        let with_space = sound().filter(|node| !node.has_used_up_space(true));
         Abilities {
             can_read,
             can_commit: can_read && sound().count() >= needed.write,
