@@ -407,7 +407,8 @@ impl SpaceBudget<'_> {
             if dir.read_only || is_failing || dirs.find_database_disk(other).is_some() {
                 return false;
             }
-            self.remaining_in(other).0.saturating_add(len) > left
+            let (bytes, inodes) = self.remaining_in(other);
+            inodes >= INODES_PER_BLOCK && bytes.saturating_add(len) > left
         })
     }
 
