@@ -181,8 +181,9 @@ pub fn describe_copied_folder(config: &str, original: &str, copy: &str) -> Strin
         "this folder is a copy, but data_dir still names {original} in the original folder, which \
          may have newer data. To merge both, stop the original node, and run:\n  cp -a {} {}\n\
          Then replace {original} with {copy} in {config}, and start again. Never start the \
-         original after that.\nIf the data is in {original} on purpose, rename the unused {copy} \
-         instead",
+         original after that.\nIf you have used the original node since, and never this copy, copy \
+         the whole folder again first.\nIf the data is in {original} on purpose, only rename the \
+         unused {copy}",
         mews_base::shell::quote(&format!("{original}/.")),
         mews_base::shell::quote(copy)
     )

@@ -54,11 +54,13 @@ impl CopyCheck {
             return Ok(None);
         }
         let text = match read_text(&config) {
-            Err(error) if mews_local::is_absence(&error) => return Ok(None),
+            Err(error) if mews_local::is_absence(&error) => String::new(),
             text => text?,
         };
         let named = list_data_dirs(&text, other.join(plan::DATA_DIR).to_str());
-        if named.iter().all(|named| named != dir) {
+        let is_inherited = named.iter().any(|named| named == dir);
+        let database = other.join(plan::META_DIR).join(plan::DATABASE);
+        if !is_inherited && mews_local::examine(database)?.is_none() {
             return Ok(None);
         }
         let copy = folder.join(Path::new(dir).strip_prefix(other).map_err(io::Error::other)?);
@@ -70,6 +72,16 @@ impl CopyCheck {
         let is_copy = |listed: &String| {
             fs::metadata(listed).is_ok_and(|it| (it.dev(), it.ino()) == (found.dev(), found.ino()))
         };
-        Ok(if self.listed.iter().any(is_copy) { None } else { Some(resolve_path(&copy)) })
+        if self.listed.iter().any(is_copy) {
+            return Ok(None);
+        }
+        let copy = resolve_path(&copy);
+        if !is_inherited {
+            log::warn!(
+                "this node uses {dir} in another node's folder, not {copy}; keep that folder"
+            );
+            return Ok(None);
+        }
+        Ok(Some(copy))
     }
 }
