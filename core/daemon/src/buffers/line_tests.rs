@@ -114,7 +114,24 @@ fn equally_slow_trickles_do_not_lock_out_a_visitor_with_the_same_key() {
     let mut uploads = vec![Upload { rate_max: Some(2000), ..Upload::default() }; 40];
     uploads.push(Upload::default());
     let visitor = &run_uploads(100 * MBIT, uploads)[40];
-    assert!(visitor.closed_at.is_none() && visitor.longest_wait.as_secs() < 15, "{visitor:?}");
+    assert!(visitor.closed_at.is_none() && visitor.longest_wait.as_secs() < 30, "{visitor:?}");
+}
+
+#[test]
+fn uploads_that_fill_a_larger_node_survive_one_megabit_and_a_hiccup() {
+    let mut buffers = Buffers::new(Direction::Upload, 64 * MIB);
+    for client in 0..80 {
+        buffers.enqueue(at_millis(0), block_request(client, Urgency::Normal));
+    }
+    let holders = std::iter::from_fn(|| buffers.grant_next()).count();
+    for second in (0..60).chain(68..90) {
+        let now = at_millis(second * 1000);
+        assert_eq!(buffers.evict_slow_clients(now), [], "after {second} s");
+        for client in (0..).take(holders).map(ClientId) {
+            buffers.record_progress(now, client, MBIT / holders);
+            buffers.wait_for_client(now, client);
+        }
+    }
 }
 
 /// Clients 0 to 14 of one tenant hold a block each, and the next five wait with this urgency.

@@ -10,9 +10,14 @@ const FAST_RATE: u64 = 128 << 10;
 /// The kernel requests more once half of [`UNSENT_BYTES_MAX`](super::UNSENT_BYTES_MAX) is sent: every 2 s at [`FAST_RATE`].
 const FAST_LAG_MAX: Duration = Duration::from_secs(2);
 
-/// The least mean rate of transfers on a shared line. The uploads that fill a board's memory need 0.5 Mbit/s together.
+/// The least mean rate of transfers on a shared line.
 const SHARED_RATE: u64 = 4 << 10;
-const JOINT_LAG_MAX: Duration = Duration::from_secs(4);
+
+/// Enough for any number of uploads: a node with more memory has no faster line.
+const JOINT_RATE_MAX: u64 = 64 << 10;
+
+/// Outlasts a hiccup of Wi-Fi or DSL. Other tenants do not wait meanwhile, because some memory stays free for them.
+const JOINT_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// On a crowded line, TCP may leave one connection silent for seconds while the others move.
 const STALL_RATE: u64 = 1 << 10;
@@ -36,7 +41,7 @@ pub(super) struct JointPace {
     awaited: u64,
     /// The bytes that an average client would have moved if the daemon had always waited for it.
     mean_bytes: u64,
-    /// The delay of that client behind [`SHARED_RATE`].
+    /// The delay behind [`SHARED_RATE`] for each client, up to [`JOINT_RATE_MAX`].
     lag: Duration,
     updated_at: Instant,
 }
@@ -93,9 +98,10 @@ impl ClientPace {
         };
         joint.update_lag(now);
         self.end_wait(joint);
-        let mean = bytes / (joint.awaited + 1);
-        joint.mean_bytes += mean;
-        joint.lag = joint.lag.saturating_sub(compute_transfer_time(mean, SHARED_RATE));
+        let clients = joint.awaited + 1;
+        let rate = JOINT_RATE_MAX.min(clients * SHARED_RATE);
+        joint.mean_bytes += bytes / clients;
+        joint.lag = joint.lag.saturating_sub(compute_transfer_time(bytes, rate));
     }
 
     /// The delay behind [`FAST_RATE`], if that is too long and the daemon waits for the client.

@@ -257,8 +257,10 @@ async fn compute_missing_crcs(
             BlockSlices::new(upload.target.position, &source, part.size, 0..part.size, &[]);
         let mut hasher = Hasher::new(crc);
         while let Some(slice) = slices.next(cx).await? {
-            let _lease = cx.lease_memory(slice.block_len, LeasePurpose::Read).await;
-            let load = load_slice(cx, slice, decryptor.as_ref());
+            let load = async {
+                let _lease = cx.lease_memory(slice.block_len, LeasePurpose::Read).await;
+                load_slice(cx, slice, decryptor.as_ref()).await
+            };
             // Otherwise each retry of a client that has timed out would add a read of the whole object.
             match either(cx.wait_for_disconnect(), load).await {
                 Either::Left(()) => return Err(ClientGone.into()),
