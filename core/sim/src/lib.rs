@@ -19,6 +19,7 @@ pub mod disk;
 pub mod disk_faults;
 pub mod disk_image;
 mod drop_check;
+mod effect_trace;
 mod export;
 pub mod fault;
 pub mod fault_injection;

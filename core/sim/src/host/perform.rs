@@ -24,7 +24,7 @@ use mews_core::{
 use super::{CommitWaiter, Host, HostEvent};
 use crate::{
     database::{Database, Engine},
-    drop_check,
+    drop_check, effect_trace,
     fault::PlantedFault,
     fault_injection, undo_faults,
     world::World,
@@ -42,9 +42,9 @@ impl Host {
         {
             self.check_level(world, |level| crate::level_check::check_batch(batch, level));
         }
-        let digest = fault_injection::hash_effect(&effect);
+        let digest = effect_trace::hash_effect(&effect);
         world.trace.record_lazily(world.now, &[0, self.number as u64, task, id.0, digest], || {
-            let what = fault_injection::describe_effect(&effect);
+            let what = effect_trace::describe_effect(&effect);
             format!("host {} task {task} effect {}: {what}", self.number, id.0)
         });
         let name = self.find_task(task).map_or("", |running| running.task.name());

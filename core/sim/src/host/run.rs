@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     body::IncomingBody,
+    effect_trace,
     fault::PlantedFault,
     fault_injection,
     net::{Caller, DialAttempt, NetOutput, OutgoingCall},
@@ -117,12 +118,12 @@ impl Host {
                     fault_injection::corrupt_outcome(fault, is_read, &mut completion);
                 }
                 let what = &completion;
-                let digest = fault_injection::hash_completion(&completion);
+                let digest = effect_trace::hash_completion(&completion);
                 world.trace.record_lazily(
                     now.mono,
                     &[1, self.number as u64, task, id.0, digest],
                     || {
-                        let what = fault_injection::describe_completion(what);
+                        let what = effect_trace::describe_completion(what);
                         format!("host {} task {task} effect {}: {what}", self.number, id.0)
                     },
                 );
