@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use mews_core::admin_api::api::UndoGapKind;
+use mews_core::{admin_api::api::UndoGapKind, date, time::Timestamp};
 
-use super::operator::Report;
+use super::{HOUR, operator::Report};
 use crate::planted::UNDO_HAS_NO_GAP;
 
 /// Each acknowledged write was on this many nodes. So the gaps of fewer nodes excuse nothing.
@@ -34,9 +34,20 @@ impl GapCause {
 }
 
 impl Report {
-    pub(super) fn check_gaps(&self, causes: &BTreeSet<GapCause>) -> Result<(), String> {
+    pub(super) fn check_gaps(
+        &self,
+        causes: &BTreeSet<GapCause>,
+        now: Timestamp,
+    ) -> Result<(), String> {
         for gap in &self.gaps {
-            if !causes.iter().any(|cause| cause.explains(&gap.kind)) {
+            let has_sound_end = match &gap.until {
+                Some(until) => {
+                    date::parse_iso8601(until.as_bytes()).is_some_and(|it| it < now.after(HOUR))
+                }
+                // Only a layout change lasts into the undo.
+                None => causes.contains(&GapCause::ChangedNodes),
+            };
+            if !has_sound_end || !causes.iter().any(|cause| cause.explains(&gap.kind)) {
                 return Err(format!("{UNDO_HAS_NO_GAP}: {gap:?}, after {causes:?}"));
             }
         }

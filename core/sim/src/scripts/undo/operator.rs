@@ -180,7 +180,7 @@ impl Story<'_> {
                 continue;
             }
             if !request.dry_run {
-                report.check_gaps(&self.gap_causes)?;
+                report.check_gaps(&self.gap_causes, self.stress.cluster.world.true_time())?;
                 return Ok(Attempt::Done(report));
             }
             if report.restored > 0 {

@@ -48,7 +48,8 @@ pub(super) fn judge_key(
     };
     let may_lack_row = circumstances.excuses_lost_row(record.age);
     let is_named = omission.is_some_and(|it| is_omission_excused(record, it, circumstances));
-    let may_be_older = may_lack_row || (record.age == Age::Young && is_named);
+    let is_incomplete = is_named && omission != Some(&OmissionReason::Exposed);
+    let may_be_older = may_lack_row || (record.age == Age::Young && is_incomplete);
     let is_back = (record.age != Age::Purged && record.has_last_object())
         || (may_be_older && record.has_former_object());
     let is_overwritten = matches!(record.harm, Harm::Overwritten(_));
