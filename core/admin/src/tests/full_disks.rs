@@ -57,7 +57,7 @@ fn last_free_pages_of_a_full_database_promise_no_room() {
             used: TOTAL - available,
             writable: true,
             lacks_inodes: false,
-            is_nearly_full: true,
+            has_few_inodes: false,
         };
         let metadata = describe_metadata_dir("/m", &Ok(info), Default::default(), false);
         assert_eq!(metadata.state, state);

@@ -112,7 +112,7 @@ fn the_console_works_in_a_browser(binary: &Path) {
 #[test]
 #[ignore = "needs Node and Chromium"]
 fn the_console_is_complete_at_the_edges_of_pages() {
-    ClientScript::Browser("console_pages.mjs").run(&Daemon::start(&programs::mewsd()));
+    ClientScript::Browser("console_pages.mjs").run(&Daemon::start(programs::mewsd()));
 }
 
 fn the_console_replaces_destroyed_nodes(binary: &Path) {

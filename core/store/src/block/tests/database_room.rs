@@ -25,7 +25,7 @@ fn open_two_disks(is_new_read_only: bool) -> (Arc<MemDisk>, BlockStore) {
             used: 0,
             writable: true,
             lacks_inodes: false,
-            is_nearly_full: false,
+            has_few_inodes: false,
         };
         files.check_dir(index, |_| Ok(info));
     }
