@@ -9,7 +9,7 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_store::table::{
-    access::BucketRow,
+    access::{BucketRow, Lww},
     merge::Row,
     object::{Content, Meta, ObjectRow, VersionSlot, WriteOrder},
 };
@@ -377,12 +377,9 @@ impl Rule<'_> {
         });
         let mut sighting = best.unwrap_or(chosen).clone();
 
-        let all_marks = || copies().map(|copy| &copy.row.marks);
-        let earlier_marks = all_marks().filter(|marks| marks.changed_at().wall() < self.since);
-        let marks = earlier_marks
-            .max_by_key(|marks| marks.changed_at())
-            .or_else(|| all_marks().min_by_key(|marks| marks.changed_at()));
-        sighting.row.marks = marks.cloned().unwrap_or_default();
+        let marks = &mut sighting.row.marks;
+        marks.tags = self.choose_value(copies().map(|copy| &copy.row.marks.tags));
+        marks.acl = self.choose_value(copies().map(|copy| &copy.row.marks.acl));
 
         let audience = match self.choose_snapshot(record.list_snapshots_with(version)) {
             Some(index) => Audience::Snapshot(index),
@@ -390,6 +387,16 @@ impl Rule<'_> {
             None => Audience::Unknown,
         };
         Box::new(Candidate { sighting, audience })
+    }
+
+    /// The last value from before the time, or else the first. Tags and ACL are dated separately, perhaps by different clocks.
+    fn choose_value<'v, T: Clone + Default + 'v>(
+        &self,
+        values: impl Iterator<Item = &'v Lww<T>> + Clone,
+    ) -> Lww<T> {
+        let earlier = values.clone().filter(|value| value.at.wall() < self.since);
+        let chosen = earlier.max_by_key(|value| value.at).or(values.min_by_key(|value| value.at));
+        chosen.cloned().unwrap_or_default()
     }
 
     pub fn find_audience_row(&self, candidate: &Candidate) -> Option<&BucketRow> {

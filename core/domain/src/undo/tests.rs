@@ -260,6 +260,16 @@ fn tags_and_readers_are_those_from_before_the_time() {
     assert_eq!(candidate.audience, Audience::Snapshot(1));
 }
 
+#[test]
+fn acl_from_a_fast_clock_hides_no_later_tags() {
+    let mut untagged = put_at(10);
+    untagged.marks.acl.set(Acl::PublicRead, Timestamp(30));
+    let mut tagged = untagged.clone();
+    tagged.marks.tags.set([("kind".to_owned(), "photo".to_owned())].into(), Timestamp(20));
+    let case = Case::new(vec![(Snapshot(1), tagged.clone()), (Snapshot(0), untagged)]);
+    assert_eq!(case.find_candidate().sighting.row.marks, tagged.marks);
+}
+
 fn open_prefix(prefix: &str) -> BucketRow {
     let prefixes = BTreeSet::from([prefix.to_owned()]);
     BucketRow { public_read: set(Some(PublicRead { prefixes })), ..BucketRow::default() }
