@@ -173,7 +173,7 @@ impl Reach<'_> {
     }
 
     /// Whether the counts of the reached replicas prove that no block is missing. A replica that is catching up has not
-    /// counted the writes that it has missed, but a read quorum of such replicas knows each write.
+    /// counted the writes that it has missed, so it needs a read quorum without known losses.
     fn has_counted_all_blocks(&self, layout: &Layout, set: &[NodeId]) -> bool {
         let reached = || set.iter().filter_map(|id| self.nodes.get(id));
         let filled = || reached().filter(|node| node.has_all_blocks(layout.version));
@@ -182,8 +182,9 @@ impl Reach<'_> {
         }
         let needed =
             self.status.consistency.quorums(set.len(), layout.parameters.replication.into());
+        let intact = reached().filter(|node| !node.is_incomplete(layout.version));
         filled().any(|node| !node.is_catching_up())
-            || filled().count() >= needed.read.min(reached().count())
+            || intact.count() >= needed.read.min(reached().count())
     }
 
     fn count_complete(&self, sets: &[(&Layout, Vec<NodeId>)]) -> usize {
