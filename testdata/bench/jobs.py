@@ -74,8 +74,9 @@ def write_files(folder: Path) -> None:
     (folder / "clip.mp4").write_bytes(os.urandom(VIDEO_BYTES))
     for number in range(PHOTOS):
         (folder / f"photo-{number:02}.jpg").write_bytes(os.urandom(PHOTO_BYTES))
+    # No text may look like HTTP, or `RequestCounter` would count it.
     for number in range(LOGS):
-        lines = (f'192.0.2.{random.randrange(20)} [{1_700_000_000 + 86400 * number + second}] "GET /albums/{random.randrange(50)} HTTP/1.1" 200 '
+        lines = (f'192.0.2.{random.randrange(20)} [{1_700_000_000 + 86400 * number + second}] method=GET path=/albums/{random.randrange(50)} status=200 '
                  f'"Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101"\n' for second in range(LOG_BYTES // 90))
         (folder / f"web-{number}.log").write_text("".join(lines)[:LOG_BYTES])
 
