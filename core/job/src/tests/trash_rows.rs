@@ -7,7 +7,10 @@ use mews_store::{
     trash::{self, TrashPage, TrashQuery},
 };
 
-use super::{repair::run_repair, *};
+use super::{
+    repair::{finish_repairs, run_repair},
+    *,
+};
 use crate::repair::{Repair, read_damage_count};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -284,6 +287,8 @@ fn repair_replaces_damaged_rows_of_the_trash_by_a_gap() {
     }
     cluster.elapse(HOUR);
     run_repair(&mut cluster, 0, Repair::Tables);
+    // Damage counts as gone after a further repair, which starts by itself.
+    finish_repairs(&mut cluster, 0);
     cluster.run(0, Job::Trash);
     assert_eq!(cluster.run_flow(0, |cx| async move { read_damage_count(&cx).await }), Ok(None));
     for bucket in [QUIET, BUSY] {
