@@ -310,6 +310,8 @@ fn a_trash_with_many_entries_takes_several_pages() {
     store.mark_time();
     for number in 0..1100 {
         store.put(&format!("{}", number / 10), "draft");
+        // Within one millisecond, a write may first lose, and leave a further entry.
+        store.cluster.elapse(SECOND);
     }
     (0..110).for_each(|number| store.delete(&number.to_string()));
     let pages = store.run_pages(json!({}));
