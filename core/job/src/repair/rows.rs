@@ -14,7 +14,7 @@ use mews_store::{
 };
 
 use super::RepairRun;
-use crate::{commit_local, full_row_read, parse_position, scan_from, trash};
+use crate::{commit_local, full_row_read, parse_position, scan_from, snapshot::trashed, trash};
 
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
@@ -73,6 +73,9 @@ impl RepairRun<'_> {
             true
         } else if is_trash_row(table, row_key) {
             trash::remove_damaged_row(cx, row_key).await?;
+            true
+        } else if table == Table::Meta && row_key == trashed::LEDGER_ROW.key() {
+            trashed::replace_damaged_ledger(cx).await?;
             true
         } else if STATE_TABLES.contains(&table) {
             false

@@ -23,7 +23,7 @@ use super::{
     entries::has_waiting_blocks,
     hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
     own::list_own,
-    trashed::{TrashLedger, read_evicted_until},
+    trashed::{TrashLedger, is_metadata_disk_full, read_evicted_until},
     wants_daily_holds,
 };
 use crate::{
@@ -235,6 +235,9 @@ async fn add_trash(cx: &Cx, summary: &mut HoldSummary, now: Timestamp) -> Result
     let block_bytes = TrashLedger::load(cx).await?.count_bytes();
     summary.bytes = summary.bytes.saturating_add(block_bytes);
     summary.trash_bytes = rows.bytes.saturating_add(block_bytes);
+    if is_metadata_disk_full(cx).await? {
+        return Ok(());
+    }
     let Some(complete_since) = rows.complete_since else { return Ok(()) };
     let expired_until = Timestamp(now.before(window).0.next_multiple_of(WINDOW_STEP_MILLIS));
     let evicted_until = read_evicted_until(cx).await?.max(rows.evicted_until).unwrap_or_default();

@@ -23,12 +23,13 @@ use super::{
     hold::list_daily_holds,
 };
 use crate::{
+    commit_if,
     gc::unlink::ReapEntry,
     watch::{ClockState, assess_clock},
 };
 
-/// Only the job `queue` writes this row, so it needs no guard.
-const LEDGER_ROW: MetaRow<TrashLedger> = MetaRow::new(MetaKey::TrashBlocks);
+/// Only the job `queue` changes a sound ledger, so it needs no guard.
+pub(crate) const LEDGER_ROW: MetaRow<TrashLedger> = MetaRow::new(MetaKey::TrashBlocks);
 
 /// For each byte of the trash's blocks, this many bytes must be free.
 const FREE_BYTES_PER_BYTE: u64 = 10;
@@ -73,7 +74,7 @@ impl TrashWindow {
 
 /// The size of the trashed range, and its gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct TrashLedger {
+pub(crate) struct TrashLedger {
     /// The bytes of the files, by the epoch of their deletion. A lost file or a crash falsifies one sum, and that error
     /// leaves with its epoch.
     #[serde(rename = "b")]
@@ -159,6 +160,14 @@ pub(super) async fn clear_bytes(cx: &Cx) -> Result<(), PeerError> {
     LEDGER_ROW.save(cx, &ledger).await
 }
 
+/// Replaces a damaged ledger by a gap. The present blocks then count for no budget, until they expire.
+pub(crate) async fn replace_damaged_ledger(cx: &Cx) -> Result<(), PeerError> {
+    let ops = vec![TrashLedger::load(cx).await?.set_op()];
+    // A refusal means that the job `queue` has replaced the row.
+    commit_if(cx, ops, LEDGER_ROW.guard_encoded(Some(Stored::Damaged))).await?;
+    Ok(())
+}
+
 /// Ends a gap that a clock has dated in the future. Otherwise each undo would report the gap until that date.
 pub(super) async fn correct_gap(cx: &Cx) -> Result<(), PeerError> {
     let mut ledger = TrashLedger::load(cx).await?;
@@ -171,10 +180,15 @@ pub(super) async fn correct_gap(cx: &Cx) -> Result<(), PeerError> {
     LEDGER_ROW.save(cx, &ledger).await
 }
 
+/// Whether the trash keeps nothing, because the metadata disk is at its reserve.
+pub(super) async fn is_metadata_disk_full(cx: &Cx) -> Result<bool, PeerError> {
+    Ok(meta::TRASH_SWITCH.read_sound(cx).await?.is_some_and(|switch| switch.budget == 0))
+}
+
 /// The bytes that the trash must evict now to meet its budget.
 pub(super) async fn read_excess(cx: &Cx) -> Result<u64, PeerError> {
-    if meta::TRASH_SWITCH.read_sound(cx).await?.is_some_and(|switch| switch.budget == 0) {
-        // The metadata disk is at its reserve, and each block has two rows.
+    if is_metadata_disk_full(cx).await? {
+        // Each block has two rows.
         return Ok(u64::MAX);
     }
     let shortage = cx.ask(control::MeasureShortage).await;

@@ -1,15 +1,22 @@
 //! The blocks of the trash: their lifetime, their budget, and their place in the order of a yield.
 
 use mews_core::testing::{CommitFault, YEAR};
-use mews_store::snapshots::SalvageRow;
+use mews_store::{Writer as _, snapshots::SalvageRow};
 
 use super::{
     daily_holds::{host_after_days, pass_time, run_jobs},
+    repair::run_repair,
     snapshot::{change_a_row, drop_data},
     tight_disks::{data_id, list_blocks, list_whole_objects, measure_blocks},
     *,
 };
-use crate::snapshot::{offer::read_removed_until, trashed::read_evicted_until};
+use crate::{
+    repair::{Repair, read_damage_count},
+    snapshot::{
+        offer::read_removed_until,
+        trashed::{LEDGER_ROW, read_evicted_until},
+    },
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -151,6 +158,27 @@ fn trashed_block_outlasts_a_full_disk_if_it_is_used_again_or_in_doubt() {
     host.apply_ops(vec![meta::SALVAGED.remove_op()]);
     assert_eq!(pass_hours(&mut host, 1), 20);
     assert_eq!(list_whole_objects(&host, 2), [1]);
+}
+
+#[test]
+fn full_metadata_disk_empties_the_trash_and_ends_its_promise() {
+    let mut host = host_with_trash(1);
+    host.faults.metadata_room = Some(0);
+    host.run(Job::Trash);
+    assert_eq!(run_jobs(&mut host).trash_since, None);
+    assert_eq!(host.blocks().len(), 0);
+    assert!(read_gap(&mut host).is_some());
+}
+
+#[test]
+fn repair_replaces_a_damaged_ledger_by_a_gap() {
+    let mut cluster = fully_replicated(1);
+    cluster.hosts[0].store.put(Table::Meta, LEDGER_ROW.key(), b"").unwrap();
+    run_repair(&mut cluster, 0, Repair::Tables);
+    assert_eq!(cluster.run_flow(0, |cx| async move { read_damage_count(&cx).await }), Ok(None));
+    let repaired_at = cluster.hosts[0].now.wall;
+    cluster.elapse(HOUR);
+    assert!(read_gap(&mut cluster.hosts[0]).unwrap() <= repaired_at);
 }
 
 #[test]
