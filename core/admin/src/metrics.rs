@@ -73,6 +73,8 @@ pub(super) fn format_page(
     write_refused(&mut page, metrics);
     write_rpc(&mut page, metrics);
     write_tables(&mut page, metrics, &sizes);
+    let trash_bytes = status.find_node(view.node).map_or(0, |it| it.notices.holds.trash_bytes);
+    page.sample(&family::TRASH_BYTES, &[], trash_bytes);
     write_events(&mut page, metrics, webhooks);
     write_storage(&mut page, metrics);
     write_jobs(&mut page, status);
@@ -95,8 +97,6 @@ fn write_node(page: &mut MetricsPage, view: &View, status: &Status) {
     for (volume, space) in measured() {
         page.sample(&family::LOCAL_DISK_TOTAL, &[volume], space.total.get());
     }
-    let trash_bytes = status.find_node(view.node).map_or(0, |it| it.notices.holds.trash_bytes);
-    page.sample(&family::TRASH_BYTES, &[], trash_bytes);
     page.sample(&family::REQUESTS_IN_FLIGHT, &[], status.requests);
     page.sample(&family::PEER_REQUESTS_IN_FLIGHT, &[], status.peer_requests);
     page.sample(&family::PANICS, &[], metrics.panics.get());
