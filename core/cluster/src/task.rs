@@ -53,6 +53,7 @@ struct TaskContext {
     pending: BTreeMap<EffectId, PendingEffect>,
     timers: BTreeMap<(Instant, EffectId), Reason>,
     is_client_gone: bool,
+    has_body_begun: bool,
     /// Offered by a handler, until the server of its port takes it.
     early_head: Option<Box<ResponseHead>>,
     /// When long work last finished a block or a page.
@@ -163,6 +164,7 @@ impl Task {
                 pending: BTreeMap::new(),
                 timers: BTreeMap::new(),
                 is_client_gone: false,
+                has_body_begun: false,
                 early_head: None,
                 advanced_at: None,
                 tenant: None,
@@ -289,6 +291,11 @@ impl Task {
                 self.poll_timeout()
             );
         }
+    }
+
+    /// Records that a [patient](mews_http::patience) client sends its body. The task sees that in its next step.
+    pub fn mark_body_begun(&mut self) {
+        self.context_mut().has_body_begun = true;
     }
 
     /// Notifies the task that its client has disconnected. Then drain [`Task::poll_effect`].

@@ -82,7 +82,7 @@ pub enum Urgency {
     /// Such requests get every second grant.
     Urgent,
     /// The first of several blocks from a [patient](mews_http::patience) client, which has not begun to send. It waits
-    /// while [`Self::Admitted`] requests do, so about as many such uploads run as the memory holds.
+    /// while an [admitted](Self::Admitted) client waits without any memory, so about as many such uploads run as the memory holds.
     Deferred,
     /// A block from a patient client that has begun to send. Heartbeats no longer keep that client from timing out.
     Admitted,
@@ -247,7 +247,9 @@ impl Buffers {
         let tenants = eligible.clone().map(|(_, request)| request.tenant);
         let tenant = tenants.min_by_key(|it| self.tenants.get(it).map(|usage| usage.bytes))?;
         let of_tenant = eligible.filter(|(_, request)| request.tenant == tenant);
-        let defers = of_tenant.clone().any(|(_, request)| request.urgency == Urgency::Admitted);
+        let defers = of_tenant.clone().any(|(_, request)| {
+            request.urgency == Urgency::Admitted && !self.clients.contains_key(&request.client)
+        });
         let mut due =
             of_tenant.filter(|(_, request)| !defers || request.urgency != Urgency::Deferred);
         let chosen = match (self.may_overtake, self.is_flooded) {

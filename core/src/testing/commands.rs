@@ -1,6 +1,6 @@
 //! A host has no `Node`, so it answers the commands of tasks itself.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::Host;
 use crate::{
@@ -47,7 +47,10 @@ impl Host {
                 has_arrived
             ),
             |Deliver(_)| Vec::new(),
-            |AdmitUpload(_)| Admission::Now,
+            |AdmitUpload(_)| match self.faults.is_uplink_busy {
+                true => Admission::After(Duration::from_secs(1)),
+                false => Admission::Now,
+            },
             |TakeTurn(_)| Admission::Now,
             |EndTurn(_)| (),
             |ReadView| Arc::clone(&self.view),

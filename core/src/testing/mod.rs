@@ -120,6 +120,8 @@ pub struct Faults {
     pub shortage: crate::node::control::Shortage,
     /// The free bytes of the metadata disk above its reserve, if they were measured.
     pub metadata_room: Option<u64>,
+    /// Earlier uploads fill the uplink, so no patient client is admitted.
+    pub is_uplink_busy: bool,
     /// There is no memory to read ahead.
     pub no_spare_memory: bool,
     /// A download pauses after this many bytes of each piece.

@@ -83,6 +83,11 @@ impl RunningTask {
         self.task.is_done()
     }
 
+    /// Tells the task that its client sends the body without `100 Continue`.
+    pub fn mark_body_begun(&mut self) {
+        self.task.mark_body_begun();
+    }
+
     /// Tells the task that its client has gone.
     pub fn disconnect(&mut self, host: &Host) {
         self.task.handle_disconnect(host.now);

@@ -46,6 +46,20 @@ fn running_upload_sends_blocks_once_after_its_line_became_slow() {
 }
 
 #[test]
+fn botocore_waits_for_the_uplink_only_until_it_sends_its_body() {
+    let mut cluster = cluster_with_slow_lines();
+    let host = &mut cluster.hosts[0];
+    host.faults.is_uplink_busy = true;
+    let req = Req::put("/bucket/key", test_bytes(OBJECT_SIZE))
+        .header("expect", "100-continue")
+        .header("user-agent", "Botocore/1.40.0");
+    let mut upload = host.begin(req);
+    assert!((0..50).all(|_| upload.step(host) && upload.in_flight("Pull") == 0));
+    upload.mark_body_begun();
+    assert!((0..5).any(|_| upload.step(host) && upload.in_flight("Pull") == 1));
+}
+
+#[test]
 fn slow_lines_defer_third_copy_to_background_fetch() {
     let mut cluster = cluster_with_slow_lines();
     put_object(&mut cluster, 0, "key", test_bytes(OBJECT_SIZE));

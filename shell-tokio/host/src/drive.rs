@@ -95,6 +95,9 @@ pub(crate) async fn drive_task<R: Runtime>(
             client.mark_proven(tenant);
             driver.tenant = tenant;
         }
+        if driver.client.as_ref().is_some_and(RequestClient::has_body_begun) {
+            task.mark_body_begun();
+        }
         while let Some((id, effect)) = task.poll_effect() {
             driver.perform(id, effect);
         }

@@ -98,6 +98,11 @@ impl<R: Runtime> Host<R> {
         Completion::Committed(outcome)
     }
 
+    /// Whether an upload may wait long, for the uplink or for memory.
+    pub(crate) fn needs_heartbeats(self: &Arc<Self>) -> bool {
+        self.is_uplink_slow() || self.blocks.are_uploads_waiting()
+    }
+
     pub(crate) fn is_uplink_slow(self: &Arc<Self>) -> bool {
         self.with_node(|node| {
             node.view().peers.values().any(|peer| peer.slow_rates.outgoing.is_some())

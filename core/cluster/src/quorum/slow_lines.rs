@@ -134,7 +134,8 @@ pub async fn wait_for_uplink(cx: &Cx, position: Position) {
         return;
     }
     let mut refreshed: Option<Cx> = None;
-    loop {
+    // A client that has missed its first heartbeat is blocked in a write, and would time out here.
+    while !cx.has_body_begun() {
         let cx = refreshed.as_ref().unwrap_or(cx);
         let Some(turn) = plan_turn(cx, position, block_size as usize, unread) else { return };
         match cx.ask(control::AdmitUpload(turn)).await {

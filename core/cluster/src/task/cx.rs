@@ -334,6 +334,11 @@ impl Cx {
         Timer::start(wait, reason).await;
     }
 
+    /// See [`Task::mark_body_begun`](super::Task::mark_body_begun).
+    pub fn has_body_begun(&self) -> bool {
+        with_context(|a| a.has_body_begun)
+    }
+
     pub fn is_client_gone(&self) -> bool {
         with_context(|a| a.is_client_gone)
     }

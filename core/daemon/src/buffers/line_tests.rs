@@ -134,6 +134,14 @@ fn uploads_that_fill_a_larger_node_survive_one_megabit_and_a_hiccup() {
     }
 }
 
+#[test]
+fn steady_visitor_is_not_closed_together_with_trickling_siblings() {
+    let mut uploads = vec![Upload { rate_max: Some(1500), ..Upload::default() }; 40];
+    uploads[0].rate_max = Some(10_000);
+    let uploads = run_uploads(10 * MBIT, uploads);
+    assert!(uploads[0].closed_at.is_none() && uploads[1].closed_at.is_some());
+}
+
 /// Clients 0 to 14 of one tenant hold a block each, and the next five wait with this urgency.
 fn fill_buffers(direction: Direction, urgency: Urgency) -> (Buffers, Vec<Ticket>) {
     let mut buffers = Buffers::new(direction, 16 * MIB);
@@ -178,4 +186,11 @@ fn deferred_upload_waits_for_admitted_ones_unless_its_client_begins_to_send() {
     buffers.admit_client(ClientId(19));
     let served = [0, 1, 2].map(|client| pass_block_on(&mut buffers, client));
     assert_eq!(served, [tickets[19], admitted, tickets[15]].map(Some));
+}
+
+#[test]
+fn deferred_upload_does_not_wait_for_further_blocks_of_admitted_ones() {
+    let (mut buffers, tickets) = fill_buffers(Direction::Upload, Urgency::Deferred);
+    buffers.enqueue(at_millis(0), block_request(0, Urgency::Admitted));
+    assert_eq!(pass_block_on(&mut buffers, 1), Some(tickets[15]));
 }

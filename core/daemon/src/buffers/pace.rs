@@ -70,6 +70,7 @@ pub(super) struct ClientPace {
 #[derive(Clone, Copy, Debug, Default)]
 struct Arrears {
     fast_lag: Duration,
+    shared_lag: Duration,
     stall_lag: Duration,
     sibling_deficit: u64,
 }
@@ -90,9 +91,11 @@ impl ClientPace {
     }
 
     pub(super) fn record_progress(&mut self, now: Instant, bytes: u64, joint: &mut JointPace) {
-        let Arrears { fast_lag, stall_lag, sibling_deficit } = self.arrears_at(now, joint);
+        let Arrears { fast_lag, shared_lag, stall_lag, sibling_deficit } =
+            self.arrears_at(now, joint);
         self.arrears = Arrears {
             fast_lag: fast_lag.saturating_sub(compute_transfer_time(bytes, FAST_RATE)),
+            shared_lag: shared_lag.saturating_sub(compute_transfer_time(bytes, SHARED_RATE)),
             stall_lag: stall_lag.saturating_sub(compute_transfer_time(bytes, STALL_RATE)),
             sibling_deficit: sibling_deficit.saturating_sub(bytes),
         };
@@ -113,7 +116,9 @@ impl ClientPace {
     /// Whether the tenant's clients move together, and this client keeps up with them.
     pub(super) fn shares_line(&self, now: Instant, joint: &JointPace) -> bool {
         let arrears = self.arrears_at(now, joint);
-        joint.lag_at(now) < JOINT_LAG_MAX
+        // Stalled siblings lower the joint rate, which is no fault of a client that does its part.
+        let does_its_part = arrears.shared_lag < FAST_LAG_MAX;
+        (does_its_part || joint.lag_at(now) < JOINT_LAG_MAX)
             && arrears.stall_lag < STALL_LAG_MAX
             && arrears.sibling_deficit < SIBLING_DEFICIT_MAX
     }
@@ -123,6 +128,7 @@ impl ClientPace {
         let due = (joint.mean_bytes - mean_bytes) / SIBLING_DIVISOR;
         Arrears {
             fast_lag: self.arrears.fast_lag + now.since(since),
+            shared_lag: self.arrears.shared_lag + now.since(since),
             stall_lag: self.arrears.stall_lag + now.since(since),
             sibling_deficit: self.arrears.sibling_deficit + due,
         }

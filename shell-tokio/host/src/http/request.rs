@@ -109,6 +109,10 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
             let clock = self.host.clock;
             Box::new((Deadline::new(clock), clock.mono().after(FIRST_HEARTBEAT)))
         });
+        // On a busy node, the timer may fire too late for the client.
+        if heartbeat.is_some() && self.host.needs_heartbeats() {
+            self.idle.set_heartbeat_due(true);
+        }
         let (reply, response) = oneshot::channel();
         let ConnectionMemory { upload, download } = self.memory.clone();
         let body = IncomingBody::new(self.host.clock, body, &self.limits, upload, drain);
@@ -235,8 +239,7 @@ impl<R: Runtime> ResponseFuture<R> {
         if let (Some((timer, due)), Some(busy)) = (self.heartbeat.as_deref_mut(), &self.busy) {
             while timer.has_passed(cx, *due) {
                 *due = busy.host.clock.mono().after(HEARTBEAT_INTERVAL);
-                let may_wait = busy.host.is_uplink_slow() || busy.host.blocks.are_uploads_waiting();
-                busy.idle.set_heartbeat_due(may_wait);
+                busy.idle.set_heartbeat_due(busy.host.needs_heartbeats());
             }
         }
     }

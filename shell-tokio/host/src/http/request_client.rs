@@ -111,6 +111,10 @@ impl<R: Runtime> RequestClient<R> {
         }
     }
 
+    pub(crate) fn has_body_begun(&self) -> bool {
+        self.slot.handle.idle.has_body_begun()
+    }
+
     pub(crate) fn open_body(&mut self, decoder: Box<dyn BodyDecoder>) {
         // An upload may take long.
         if decoder.is_authenticated() {

@@ -47,6 +47,7 @@ struct IdleState {
     /// The unsent bytes of [`CONTINUE_RESPONSE`].
     continue_left: AtomicUsize,
     is_heartbeat_due: AtomicBool,
+    has_body_begun: AtomicBool,
     is_kept_alive: AtomicBool,
     outbox: Mutex<Outbox>,
 }
@@ -81,6 +82,12 @@ impl IdleTracker {
     /// A request has arrived.
     pub fn mark_busy(&self) {
         self.0.since.store(Self::BUSY, Ordering::Relaxed);
+        self.0.has_body_begun.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether a heartbeat has found bytes of the request's body in the socket.
+    pub fn has_body_begun(&self) -> bool {
+        self.0.has_body_begun.load(Ordering::Relaxed)
     }
 
     /// Makes the stream send `100 Continue`, which hyper omits for a request without a body. Without it, some releases
@@ -382,6 +389,7 @@ impl<R: Runtime> Write for TimedStream<R> {
             self.idle.set_heartbeat_due(false);
             // On a congested line, the first heartbeat may come too late to hold the body back.
             if rustix::io::ioctl_fionread(self.stream.socket_fd())? > 0 {
+                self.idle.0.has_body_begun.store(true, Ordering::Relaxed);
                 self.memory.upload.admit_client();
             }
         }

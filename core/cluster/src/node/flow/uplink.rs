@@ -58,6 +58,9 @@ pub enum Admission {
 
 const ASK_AGAIN: Admission = Admission::After(Duration::from_millis(50));
 
+/// Many uploads may wait for their admission, which comes seconds before the line needs their first block.
+const ASK_LATER: Admission = Admission::After(Duration::from_millis(250));
+
 #[derive(Default)]
 struct TenantState {
     /// The virtual time at which its last block ends.
@@ -122,7 +125,7 @@ impl Uplink {
         let room = ahead.try_fold(limit_in_flight(turn.rate, turn.bytes), |room, (_, other)| {
             room.checked_sub(other.unread.saturating_add(other.waiting))
         });
-        if room.is_some() { Admission::Now } else { ASK_AGAIN }
+        if room.is_some() { Admission::Now } else { ASK_LATER }
     }
 
     pub fn take_turn(&mut self, now: Instant, turn: UplinkTurn) -> Admission {

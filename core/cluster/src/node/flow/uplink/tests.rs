@@ -83,7 +83,7 @@ fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
 fn admission_waits_for_no_other_tenant_no_far_longer_upload_and_no_slow_client() {
     let admit = |second, turn| fill_uplink().admit_upload(after_seconds(second), turn);
     let similar = build_turn(1, 40);
-    assert_eq!(admit(0, similar), ASK_AGAIN);
+    assert_eq!(admit(0, similar), ASK_LATER);
     assert_eq!(admit(0, UplinkTurn { tenant: Tenant::of("other"), ..similar }), Admission::Now);
     assert_eq!(admit(0, build_turn(1, 8)), Admission::Now);
     assert_eq!(admit(1, similar), Admission::Now);
