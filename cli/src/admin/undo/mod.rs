@@ -252,8 +252,9 @@ fn describe_missing_snapshots(plan: &Sums, since: &str) -> String {
         )
     };
     format!(
-        "the undo may be incomplete, because the snapshots of a node are missing. If that node is \
-         down, repeat the undo with --since {since} when it is up. {for_older_versions}"
+        "the undo may be incomplete, because the snapshots or the trash of a node are missing. If \
+         that node is down, repeat the undo with --since {since} when it is up. \
+         {for_older_versions}"
     )
 }
 

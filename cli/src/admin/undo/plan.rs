@@ -133,12 +133,19 @@ fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let bucket = request.bucket.as_deref().unwrap_or(&plan.bucket_id);
     let command = format_undo(bucket, since, request.prefix.as_deref());
     let to = request.to.as_deref().map(|to| format!(" --to {}", shell::quote(to)));
+    // An undo replaces no object in another bucket, or in one that it has created again.
+    let caveat = if plan.target.state == UndoTargetState::Same {
+        "This command also reverts harmless edits after its time; --dry-run lists them"
+    } else {
+        "If their last contents are back already, this command needs --to with a new bucket"
+    };
     vec![
         format!(
             "Created since then, and then overwritten: {}. For their earlier contents, first try \
-             a later --since. This one reverts all edits from its time on; --dry-run lists them:",
+             a later --since.",
             count_objects(plan.rewritten)
         ),
+        format!("{caveat}:"),
         format!("  {command} --overwrite{}", to.unwrap_or_default()),
     ]
 }
@@ -257,7 +264,7 @@ mod tests {
         let [bucket, prefix, to] = ["photos", "a b/", "rescue"].map(|it| Some(it.to_owned()));
         let request = UndoRequest { bucket, prefix, to, ..UndoRequest::default() };
         assert_eq!(
-            describe_rewrites(&plan, &request)[1],
+            describe_rewrites(&plan, &request)[2],
             "  mews undo photos --since 2026-03-02T13:00:00.250Z --prefix 'a b/' --overwrite --to \
              rescue"
         );
