@@ -319,6 +319,19 @@ fn a_trash_with_many_entries_takes_several_pages() {
 }
 
 #[test]
+fn a_bucket_that_is_created_with_its_store_has_no_gap() {
+    for (delay, gaps) in [(SECOND, vec![]), (HOUR, vec![UndoGapKind::NotKept])] {
+        let mut store = Store::new(1);
+        store.mark_time();
+        store.send_ok(Req::put("/first", ""));
+        store.cluster.elapse(delay);
+        store.run_jobs(&[Job::Trash]);
+        let plan = store.run_page(json!({ "bucket": "first", "dryRun": true }));
+        assert_eq!(plan.gaps.into_iter().map(|gap| gap.kind).collect::<Vec<_>>(), gaps);
+    }
+}
+
+#[test]
 fn an_eviction_is_a_gap_only_for_an_earlier_time() {
     let mut store = Store::new(1);
     store.cluster.hosts[0].view_mut().config.trash_budget = 64;

@@ -1,9 +1,14 @@
 //! Tells in which periods the trash of each node is incomplete.
 
+use std::time::Duration;
+
 use mews_admin_api::api::{UndoGap, UndoGapKind};
 use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
 use mews_cluster::{task::Cx, view::Ring};
 use mews_store::table::access::BucketRow;
+
+/// A new store creates its first bucket a moment before its trash begins. That is not worth a gap in each plan.
+const START_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The trash of one node, as far as it concerns one bucket.
 #[derive(Clone, Debug)]
@@ -19,8 +24,9 @@ pub(super) struct TrashSource {
 }
 
 impl TrashSource {
-    pub(super) fn reaches_back_to(&self, time: Timestamp) -> bool {
-        self.complete_since.is_some_and(|start| start <= time)
+    pub(super) fn covers_bucket(&self, bucket: &BucketRow, since: Timestamp) -> bool {
+        self.complete_since
+            .is_some_and(|start| start <= since.max(bucket.created.after(START_DELAY_MAX)))
     }
 }
 
@@ -33,8 +39,14 @@ pub(super) fn find_horizon(cx: &Cx) -> Timestamp {
     }
 }
 
-/// The gaps that reach beyond `from`.
-pub(super) fn list_gaps(ring: &Ring, trashes: &[TrashSource], from: Timestamp) -> Vec<UndoGap> {
+/// The gaps that reach beyond `since` and the creation of the bucket.
+pub(super) fn list_gaps(
+    ring: &Ring,
+    trashes: &[TrashSource],
+    bucket: &BucketRow,
+    since: Timestamp,
+) -> Vec<UndoGap> {
+    let from = since.max(bucket.created);
     let mut gaps = Vec::new();
     for trash in trashes {
         let mut add_gap = |kind, until: Option<Timestamp>| {
@@ -42,7 +54,7 @@ pub(super) fn list_gaps(ring: &Ring, trashes: &[TrashSource], from: Timestamp) -
             gaps.push(UndoGap { node: trash.node.to_string(), kind, until });
         };
         // Each storage node may have blocks of the bucket. Other nodes have nothing to keep.
-        if !trash.reaches_back_to(from) && ring.full_copy().nodes.contains(&trash.node) {
+        if !trash.covers_bucket(bucket, since) && ring.full_copy().nodes.contains(&trash.node) {
             add_gap(UndoGapKind::NotKept, trash.complete_since);
         }
         if trash.rows_evicted_until >= Some(from) {

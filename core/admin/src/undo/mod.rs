@@ -141,18 +141,17 @@ fn describe_sources(
 ) -> Result<UndoPage, AdminError> {
     let KeyPage { snapshots, trashes, .. } = listed;
     let ring = &cx.view().ring;
-    let from = since.max(source.row.created);
     let mut page = UndoPage {
         bucket_id: source.id.to_string(),
         missing_nodes: listed.missing_nodes.clone(),
         oldest_snapshot: find_oldest_time(snapshots).map(date::to_iso8601),
         has_versions: source.row.new_version_slot().is_some(),
         has_trash: trashes.iter().any(|trash| trash.complete_since.is_some()),
-        gaps: gaps::list_gaps(ring, trashes, from),
+        gaps: gaps::list_gaps(ring, trashes, &source.row, since),
         ..UndoPage::default()
     };
     if page.oldest_snapshot.is_some() {
-        let complete = trashes.iter().filter(|trash| trash.reaches_back_to(from));
+        let complete = trashes.iter().filter(|trash| trash.covers_bucket(&source.row, since));
         let with_trash: Vec<_> = complete.map(|trash| trash.node).collect();
         let shards = source.list_positions();
         for node in coverage::list_uncovered_nodes(ring, &shards, snapshots, &with_trash) {
