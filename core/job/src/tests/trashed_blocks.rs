@@ -5,7 +5,7 @@ use mews_store::{Writer as _, snapshots::SalvageRow};
 
 use super::{
     daily_holds::{host_after_days, pass_time, run_jobs},
-    repair::run_repair,
+    repair::{finish_repairs, run_repair},
     snapshot::{change_a_row, drop_data},
     tight_disks::{data_id, list_blocks, list_whole_objects, measure_blocks},
     *,
@@ -137,12 +137,13 @@ fn eviction_from_the_trash_leaves_a_gap_whichever_commit_fails() {
 #[test]
 fn trashed_block_that_is_deleted_again_counts_once_and_stays_four_more_days() {
     let mut host = host_with_trash(2);
-    pass_hours(&mut host, 48);
+    // After the next snapshot, a hold would cover the block.
+    pass_hours(&mut host, 12);
     for data in [8, 9] {
         host.elapse(MINUTE);
         write_and_delete(&mut host, data_id(data), &list_blocks(0));
     }
-    assert_eq!(pass_hours(&mut host, 50), 20);
+    assert_eq!(pass_hours(&mut host, 94), 20);
     assert_eq!(list_whole_objects(&host, 2), [0]);
     assert_eq!(run_jobs(&mut host).bytes, measure_blocks(&host));
 }
@@ -175,6 +176,7 @@ fn repair_replaces_a_damaged_ledger_by_a_gap() {
     let mut cluster = fully_replicated(1);
     cluster.hosts[0].store.put(Table::Meta, LEDGER_ROW.key(), b"").unwrap();
     run_repair(&mut cluster, 0, Repair::Tables);
+    finish_repairs(&mut cluster, 0);
     assert_eq!(cluster.run_flow(0, |cx| async move { read_damage_count(&cx).await }), Ok(None));
     let repaired_at = cluster.hosts[0].now.wall;
     cluster.elapse(HOUR);
