@@ -224,6 +224,17 @@ fn only_a_start_without_the_job_restarts_the_complete_period() {
 }
 
 #[test]
+fn waiting_for_peers_after_a_start_ends_the_complete_period_only_with_lost_rows() {
+    let mut host = create_host();
+    host.view_mut().recovering = true;
+    for (complete_version, is_complete) in [(host.view.ring.version(), true), (0, false)] {
+        host.view_mut().complete_version = complete_version;
+        run_after(&mut host, SECOND);
+        assert_eq!(list_trash(&host, QUIET).coverage.complete_since.is_some(), is_complete);
+    }
+}
+
+#[test]
 fn only_a_new_holder_restarts_the_complete_period() {
     let layouts = [layout_held_by(1, &[0, 1, 2]), layout_held_by(2, &[0, 1, 3])];
     let mut cluster = Cluster::without_rows(4, &layouts[0]);

@@ -188,11 +188,13 @@ fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     };
     let is_unbroken = (before.boot..=before.boot + 1).contains(&view.boot)
         && before.released.iter().all(is_still_released);
+    // A node also counts as recovering after each start, until a peer has confirmed its database.
+    let has_lost_rows = view.recovering && view.complete_version < view.ring.oldest();
     let complete_since = match before.complete_since {
-        _ if view.recovering => None,
+        _ if has_lost_rows => None,
         Some(since) if is_unbroken && !times.is_misdated(since) => Some(since),
         // Writers with the old layout may still bypass a new holder.
-        Some(_) | None if view.ring.oldest() < view.ring.version() => None,
+        Some(_) | None if view.recovering || view.ring.oldest() < view.ring.version() => None,
         Some(_) | None => Some(times.now),
     };
     TrashState { complete_since, boot: view.boot, released, oldest: before.oldest }
