@@ -176,7 +176,7 @@ pub const ALL: [FaultCase; 84] = [
         PlantedFault::LostLocks,
         &[("faults", ""), ("versions", "yes"), ("holds", "yes"), ("tags", "no"), ("keys", "3")],
     ),
-    in_cluster(PlantedFault::RepeatedWrite, CONTENDED_KEY),
+    in_script(PlantedFault::RepeatedWrite, scripts::reads::OVERTAKEN_WRITE),
     in_cluster(PlantedFault::ReplacedRowRead, CONTENDED_KEY),
     in_script(PlantedFault::RevivedRows, scripts::LATE_READ_REPAIR),
     in_disaster(

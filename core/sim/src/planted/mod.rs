@@ -138,10 +138,12 @@ pub const UNDO_GIVES_NO_ACCESS: &str = "an undo gives access";
 const SEEDS_MAX: u64 = 200;
 
 /// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its fault, the others follow.
-const FIRST_SEEDS: [(PlantedFault, u64); 3] = [
-    (PlantedFault::EarlyTombstoneGc, 142),
-    (PlantedFault::IgnoredPromises, 157),
-    (PlantedFault::RepeatedWrite, 136),
+const FIRST_SEEDS: [(PlantedFault, u64); 5] = [
+    (PlantedFault::EarlyTombstoneGc, 164),
+    (PlantedFault::IgnoredPromises, 159),
+    (PlantedFault::SilentGap, 10),
+    (PlantedFault::FloodedSnapshot, 6),
+    (PlantedFault::StubbornTrash, 8),
 ];
 
 #[derive(Clone, Debug)]

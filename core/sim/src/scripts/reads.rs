@@ -28,6 +28,23 @@ fn read_unfinished_write_twice(stress: &mut Stress) -> Result<(), String> {
     wait_for_response(stress, second)
 }
 
+/// A read completes a write, and a later write replaces it. Only then does the first writer reach the other hosts.
+pub(crate) const OVERTAKEN_WRITE: Script = Script { lines: THREE_HOSTS, run: overtake_write };
+
+fn overtake_write(stress: &mut Stress) -> Result<(), String> {
+    wait(stress, SECOND)?;
+    stress.cluster.hosts[0].hold_effects(Some(writes_row_to_peer));
+    let first = send_put(stress, 0, TestContent { number: 1_001, len: 21 });
+    wait(stress, SECOND)?;
+    read_without_host(stress, 2, [0, 1])?;
+    let second = send_put(stress, 1, TestContent { number: 1_002, len: 22 });
+    wait_for_response(stress, second)?;
+    wait(stress, SECOND)?;
+    release_effects(stress);
+    wait_for_response(stress, first)?;
+    read_without_host(stress, 0, [1, 2])
+}
+
 /// Reads at host 1, which must be one of the `others`.
 fn read_without_host(stress: &mut Stress, away: usize, others: [usize; 2]) -> Result<(), String> {
     partition_hosts(stress, &[away], &others);
