@@ -35,6 +35,8 @@ VIDEO_BYTES = 20_000_000
 SMALL_OBJECTS, SMALL_BYTES = 40, 8000
 SMALL_GET_PAUSE, SMALL_GET_TIMEOUT = 3, 60
 OTHER_KEY = "GK" + secrets.token_hex(12)
+# Appears in the folder of a job once its transfers have ended.
+RESTING_FILE = "resting"
 
 BOTO3_JOB = """
 import sys, boto3, boto3.s3.transfer, botocore.config
@@ -76,8 +78,8 @@ def write_files(folder: Path) -> None:
         (folder / f"photo-{number:02}.jpg").write_bytes(os.urandom(PHOTO_BYTES))
     # No text may look like HTTP, or `RequestCounter` would count it.
     for number in range(LOGS):
-        lines = (f'192.0.2.{random.randrange(20)} [{1_700_000_000 + 86400 * number + second}] method=GET path=/albums/{random.randrange(50)} status=200 '
-                 f'"Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101"\n' for second in range(LOG_BYTES // 90))
+        lines = (f'192.0.2.{random.randrange(20)} [{1_700_000_000 + 86400 * number + second}] method=GET path=/albums/{random.randrange(50)} '
+                 f'status=200 "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101"\n' for second in range(LOG_BYTES // 90))
         (folder / f"web-{number}.log").write_text("".join(lines)[:LOG_BYTES])
 
 
@@ -92,7 +94,7 @@ class Job:
         self.names = sorted(os.listdir(files))
         is_single = combination.nodes == "one"
         self.remote_site = "b" if is_single else None
-        # Long batches save CPU time, so that two cores can forward for all combinations.
+        # Long batches save CPU time, so that more jobs can share a machine.
         self.network = Network(dict.fromkeys("ab" if is_single else "abcg", LINE), 0, "cubic", batch_seconds=0.005)
         self.cluster = Cluster(store, binaries, folder, self.network, list("a" if is_single else "abcg"), None,
                                MEMORY[combination.memory], DAEMONS[combination.daemon])
@@ -105,6 +107,7 @@ class Job:
         # The third copies would slow the download down.
         wait_until(self.are_lines_quiet, self.limit)
         download = self.measure_download()
+        (self.folder / RESTING_FILE).touch()
         time.sleep(rest_seconds)
         return {"upload": upload, "download": download, "rested_mib": self.read_memory(), "peak_mib": self.peaks,
                 "late_packets_percent": self.network.measure_late_percent()}
