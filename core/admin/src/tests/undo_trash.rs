@@ -182,6 +182,11 @@ fn an_incomplete_version_is_named_and_that_of_the_snapshot_returns() {
         let named = omit_one("key", OmissionReason::Lost);
         assert_eq!(store.undo(json!({ "overwrite": overwrite })), (1, named));
         assert_eq!(store.get("/bucket/key"), Some(b"yesterday".to_vec()));
+
+        // The first report may have been lost with its connection.
+        store.cluster.elapse(SECOND);
+        let reason = if overwrite { OmissionReason::Lost } else { OmissionReason::Occupied };
+        assert_eq!(store.undo(json!({ "overwrite": overwrite })), (0, omit_one("key", reason)));
     }
 }
 
@@ -302,6 +307,18 @@ fn a_young_object_gets_no_readers_from_a_change_after_the_time() {
     store.delete("key");
     assert_eq!(store.undo(json!({})), (0, omit_one("key", OmissionReason::Exposed)));
     assert_eq!(store.undo(json!({ "allowAccess": true })), (1, Vec::new()));
+}
+
+#[test]
+fn a_young_object_gets_no_readers_from_a_later_change_that_a_slow_clock_has_dated() {
+    let mut store = Store::with_trash(3);
+    store.cluster.skew[0] = 600_000;
+    store.put("key", "secret");
+    store.mark_time();
+    store.delete("key");
+    let public = json!({ "publicRead": { "enabled": true } });
+    store.cluster.admin(1, &format!("UpdateBucket?id={}", store.id), &public).ok();
+    assert_eq!(store.undo(json!({})), (0, omit_one("key", OmissionReason::Exposed)));
 }
 
 #[test]

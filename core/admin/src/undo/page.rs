@@ -142,7 +142,8 @@ impl Tally<'_> {
     /// Decides about a key. Counts it at once, unless a version should come back.
     fn select_wanted<'r>(&mut self, record: &'r KeyRecord) -> Option<WantedObject<'r>> {
         let undo = self.undo;
-        let Choice { verdict, fallback, shortfall } = undo.rule.choose_versions(record);
+        let Choice { verdict, fallback, shortfall, has_fallen_back } =
+            undo.rule.choose_versions(record);
         if let Some(time) = undo.rule.find_rewrite(record, &verdict) {
             self.page.rewritten += 1;
             self.first_rewrite = Some(self.first_rewrite.map_or(time, |first| first.min(time)));
@@ -165,6 +166,10 @@ impl Tally<'_> {
             }
             Verdict::Overwritten { candidate, present } if undo.request.overwrite => {
                 return Some(WantedObject { present: Some(present), ..want(candidate) });
+            }
+            Verdict::Overwritten { .. } if has_fallen_back => {
+                let message = "only an older version is back; --overwrite tries the newer one";
+                self.omit_key(&record.key, Omission::new(OmissionKind::Occupied, message));
             }
             Verdict::Overwritten { candidate, .. } => {
                 self.page.overwritten.add_object(candidate.meta().size);

@@ -39,8 +39,7 @@ pub fn list_new_openings(
 
 /// The last change of any setting on which [`list_new_openings`] depends.
 pub(super) fn date_last_change(row: &BucketRow) -> Timestamp {
-    let openings = row.public_read.at.max(row.website.at).max(row.policy.at).max(row.acl.at);
-    openings.max(row.ownership.at).max(row.public_access_block.at).wall()
+    row.list_access_stamps().into_iter().max().unwrap_or_default().wall()
 }
 
 fn serves_key(setting: &PublicSetting, key: &[u8]) -> bool {

@@ -15,6 +15,9 @@ pub struct Choice {
     pub fallback: Option<Box<Candidate>>,
     /// The verdict has only that other version, for this reason.
     pub shortfall: Option<Omission>,
+    /// The key was deleted, and now has the contents of that other version. The report of the undo that fell back may never
+    /// have reached the operator.
+    pub has_fallen_back: bool,
 }
 
 impl Verdict {
@@ -33,13 +36,21 @@ impl Verdict {
 impl Rule<'_> {
     /// Decides with and without the trash, so that a gap in the trash hides nothing that the snapshots have.
     pub fn choose_versions(&self, record: &KeyRecord) -> Choice {
-        let mut choice = Choice { verdict: self.decide(record), fallback: None, shortfall: None };
+        let mut choice = Choice {
+            verdict: self.decide(record),
+            fallback: None,
+            shortfall: None,
+            has_fallen_back: false,
+        };
         if record.sightings.iter().all(|sighting| sighting.trash().is_none()) {
             return choice;
         }
         let mut without_trash = record.clone();
         without_trash.sightings.retain(|sighting| sighting.trash().is_none());
         let verdict = self.decide(&without_trash);
+        choice.has_fallen_back = verdict == Verdict::Unchanged
+            && matches!(choice.verdict, Verdict::Overwritten { .. })
+            && self.was_deleted_since(record);
         let Some(older) = verdict.candidate() else { return choice };
         if self.was_withdrawn(record, &older.sighting.row) {
             return choice;
@@ -57,7 +68,7 @@ impl Rule<'_> {
             | Verdict::Unchanged
             | Verdict::DeletedEarlier(_) => return choice,
         };
-        Choice { verdict, fallback: None, shortfall: Some(shortfall) }
+        Choice { verdict, shortfall: Some(shortfall), ..choice }
     }
 
     /// Whether a deletion lies between this version and the time.

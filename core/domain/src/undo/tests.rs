@@ -374,7 +374,7 @@ fn the_target_decides_whether_and_how_a_version_returns() {
 /// An object row in the trash of node 1, with the row that has replaced it.
 fn trash_row(row: ObjectRow, next: &ObjectRow) -> (Origin, ObjectRow) {
     let is_deletion = next.content.meta().is_none();
-    let successor = Some(Successor { at: next.last_modified(), is_deletion });
+    let successor = Some(Successor { at: next.last_modified(), is_deletion, access_sum: None });
     (Trash(TrashOrigin { node: NodeId([1; 32]), place: Place::Current, successor }), row)
 }
 

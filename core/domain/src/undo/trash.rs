@@ -1,7 +1,5 @@
 //! The part of the [rule](super::rule) that reads entries of the trash. Unlike a snapshot, an entry tells when its row ended.
 
-use std::time::Duration;
-
 use mews_base::id::NodeId;
 use mews_store::{
     table::object::{Content, ObjectRow},
@@ -13,9 +11,6 @@ use super::{
     rule::{KeyRecord, Origin, Rule, Sighting},
 };
 use crate::data::Version;
-
-/// A change of access that is this much older than a deletion has preceded it, even if clocks differ.
-const CLOCK_MARGIN: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrashOrigin {
@@ -131,8 +126,9 @@ impl Rule<'_> {
         let is_replaced_tombstone = |entry: &Sighting| {
             !entry.has_contents()
                 && entry.row.version != tombstone.version
-                && self.find_successor(record, &entry.row)
-                    == Some(Successor { at, is_deletion: true })
+                && self
+                    .find_successor(record, &entry.row)
+                    .is_some_and(|it| it.at == at && it.is_deletion)
         };
         at >= self.horizon && !record.sightings.iter().any(is_replaced_tombstone)
     }
@@ -142,7 +138,25 @@ impl Rule<'_> {
     pub(super) fn had_present_readers(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
         let Some(successor) = self.find_successor(record, row) else { return false };
         let changed_at = date_last_change(self.bucket);
-        changed_at < row.last_modified().min(successor.at)
-            || changed_at < self.since.min(successor.at.before(CLOCK_MARGIN))
+        let is_dated_earlier = changed_at < successor.at.min(row.last_modified().max(self.since));
+        is_dated_earlier && self.had_present_access_sum(record, row)
+    }
+
+    /// Dates from two clocks prove no order, so the replicas must have had the present settings when the version ended.
+    /// One replica with other settings refutes the rest, which may have got the successor late.
+    fn had_present_access_sum(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+        let copies = record.sightings.iter().filter(|it| it.row.version == row.version);
+        let sums: Vec<u64> = copies.filter_map(|it| it.trash()?.successor?.access_sum).collect();
+        !sums.is_empty() && sums.iter().all(|sum| *sum == self.bucket.sum_access_stamps())
+    }
+
+    /// Whether the trash shows that the key was deleted since the time.
+    pub(super) fn was_deleted_since(&self, record: &KeyRecord) -> bool {
+        let entries = record
+            .sightings
+            .iter()
+            .filter(|entry| entry.trash().is_some_and(|it| it.place == Place::Current));
+        let mut successors = entries.filter_map(|entry| self.read_successor(record, entry));
+        successors.any(|successor| successor.is_deletion && successor.at >= self.since)
     }
 }

@@ -315,6 +315,23 @@ pub enum CorsMethod {
 }
 
 impl BucketRow {
+    /// The last change of each setting that decides who may read without a permission.
+    pub fn list_access_stamps(&self) -> [Stamp; 6] {
+        [
+            self.public_read.at,
+            self.website.at,
+            self.policy.at,
+            self.acl.at,
+            self.ownership.at,
+            self.public_access_block.at,
+        ]
+    }
+
+    /// Differs after any change of these settings. Their latest stamp does not, if a slow clock has dated the change.
+    pub fn sum_access_stamps(&self) -> u64 {
+        self.list_access_stamps().iter().fold(0, |sum, stamp| sum.wrapping_add(stamp.0))
+    }
+
     pub fn global_aliases(&self) -> impl Iterator<Item = &str> {
         let used = self.aliases.iter().filter(|(_, used)| used.value);
         used.map(|(name, _)| name.as_str()).filter(|name| !is_internal_alias(name))

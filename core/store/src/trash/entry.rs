@@ -93,23 +93,24 @@ pub(super) struct ObjectBody<'a> {
 
 impl<'a> ObjectBody<'a> {
     pub(super) fn encode(&self, date: Timestamp) -> Vec<u8> {
-        let Successor { at, is_deletion } = self.successor.unwrap_or_default();
-        let flags = [self.successor.is_some().into(), is_deletion.into()];
-        let row_len = (self.row.len() as u64).to_be_bytes();
-        [&date.0.to_be_bytes()[..], &flags, &at.0.to_be_bytes(), &row_len, self.row, self.payload]
-            .concat()
+        let Successor { at, is_deletion, access_sum } = self.successor.unwrap_or_default();
+        let flags = [self.successor.is_some(), is_deletion, access_sum.is_some()].map(u8::from);
+        let numbers = [at.0, access_sum.unwrap_or(0), self.row.len() as u64].map(u64::to_be_bytes);
+        [&date.0.to_be_bytes()[..], &flags, numbers.as_flattened(), self.row, self.payload].concat()
     }
 
     pub(super) fn parse(body: &'a [u8]) -> Option<Self> {
-        let ([has_successor, is_deletion], rest) = body.split_first_chunk()?;
+        let ([has_successor, is_deletion, has_sum], rest) = body.split_first_chunk()?;
         let (at, rest) = rest.split_first_chunk()?;
+        let (sum, rest) = rest.split_first_chunk()?;
         let (row_len, rest) = rest.split_first_chunk()?;
         let (row, payload) =
             rest.split_at_checked(u64::from_be_bytes(*row_len).try_into().ok()?)?;
         let at = Timestamp(u64::from_be_bytes(*at));
+        let access_sum = if *has_sum == 0 { None } else { Some(u64::from_be_bytes(*sum)) };
         let successor = match has_successor {
             0 => None,
-            _ => Some(Successor { at, is_deletion: *is_deletion != 0 }),
+            _ => Some(Successor { at, is_deletion: *is_deletion != 0, access_sum }),
         };
         Some(Self { successor, row, payload })
     }

@@ -91,6 +91,18 @@ impl<'a> Trash<'a> {
         self.writer.put(Table::Meta, &entry::gap_key(bucket), &entry::join_date(date, &[]))
     }
 
+    /// See [`Successor::access_sum`].
+    fn read_access_sum(&self, row_key: &[u8], row: &ObjectRow) -> Result<Option<u64>, StoreError> {
+        if row.content.meta().is_none() || self.is_in_snapshot(row.changed_at().wall()) {
+            return Ok(None);
+        }
+        let id = key::bucket_of(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
+        let stored = self.writer.get(Table::Bucket, &id.0)?;
+        // The trash must not fail a write. Without the sum, the object counts as private.
+        let bucket = stored.and_then(|it| table::decode::<BucketRow>(Table::Bucket, &it).ok());
+        Ok(bucket.as_ref().map(BucketRow::sum_access_stamps))
+    }
+
     fn add_row(self, table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreError> {
         let prefix = entry::table_prefix(table).expect("only tables of the trash have this hook");
         let date = self.now;
@@ -143,8 +155,11 @@ pub(crate) fn keep_loser(
         return Ok(());
     }
     let Some(trash) = Trash::open(applier)? else { return Ok(()) };
-    let successor =
-        Successor { at: date_row(winner), is_deletion: winner.content.meta().is_none() };
+    let successor = Successor {
+        at: date_row(winner),
+        is_deletion: winner.content.meta().is_none(),
+        access_sum: trash.read_access_sum(row_key, loser)?,
+    };
     trash.add_object(row_key, loser, Some(successor), payload)
 }
 

@@ -138,6 +138,10 @@ pub struct Successor {
     /// Whether it is a tombstone or a delete marker.
     #[serde(rename = "d")]
     pub is_deletion: bool,
+    /// The node's [sum of access stamps](crate::table::access::BucketRow::sum_access_stamps) when the entry was made.
+    /// `None` for a row without contents, or without a sound row of the bucket.
+    #[serde(rename = "a")]
+    pub access_sum: Option<u64>,
 }
 
 /// When a row became the current one.

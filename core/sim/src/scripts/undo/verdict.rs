@@ -121,7 +121,12 @@ fn is_omission_excused(
         Age::Old | Age::Purged => circumstances.had_tight_disk,
         Age::Young => circumstances.admits_lost_blocks,
     };
-    circumstances.excuses_lost_row(record.age) || is_loss_excused(reason, size, may_lack_blocks)
+    // An earlier attempt has found the loss, and has brought back the older version that is now in the way.
+    let has_fallen_back = [OmissionReason::Occupied, OmissionReason::Changed].contains(reason)
+        && record.has_former_object()
+        && !record.has_last_object();
+    let cause = if has_fallen_back { &OmissionReason::Lost } else { reason };
+    circumstances.excuses_lost_row(record.age) || is_loss_excused(cause, size, may_lack_blocks)
 }
 
 /// A tight disk deletes only blocks. Their loss shows as `unavailable` while a host that may have them is off.
@@ -198,6 +203,17 @@ mod tests {
             assert!(judge_key(&record, None, late).is_err());
             assert_eq!(judge_key(&record, None, gap), Ok(()));
         }
+    }
+
+    #[test]
+    fn older_version_from_an_earlier_attempt_needs_a_name_and_a_gap() {
+        let gap = Circumstances { admits_lost_blocks: true, ..Circumstances::default() };
+        let older = build_record(Age::Young, Harm::Deleted, Some(FIRST));
+        let occupied = Some(&OmissionReason::Occupied);
+        assert_eq!(judge_key(&older, occupied, gap), Ok(()));
+        assert!(judge_key(&older, None, gap).is_err());
+        assert!(judge_key(&older, occupied, Circumstances::default()).is_err());
+        assert!(judge_key(&build_record(Age::Young, Harm::Deleted, None), occupied, gap).is_err());
     }
 
     #[test]
