@@ -95,8 +95,8 @@ pub struct EndTurn(pub UplinkTurn);
 impl Command for EndTurn {
     type Answer = ();
 
-    fn execute(self, node: &mut Node, _: Now) {
-        node.flow.uplink.end_turn(self.0);
+    fn execute(self, node: &mut Node, now: Now) {
+        node.flow.uplink.end_turn(now.mono, self.0);
     }
 }
 

@@ -44,7 +44,7 @@ pub struct UplinkTurn {
     /// The bytes per second of the line.
     pub rate: u64,
     /// Whether the block goes at once, as the first of a copy does: its client hears nothing until a block is stored.
-    /// It takes no place from the others, which a stream of short copies would starve. Memory bounds such blocks.
+    /// It takes no place from uploads, which a stream of short copies would starve. Memory bounds such blocks.
     pub is_urgent: bool,
 }
 
@@ -69,6 +69,13 @@ struct TenantState {
     was_last_overdue: bool,
 }
 
+/// The [urgent](UplinkTurn::is_urgent) block of a copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FirstBlock {
+    Sending,
+    EndedAt(Instant),
+}
+
 struct UploadState {
     tenant: Tenant,
     unread: u64,
@@ -80,6 +87,19 @@ struct UploadState {
     arrived_at: Instant,
     /// When it last had to wait, or was admitted.
     contended_at: Instant,
+    first_block: Option<FirstBlock>,
+}
+
+impl UploadState {
+    /// The later blocks of a copy wait for its first block, and for those of the copies that have arrived meanwhile.
+    /// Newer copies do not count, because a stream of them would starve a long one.
+    fn yields_to_first_blocks(&self, oldest_arrival: Option<Instant>) -> bool {
+        match self.first_block {
+            None => false,
+            Some(FirstBlock::Sending) => true,
+            Some(FirstBlock::EndedAt(end)) => oldest_arrival.is_some_and(|arrival| arrival < end),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -107,7 +127,15 @@ impl Uplink {
             since: now,
             arrived_at: now,
             contended_at: now,
+            first_block: None,
         })
+    }
+
+    /// The arrival of the oldest copy whose first block is under way.
+    fn find_oldest_first_block(&self) -> Option<Instant> {
+        let uploads = self.uploads.values();
+        let sending = uploads.filter(|upload| upload.first_block == Some(FirstBlock::Sending));
+        sending.map(|upload| upload.arrived_at).min()
     }
 
     /// Admits an upload once the earlier ones of its tenant have only just enough left to keep the line busy.
@@ -139,6 +167,7 @@ impl Uplink {
         let upload = self.register_upload(now, turn);
         upload.unread = unread;
         if is_urgent {
+            upload.first_block = Some(FirstBlock::Sending);
             return Admission::Now;
         }
         upload.waiting = bytes;
@@ -152,11 +181,16 @@ impl Uplink {
             )
         };
         let own = (rank(&self.uploads[&request]), request);
+        let oldest_arrival = self.find_oldest_first_block();
+        let yields = |upload: &UploadState| upload.yields_to_first_blocks(oldest_arrival);
         let ahead = self.uploads.iter().map(|(id, upload)| {
-            upload.sending + if (rank(upload), *id) < own { upload.waiting } else { 0 }
+            let is_ahead = (rank(upload), *id) < own && !yields(upload);
+            upload.sending + if is_ahead { upload.waiting } else { 0 }
         });
         let block = self.uploads.values().map(|upload| upload.waiting).fold(bytes, u64::max);
-        if ahead.sum::<u64>() + bytes > limit_in_flight(rate, block) {
+        if yields(&self.uploads[&request])
+            || ahead.sum::<u64>() + bytes > limit_in_flight(rate, block)
+        {
             self.register_upload(now, turn).contended_at = now;
             return ASK_AGAIN;
         }
@@ -171,10 +205,11 @@ impl Uplink {
         Admission::Now
     }
 
-    pub fn end_turn(&mut self, turn: UplinkTurn) {
-        if let Some(upload) = self.uploads.get_mut(&turn.request)
-            && !turn.is_urgent
-        {
+    pub fn end_turn(&mut self, now: Instant, turn: UplinkTurn) {
+        let Some(upload) = self.uploads.get_mut(&turn.request) else { return };
+        if turn.is_urgent {
+            upload.first_block = Some(FirstBlock::EndedAt(now));
+        } else {
             upload.sending = upload.sending.saturating_sub(turn.bytes);
         }
     }

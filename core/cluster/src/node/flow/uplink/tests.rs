@@ -1,3 +1,5 @@
+use std::collections::VecDeque;
+
 use super::*;
 
 const BLOCK: u64 = 1 << 20;
@@ -20,6 +22,10 @@ fn build_turn(upload: u8, blocks_unread: u64) -> UplinkTurn {
     }
 }
 
+fn build_first_turn(copy: u8) -> UplinkTurn {
+    UplinkTurn { is_urgent: true, ..build_turn(copy, 3) }
+}
+
 /// An uplink with three blocks of upload 0 under way.
 fn fill_uplink() -> Uplink {
     let mut uplink = Uplink::default();
@@ -33,7 +39,7 @@ fn fill_uplink() -> Uplink {
 fn pass_turn(uplink: &mut Uplink, second: u64, ended: u8, turns: &[UplinkTurn]) -> u8 {
     let now = after_seconds(second);
     turns.iter().for_each(|turn| assert_eq!(uplink.take_turn(now, *turn), ASK_AGAIN));
-    uplink.end_turn(build_turn(ended, 0));
+    uplink.end_turn(now, build_turn(ended, 0));
     let winner = turns.iter().find(|turn| uplink.take_turn(now, **turn) == Admission::Now);
     winner.expect("a place is free").request.0[0]
 }
@@ -56,7 +62,7 @@ fn shortest_upload_goes_first_without_starving_the_others() {
 fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
     const TICKS_PER_BLOCK: u64 = 42;
     let mut uplink = Uplink::default();
-    let mut line = std::collections::VecDeque::new();
+    let mut line = VecDeque::new();
     let mut parts = [(8, None); 10];
     for tick in 0..80 * TICKS_PER_BLOCK {
         let now = Instant(0).after(Duration::from_millis(100 * tick));
@@ -74,7 +80,7 @@ fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
             }
         }
         if (tick + 1) % TICKS_PER_BLOCK == 0 {
-            uplink.end_turn(line.pop_front().expect("the line is never idle"));
+            uplink.end_turn(now, line.pop_front().expect("the line is never idle"));
         }
     }
 }
@@ -127,8 +133,47 @@ fn one_long_upload_gets_as_many_turns_as_eight_short_ones_of_another_tenant() {
 fn first_blocks_of_copies_go_at_once_and_starve_no_upload() {
     let mut uplink = fill_uplink();
     for copy in 1..=10 {
-        let first = UplinkTurn { is_urgent: true, ..build_turn(copy, 3) };
-        assert_eq!(uplink.take_turn(Instant(0), first), Admission::Now);
+        assert_eq!(uplink.take_turn(Instant(0), build_first_turn(copy)), Admission::Now);
     }
-    assert_eq!(pass_turn(&mut uplink, 1, 0, &[build_turn(1, 2), build_turn(20, 1)]), 20);
+    assert_eq!(pass_turn(&mut uplink, 1, 0, &[build_turn(1, 2), build_turn(20, 9)]), 20);
+}
+
+/// Ten first blocks take 42 s at 2 Mbit/s. With five other blocks among them, a client times out.
+#[test]
+fn concurrent_copies_send_all_first_blocks_before_any_later_one() {
+    let mut uplink = Uplink::default();
+    let mut line = VecDeque::new();
+    let mut blocks_left = [4; 10];
+    for sent in 0..40 {
+        for (copy, left) in (0..).zip(&mut blocks_left) {
+            while *left > 0 {
+                let turn = UplinkTurn {
+                    is_urgent: *left == 4,
+                    rate: 250_000,
+                    ..build_turn(copy, *left - 1)
+                };
+                if uplink.take_turn(after_seconds(4 * sent), turn) != Admission::Now {
+                    break;
+                }
+                *left -= 1;
+                line.push_back(turn);
+            }
+        }
+        // Also the end of the queue counts: a block overtakes those for another holder.
+        assert!(line.iter().all(|turn| turn.is_urgent == (sent < 10)), "after {sent}: {line:?}");
+        let stored = line.pop_front().expect("the line is never idle");
+        uplink.end_turn(after_seconds(4 * (sent + 1)), stored);
+    }
+}
+
+#[test]
+fn a_copy_waits_for_no_first_block_of_a_newer_or_cancelled_copy() {
+    let mut uplink = Uplink::default();
+    assert_eq!(uplink.take_turn(after_seconds(0), build_first_turn(1)), Admission::Now);
+    assert_eq!(uplink.take_turn(after_seconds(1), build_first_turn(2)), Admission::Now);
+    uplink.end_turn(after_seconds(2), build_first_turn(1));
+    assert_eq!(uplink.take_turn(after_seconds(3), build_first_turn(3)), Admission::Now);
+    assert_eq!(uplink.take_turn(after_seconds(3), build_turn(1, 2)), ASK_AGAIN);
+    uplink.forget_request(build_first_turn(2).request);
+    assert_eq!(uplink.take_turn(after_seconds(3), build_turn(1, 2)), Admission::Now);
 }
