@@ -92,14 +92,15 @@ class Attempt {
 
   async run() {
     const { file } = this.upload;
-    const type = file.type ? { "content-type": file.type } : {};
-    if (file.size > SINGLE_MAX) return this.sendParts(type);
+    // Browsers add their own Cache-Control to a conditional request that has none, and S3 would store it. An empty value is not stored.
+    const metadata = { "cache-control": "", ...(file.type && { "content-type": file.type }) };
+    if (file.size > SINGLE_MAX) return this.sendParts(metadata);
     const send = async () => {
       // A bucket with a default retention requires it.
       const checksum = crc32(new Uint8Array(await file.arrayBuffer()));
       this.signal.throwIfAborted();
       this.upload.state = "running";
-      return this.send({}, file, { ...type, ...this.condition, "x-amz-checksum-crc32": checksum });
+      return this.send({}, file, { ...metadata, ...this.condition, "x-amz-checksum-crc32": checksum });
     };
     await limit(this.signal, send);
   }
@@ -124,17 +125,17 @@ class Attempt {
     }
   }
 
-  async begin(type) {
-    const headers = { ...type, "x-amz-checksum-algorithm": "CRC32" };
+  async begin(metadata) {
+    const headers = { ...metadata, "x-amz-checksum-algorithm": "CRC32" };
     const { responseXML } = await this.request("POST", { uploads: "" }, { headers });
     const uploadId = text(responseXML, "UploadId");
     memory.set(this.upload, uploadId);
     return { uploadId, parts: new Map() };
   }
 
-  async sendParts(type) {
+  async sendParts(metadata) {
     const { file } = this.upload;
-    const { uploadId, parts } = (await this.resume()) ?? (await this.begin(type));
+    const { uploadId, parts } = (await this.resume()) ?? (await this.begin(metadata));
     const size = partSize(file.size);
     const part = async (number) => {
       // The browser sends a slice from the disk. If it got a buffer instead, it would block the page while it copies that.
