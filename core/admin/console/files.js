@@ -23,9 +23,11 @@ const VIEW = "mews-view";
 
 const folderUrl = (bucket, prefix) => `#/files/${bucket}${prefix ? `/${encodeURIComponent(prefix)}` : ""}`;
 
-/** The pages of a folder. An access key that may not list it sees the ways to its own prefixes. */
-async function* listFolder(bucket, { prefix, search, deleted, signal }) {
-  const start = prefix + search;
+/** Names from macOS have decomposed accents, unlike typed text. */
+const foldName = (name) => name.normalize().toLowerCase();
+
+/** The pages of a folder's keys that begin with `start`. An access key that may not list them sees the ways to its own prefixes. */
+async function* listFolder({ bucket, prefix, deleted }, start, signal) {
   let listed = [start];
   if (!isGranted(bucket, "read", start)) {
     const below = bucket.grants.prefixes.filter((grant) => grant.prefix.startsWith(start));
@@ -66,6 +68,8 @@ class Folder {
   constructor(context, bucket, prefix) {
     Object.assign(this, { context, bucket, prefix, entries: [], hasMore: false, search: "", deleted: false, sort: ["name", false], selected: new Set() });
     Object.assign(this, { limit: LOADED, first: 0, isGrid: localStorage.getItem(VIEW) === "grid", mayWrite: isGranted(bucket, "write", prefix) });
+    // `entries` has the matches of the search among these two maps: the folder's first entries, and those of `searchByPrefix`.
+    Object.assign(this, { loaded: new Map(), prefixMatches: new Map(), hasAllPrefixMatches: false });
     this.body = h("div", { class: "files", "aria-live": "off" });
     this.selection = h("div", { class: "selection row" });
     this.thumbnails = new IntersectionObserver((all) => all.filter(({ isIntersecting }) => isIntersecting).forEach(({ target }) => this.loadThumbnail(target)));
@@ -74,19 +78,18 @@ class Folder {
 
   /** Lists the folder up to the limit. With `onfirst`, the first page is shown while the others load. */
   async load(onfirst) {
-    // A slower answer to an earlier search must not replace this one.
+    // A slower answer to an earlier listing must not replace this one.
     this.loading?.abort();
     this.loading = new AbortController();
     const signal = AbortSignal.any([this.loading.signal, this.context.signal]);
     const found = new Map();
     const show = (hasMore, isLoading) => {
-      Object.assign(this, { hasMore, isLoading, entries: sorted([...found.values()], ...this.sort) });
-      if (!isLoading) this.selected = new Set([...this.selected].filter((key) => found.has(key)));
-      this.draw();
+      Object.assign(this, { hasMore, isLoading, loaded: found });
+      this.runSearch();
     };
     this.body.setAttribute("aria-busy", "true");
     try {
-      for await (const { entries, hasMore } of listFolder(this.bucket, { ...this, signal })) {
+      for await (const { entries, hasMore } of listFolder(this, this.prefix, signal)) {
         const isFirst = found.size === 0;
         for (const entry of entries) found.set(entry.key, entry);
         if (hasMore && found.size >= this.limit) return show(true, false);
@@ -101,6 +104,39 @@ class Folder {
       // A later page has failed.
       if (!signal.aborted && this.isLoading && found.size > 0) show(true, false);
     }
+  }
+
+  /** Filters the loaded entries at once. If the folder has more, or the text is a path, asks the node after a pause in the typing. */
+  runSearch() {
+    this.searching?.abort();
+    this.searching = new AbortController();
+    const signal = AbortSignal.any([this.searching.signal, this.context.signal]);
+    Object.assign(this, { prefixMatches: new Map(), hasAllPrefixMatches: false });
+    this.showMatches();
+    const needsNode = this.hasMore || this.search.includes("/");
+    if (this.search && needsNode && !this.isLoading) setTimeout(() => this.searchByPrefix(signal).catch(failed), 200);
+  }
+
+  /** S3 finds the exact beginning of a name in a folder of any size. */
+  async searchByPrefix(signal) {
+    const found = new Map();
+    let isComplete = true;
+    for await (const { entries, hasMore } of listFolder(this, this.prefix + this.search, signal)) {
+      for (const entry of entries) found.set(entry.key, entry);
+      isComplete = !hasMore;
+      if (hasMore && found.size >= this.limit) break;
+    }
+    signal.throwIfAborted();
+    Object.assign(this, { prefixMatches: found, hasAllPrefixMatches: isComplete });
+    this.showMatches();
+  }
+
+  showMatches() {
+    const wanted = foldName(this.search);
+    const matches = new Map([...[...this.loaded].filter(([, { name }]) => foldName(name).includes(wanted)), ...this.prefixMatches]);
+    this.entries = sorted([...matches.values()], ...this.sort);
+    this.selected = new Set([...this.selected].filter((key) => matches.has(key)));
+    this.draw();
   }
 
   /** Resolves once there is something to show. */
@@ -245,21 +281,26 @@ class Folder {
   }
 
   describeEmpty() {
-    if (!isGranted(this.bucket, "read", this.prefix + this.search)) return `This access key may not list this folder.${this.mayWrite ? " It may upload files here." : ""}`;
-    if (this.search) return `No names start with “${this.search}”. Upper and lower case matter.`;
+    if (this.search && this.loaded.size > 0) return `No match for “${this.search}”.`;
+    if (!isGranted(this.bucket, "read", this.prefix)) return `This access key may not list this folder.${this.mayWrite ? " It may upload files here." : ""}`;
     return `This folder is empty.${this.mayWrite ? " Drop files here, or use the buttons above." : ""}`;
   }
 
-  /** Says which entries the order and the selection cover, unless that is all of them. */
+  /** Says which entries the search, the order and the selection cover. */
   coverage() {
-    const loaded = count(this.entries.length, "entry", "entries");
+    const loaded = count(this.loaded.size, "entry", "entries");
     if (this.isLoading) return h("p", { class: "hint" }, `Loading more than the first ${loaded} …`);
+    if (this.search.includes("/") && this.hasAllPrefixMatches) return h("p", { class: "hint" }, `Searched for paths that begin exactly with “${this.search}”.`);
+    if (!this.hasMore) return this.search && h("p", { class: "hint" }, `Searched this folder's ${loaded}, but not inside subfolders.`);
     const loadMore = () => {
-      this.limit = this.entries.length + LOADED;
+      this.limit = this.loaded.size + LOADED;
       return this.load();
     };
-    return this.hasMore && h("p", { class: "row warning" }, `This folder has more than ${loaded}. Sorting and “Select all” cover only these; the search covers all.`,
-      button(`Load ${number(LOADED)} more`, loadMore, { class: "small" }));
+    const rest = this.hasAllPrefixMatches ? ` Of the rest, only names that begin exactly with “${this.search}” are shown.` : "";
+    const text = this.search
+      ? `Searched only this folder's first ${loaded}, and not inside subfolders.${rest}`
+      : `This folder has more than ${loaded}. Sorting and “Select all” cover only these.`;
+    return h("p", { class: "row warning" }, text, button(`Load ${number(LOADED)} more`, loadMore, { class: "small" }));
   }
 
   pager() {
@@ -301,11 +342,10 @@ class Folder {
       return input;
     };
     const [files, folder] = [pick({ id: "pick-files" }), pick({ webkitdirectory: true })];
-    const search = h("input", { type: "search", placeholder: "Name begins …", "aria-label": "Search in this folder", autocomplete: "off" });
+    const search = h("input", { type: "search", placeholder: "Name contains …", "aria-label": "Search in this folder", autocomplete: "off" });
     search.addEventListener("input", () => {
       Object.assign(this, { search: search.value, first: 0 });
-      clearTimeout(this.typing);
-      this.typing = setTimeout(this.reload, 200);
+      this.runSearch();
     });
     const showDeleted = ({ target }) => {
       this.deleted = target.checked;
