@@ -1,6 +1,6 @@
 // One object: preview, properties, versions, and a link to share it.
 
-import { download, endpoints, keySession, objectLink, post, presignLink, s3 } from "./api.js";
+import { download, endpoints, keySession, loadScope, objectLink, post, presignLink, s3 } from "./api.js";
 import { bucketName, isGranted } from "./buckets.js";
 import { bytes, localHint, number, time } from "./format.js";
 import { guessKind } from "./icons.js";
@@ -69,25 +69,41 @@ function versionTable(bucket, key, all, mayWrite, changed) {
   return [h("h3", {}, "Versions"), table(columns, newest), all.length > newest.length && h("small", {}, `The newest ${newest.length} of ${number(all.length)}`)];
 }
 
+/** The access keys that can sign a link, as options. An empty ID stands for a new key, because all others may be missing or expired. */
+async function listSigners(bucket, key) {
+  const readers = bucket.keys.filter((grants) => isGranted({ grants }, "read", key)).map(({ accessKeyId, name }) => [accessKeyId, name || accessKeyId]);
+  const permits = await loadScope();
+  return permits("CreateKey", "AllowBucketKey") ? [...readers, ["", "A new key that only reads this bucket"]] : readers;
+}
+
 async function share(bucket, key) {
   // A session with an access key signs the link itself.
-  const readers = keySession.get() ? null : bucket.keys.filter((grants) => isGranted({ grants }, "read", key));
-  if (readers?.length === 0) return toast("No access key can read this object. Links are signed with one: create it on the page Keys.", "warning");
+  const signers = keySession.get() ? null : await listSigners(bucket, key);
+  if (signers?.length === 0) return toast("A link needs an access key that can read this object. This token may not create one; ask an administrator.", "warning");
+  let newKey = null;
+  const createSigner = async () => {
+    // A retry after an error must not create a second key.
+    newKey ??= await post("CreateKey", { name: `links-${bucketName(bucket)}` });
+    const { keys } = await post("AllowBucketKey", { bucketId: bucket.id, accessKeyId: newKey.accessKeyId, permissions: { read: true } });
+    bucket.keys = keys;
+    return newKey.accessKeyId;
+  };
   const { s3: endpoint } = await endpoints();
   const lives = [["3600", "an hour"], ["86400", "a day"], ["604800", "a week"]];
   const created = await dialog({
     title: "Share a link",
     action: "Create the link",
     body: [
-      h("p", {}, "Everybody with the link can download the object until it expires.", !readers && " It ends earlier if your access key does."),
+      h("p", {}, "Everybody with the link can download the object until it expires.", !signers && " It ends earlier if your access key does."),
       field("Valid for", select("expires", lives, "86400")),
-      readers && field("Signed by", select("key", readers.map(({ accessKeyId, name }) => [accessKeyId, name])), "The link ends if this access key is deleted."),
+      signers && field("Signed by", select("key", signers), "A link needs an access key, and ends if that key is deleted."),
       field("Address of the S3 API", h("input", { name: "endpoint", value: endpoint ?? "", type: "url" }), `As the recipient reaches it. ${localHint(endpoint)}`),
     ],
-    submit: (values) => {
+    submit: async (values) => {
       const [endpoint, expiresInSecs] = [values.endpoint.trim(), Number(values.expires)];
-      if (!readers) return presignLink(bucket.id, key, endpoint, expiresInSecs);
-      return post("CreateShareLink", { bucketId: bucket.id, key, accessKeyId: values.key, endpoint, expiresInSecs });
+      if (!signers) return presignLink(bucket.id, key, endpoint, expiresInSecs);
+      const accessKeyId = values.key || (await createSigner());
+      return post("CreateShareLink", { bucketId: bucket.id, key, accessKeyId, endpoint, expiresInSecs });
     },
   });
   if (created) await dialog({ title: "Link", cancel: "Done", body: [copyable(created.url), h("p", {}, `Valid until ${time(created.expiration)}.`)] });
