@@ -14,6 +14,7 @@ const PAGES = {
   nodes: { title: "Nodes", load: () => import("./nodes.js") },
   layout: { parent: "nodes", load: () => import("./nodes.js") },
   history: { title: "History", load: () => import("./history.js") },
+  trace: { title: "Trace", load: () => import("./trace.js") },
   activity: { title: "Activity", load: () => import("./activity.js") },
   metrics: { title: "Metrics", load: () => import("./metrics.js") },
   alerts: { title: "Alerts", load: () => import("./alerts.js") },

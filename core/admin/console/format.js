@@ -32,7 +32,9 @@ export function parseBytes(text) {
   if (!match) return null;
   const power = "kmgtpe".indexOf(match[2].toLowerCase()) + 1;
   if (match[2] === "" && match[3]) return null;
-  return Math.round(Number(match[1]) * (match[3] ? 1024 : 1000) ** (match[2] ? power : 0));
+  // Rounded up, because `bytes` rounds down: 1.1 KiB must not come back as 1.0 KiB.
+  if (match[3]) return Math.ceil(Number(match[1]) * 1024 ** power);
+  return Math.round(Number(match[1]) * 1000 ** (match[2] ? power : 0));
 }
 
 export function number(count) {
@@ -66,6 +68,17 @@ export function time(iso) {
   const day = `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())}`;
   return `${day} ${two(date.getHours())}:${two(date.getMinutes())}`;
 }
+
+/** The local time to the second, with its zone, so that `mews undo --since` reads it correctly. */
+export function exactTime(iso) {
+  const date = new Date(iso);
+  const ahead = -date.getTimezoneOffset() * 60000;
+  const local = new Date(date.getTime() + ahead).toISOString().slice(0, 19).replace("T", " ");
+  return `${local} ${ahead < 0 ? "-" : "+"}${new Date(Math.abs(ahead)).toISOString().slice(11, 16)}`;
+}
+
+/** The local time of an ISO date, to the second. */
+export const formatExactTime = (iso) => `${time(iso)}:${String(new Date(iso).getSeconds()).padStart(2, "0")}`;
 
 /** The first characters of an ID, as `mews` shows and accepts them. */
 export const shortId = (id) => id.slice(0, 16);

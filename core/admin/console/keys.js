@@ -2,7 +2,7 @@
 
 import { endpoints, get, getAll, post } from "./api.js";
 import { bucketName } from "./buckets.js";
-import { clientSettings, localHint, time } from "./format.js";
+import { bytes, clientSettings, count, formatExactTime, localHint, time } from "./format.js";
 import { addGrant, grantButtons } from "./grants.js";
 import { badge, button, checkbox, confirm, copyable, dialog, field, h, link, section, select, table, tabs, toast } from "./ui.js";
 
@@ -81,7 +81,38 @@ async function manage(context, key) {
   if (done) context.refresh();
 }
 
-function keyTable(context, keys) {
+/** Nodes count in memory, so each figure names its start, and a missing node makes it a lower bound. */
+function describeTraffic({ keys, since, missingNodes }, accessKeyId) {
+  const isComplete = Object.keys(missingNodes).length === 0;
+  const hint = (text) => h("div", { class: "hint" }, text);
+  if (!Object.hasOwn(keys, accessKeyId)) return isComplete ? ["no requests", hint(`since ${formatExactTime(since)}`)] : ["unknown"];
+  const traffic = keys[accessKeyId];
+  // A node that has restarted since then may have forgotten a later use.
+  const isLastUseKnown = isComplete && Date.parse(traffic.lastUsed) >= Date.parse(since);
+  return [
+    link(`${isComplete ? "" : "at least "}${count(traffic.requests, "request")}`, `#/trace/${encodeURIComponent(accessKeyId)}`),
+    hint(`${bytes(traffic.bytesReceived)} in, ${bytes(traffic.bytesSent)} out`),
+    hint(`counted since ${time(traffic.since)}`),
+    hint(`last used ${time(traffic.lastUsed)}${isLastUseKnown ? "" : " or later"}`),
+  ];
+}
+
+/** A column and a note that fill themselves later, because the call waits for a hung node. */
+function loadTraffic(context, keys) {
+  const cells = new Map(keys.map(({ accessKeyId }) => [accessKeyId, h("span", {}, "…")]));
+  const note = h("p", { class: "warning", role: "status", hidden: true });
+  const fill = (describe, warnings) => {
+    for (const [id, cell] of cells) cell.replaceChildren(...describe(id));
+    note.textContent = warnings.join(" ");
+    note.hidden = warnings.length === 0;
+  };
+  get("ListKeyTraffic", {}, context).then(
+    (answer) => fill((id) => describeTraffic(answer, id), answer.warnings),
+    (error) => fill(() => ["unknown"], [`Cannot load the traffic: ${error.message}`]));
+  return { column: { label: "Traffic", cell: ({ accessKeyId }) => cells.get(accessKeyId) }, note };
+}
+
+function keyTable(context, keys, traffic) {
   const grantsOf = (key) => {
     const named = key.buckets.map((bucket) => ({ ...bucket, name: bucket.globalAliases[0] ?? bucket.localAliases[0] ?? bucket.id.slice(0, 16) }));
     const items = named.toSorted((a, b) => a.name.localeCompare(b.name)).flatMap((bucket) => {
@@ -95,6 +126,7 @@ function keyTable(context, keys) {
   const columns = [
     { label: "Access key", main: true, cell: name },
     { label: "Grants", cell: grantsOf },
+    ...(traffic ? [traffic.column] : []),
     { label: "Expires", cell: ({ expiration, expired }) => (expired ? badge("expired", "bad") : expiration ? time(expiration) : "never") },
     { label: "Actions", cell: ({ accessKeyId, name }) => button("Grant access", () => addGrant(context, { accessKeyId }), { class: "small", "aria-label": `Grant access to ${name}` }) },
   ];
@@ -148,9 +180,11 @@ export async function show(context) {
     getAll("ListKeysInfo", context), getAll("ListBucketsInfo", context), get("ListAdminTokens", {}, context), get("GetCurrentAdminTokenInfo", {}, context),
   ]);
   const byName = (a, b) => bucketName(a).localeCompare(bucketName(b));
+  const traffic = current.scope.includes("*") ? loadTraffic(context, keys) : null;
   return [
     h("div", { class: "heading" }, h("h1", {}, "Keys"), button("Create an access key", () => create(context, buckets.sort(byName)), { class: "primary" })),
-    keyTable(context, keys),
+    keyTable(context, keys, traffic),
+    traffic?.note,
     tokens(context, all, current.id),
   ];
 }

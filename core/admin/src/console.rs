@@ -60,6 +60,7 @@ files! {
     "sentences.js" SCRIPT,
     "sign.js" SCRIPT,
     "step.js" SCRIPT,
+    "trace.js" SCRIPT,
     "ui.js" SCRIPT,
     "undo.js" SCRIPT,
     "upload.js" SCRIPT,

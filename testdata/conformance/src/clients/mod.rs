@@ -115,6 +115,12 @@ fn the_console_is_complete_at_the_edges_of_pages() {
     ClientScript::Browser("console_pages.mjs").run(&Daemon::start(programs::mewsd()));
 }
 
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_console_finds_shares_and_traces_a_file() {
+    ClientScript::Browser("console_trace.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
 fn the_console_replaces_destroyed_nodes(binary: &Path) {
     run_with_own_daemons(ClientScript::Browser("console_nodes.mjs"), binary);
 }
