@@ -68,6 +68,58 @@ for (const count of COUNTS) {
 }
 console.log("ok lists of keys and buckets");
 
+// The only match is the last entry. At 10 pages, the console stops loading.
+const search = page.getByLabel("Search in this folder");
+const listNames = () => page.locator(".files tbody th").allTextContents();
+for (const count of [...COUNTS, 10 * PAGE, 10 * PAGE + 1]) {
+  const keys = [...listNumbers(1, count), "Invoice-March.pdf"].map((name) => `${count}/${name}`);
+  await page.unrouteAll();
+  await page.route(/list-type=2/, (route) => {
+    const prefix = new URL(route.request().url()).searchParams.get("prefix");
+    const first = readNumber(route, "continuation-token");
+    const rest = keys.filter((key) => key.startsWith(prefix)).slice(first);
+    const contents = rest.slice(0, PAGE).map((key) => `<Contents><Key>${key}</Key></Contents>`);
+    const body = `<R><IsTruncated>${rest.length > PAGE}</IsTruncated><NextContinuationToken>${first + PAGE}</NextContinuationToken>${contents.join("")}</R>`;
+    return route.fulfill({ contentType: "application/xml", body });
+  });
+  await page.evaluate((hash) => (location.hash = hash), `#/files/${files}/${count}%2F`);
+  await page.locator("h1", { hasText: String(count) }).waitFor();
+  if (count > 10 * PAGE) {
+    for (const [text, found] of [["Invoice", ["Invoice-March.pdf"]], ["march", []]]) {
+      await search.fill(text);
+      await page.getByText(new RegExp(`only this folder's first 10,000 entries.*begin exactly with “${text}”`)).waitFor();
+      deepEqual(await listNames(), found);
+    }
+    await page.getByText("Load 10,000 more").click();
+  } else {
+    await search.fill("march");
+  }
+  await page.getByText(`Searched this folder's ${count.toLocaleString("en")} entries`).waitFor();
+  deepEqual(await listNames(), ["Invoice-March.pdf"]);
+}
+await page.unrouteAll();
+console.log("ok search a folder");
+
+// A real answer is the pattern of the pages. Each full page has a cursor, so the last page may be empty.
+const since = new Date().toISOString();
+const emptyPlan = JSON.parse(await send("POST", "v2/UndoDeletions", JSON.stringify({ bucketId: files, since, prefix: "none/", dryRun: true })));
+for (const count of COUNTS) {
+  await page.route(/UndoDeletions/, (route) => {
+    const { cursor = 0, dryRun } = route.request().postDataJSON();
+    const deleted = { objects: Math.min(PAGE, count - cursor), bytes: 0 };
+    const next = deleted.objects === PAGE ? String(Number(cursor) + PAGE) : null;
+    return route.fulfill({ json: { ...emptyPlan, deleted, restored: dryRun ? emptyPlan.restored : deleted, next } });
+  });
+  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files", []), files);
+  await page.getByText("Show the plan").click();
+  await page.getByText(`: ${count.toLocaleString("en")} objects, 0 B. They come back.`).waitFor();
+  await page.getByText("Bring them back").click();
+  await page.getByText(`${count.toLocaleString("en")} objects are back.`).waitFor();
+  deepEqual(await undone, true);
+  await page.unrouteAll();
+}
+console.log("ok undo deletions");
+
 // Real parts would take 32 GiB. These are empty, so their checksum is zero.
 for (const count of COUNTS) {
   const changes = [];
