@@ -25,7 +25,7 @@ use crate::page::Page;
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
 #[argh(subcommand, name = "status")]
 pub struct StatusArgs {
-    /// also show IDs, addresses, versions, the lines between zones, and each problem in full
+    /// also show IDs, addresses, versions, bandwidth between zones, and each problem in full
     #[argh(switch, short = 'v')]
     pub verbose: bool,
 }

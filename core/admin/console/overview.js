@@ -180,7 +180,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, acceptedP
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "Without a zone" : `Zone ${name}`,
       h("div", { class: "cards" }, nodes.map((each) => nodeCard(each, node, nameOf)))))),
     backups.length > 0 && section("Backups", table(BACKUP_COLUMNS, backups)),
-    lines.length > 0 && h("details", {}, h("summary", {}, "Lines between zones"), table(LINE_COLUMNS, lines)),
+    lines.length > 0 && h("details", {}, h("summary", {}, "Connections between zones"), table(LINE_COLUMNS, lines)),
   ];
 }
 

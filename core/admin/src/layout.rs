@@ -195,7 +195,7 @@ fn describe_proposal(layout: &Layout) -> Option<String> {
         RoundSize(layout.partition_size().saturating_mul(layout.partitions() as u64))
     };
     Some(format!(
-        "If the line between the two zones is cut, neither works. With `mews layout config \
+        "If the two zones lose their connection, neither works. With `mews layout config \
          --primary-zone {}`, that zone would work alone, and the usable capacity would be {} \
          instead of {}.",
         mews_base::shell::quote(proposed.parameters.primary_zone.as_deref()?),

@@ -1,5 +1,7 @@
 //! Errors that prevent a start, with their solutions.
 
+use core::net::SocketAddr;
+
 use mews_base::id::NodeId;
 use mews_store::{StoreError, redb::is_page_damage};
 
@@ -56,6 +58,18 @@ pub enum StartupError {
         "{address} is in use by another program. Stop it, or choose another address with {option}."
     )]
     AddressInUse {
+        /// The option that sets the address.
+        option: &'static str,
+        address: String,
+    },
+    #[error(
+        "cannot listen on {address}: a port below {FIRST_UNPRIVILEGED_PORT} needs the capability \
+         CAP_NET_BIND_SERVICE. Choose a higher port with {option}, or grant the capability. Under \
+         systemd, run `systemctl edit mewsd`, and add the lines `[Service]`, \
+         `AmbientCapabilities=CAP_NET_BIND_SERVICE`, `CapabilityBoundingSet=CAP_NET_BIND_SERVICE` \
+         and `PrivateUsers=no`."
+    )]
+    PrivilegedPort {
         /// The option that sets the address.
         option: &'static str,
         address: String,
@@ -128,7 +142,7 @@ pub enum StartupError {
     #[error(
         "the database was restored, but {path} is missing. If this was a single node, start once \
          with --adopt-data: it then serves the objects in that database. If other nodes still \
-         run, run `mews fix` at one of them instead, and its join line here."
+         run, run `mews fix` at one of them instead, and its join command here."
     )]
     RestoredWithoutLayout {
         /// The expected path.
@@ -146,8 +160,8 @@ pub enum StartupError {
     #[error(
         "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, \
          metadata_dir and their mounts. If a node of a cluster has lost its metadata, run `mews \
-         fix` at another one, and its join line here. To adopt the directory, such as a copy that \
-         is to fill this node, start once with --adopt-data. {UNKNOWN_BLOCKS}."
+         fix` at another one, and its join command here. To adopt the directory, such as a copy \
+         that is to fill this node, start once with --adopt-data. {UNKNOWN_BLOCKS}."
     )]
     ForeignDataDir {
         dir: String,
@@ -205,6 +219,8 @@ pub enum StartupError {
     },
 }
 
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+
 impl StartupError {
     /// [`Self::DamagedDatabase`] for damage. `explain` gets any other error.
     pub fn from_store_error(error: StoreError, explain: impl FnOnce(StoreError) -> Self) -> Self {
@@ -235,10 +251,17 @@ impl StartupError {
         Self::Explained { reason: reason.to_string() }
     }
 
-    pub fn from_listen_error(option: &'static str, address: &str, error: &std::io::Error) -> Self {
-        let address = address.to_owned();
+    pub fn from_listen_error(
+        option: &'static str,
+        address: SocketAddr,
+        error: &std::io::Error,
+    ) -> Self {
+        let is_privileged = (1..FIRST_UNPRIVILEGED_PORT).contains(&address.port());
+        let address = address.to_string();
         if error.kind() == std::io::ErrorKind::AddrInUse {
             Self::AddressInUse { option, address }
+        } else if error.kind() == std::io::ErrorKind::PermissionDenied && is_privileged {
+            Self::PrivilegedPort { option, address }
         } else {
             Self::Address { option, address, reason: error.to_string() }
         }
@@ -248,7 +271,7 @@ impl StartupError {
 fn advise_replacement(node: NodeId) -> String {
     format!(
         "in a cluster, run `mews fix` (or `mews node replace {node}`) at another node, and its \
-         join line here"
+         join command here"
     )
 }
 
@@ -268,7 +291,7 @@ fn describe_no_database(meta: &str, data: &str, is_owner: bool) -> String {
     format!(
         "{meta} has no metadata, but {data} has blocks.\n\
          {MOUNT}\n  \
-         In a cluster: run `mews fix` at another node, and its `mewsd join` line here.\n  \
+         In a cluster: run `mews fix` at another node, and its `mewsd join` command here.\n  \
          {RESTORE}\n    \
          Then start once with --adopt-data.\n  \
          Copied disk: to fill a new node, join with --adopt-data."
@@ -292,11 +315,22 @@ mod tests {
         }
     }
 
+    fn describe_listen_error(port: u16, kind: ErrorKind) -> String {
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        StartupError::from_listen_error("--s3-addr", address, &kind.into()).to_string()
+    }
+
+    #[test]
+    fn only_a_denied_low_port_names_the_capability() {
+        let names = |port, kind| describe_listen_error(port, kind).contains("CAP_NET_BIND_SERVICE");
+        assert!(names(443, ErrorKind::PermissionDenied));
+        assert!(!names(1024, ErrorKind::PermissionDenied));
+        assert!(!names(443, ErrorKind::AddrNotAvailable));
+    }
+
     #[test]
     fn startup_errors_suggest_a_remedy() {
-        let refused = Error::from(ErrorKind::AddrInUse);
-        let text =
-            StartupError::from_listen_error("--s3-addr", "127.0.0.1:3900", &refused).to_string();
+        let text = describe_listen_error(3900, ErrorKind::AddrInUse);
         assert!(text.contains("127.0.0.1:3900 is in use") && text.contains("--s3-addr"), "{text}");
         let text =
             StartupError::from_file_error("/srv/m", &Error::from(ErrorKind::PermissionDenied))

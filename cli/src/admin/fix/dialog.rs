@@ -31,7 +31,7 @@ struct Dialog<'a> {
     client: &'a Client,
     args: &'a FixArgs,
     agenda: Agenda,
-    /// The machines for which this run has printed a join line.
+    /// The machines for which this run has printed a join command.
     invited: Vec<String>,
     has_waited: bool,
 }
@@ -58,7 +58,7 @@ impl Dialog<'_> {
             terminal::print_to_stderr(&Page::new().blank_line());
             return;
         }
-        // The run has printed its own join line, and need not offer another.
+        // The run has printed its own join command, and need not offer another.
         if self.invited.is_empty() || !awaits_join(remedy) {
             let page = explain_cause(cause).append(show_commands(&remedy.choices));
             terminal::print_to_stderr(&page.blank_line());
@@ -149,7 +149,7 @@ impl Dialog<'_> {
         if choice.kind == ChoiceKind::Ban {
             for machine in self.invited.drain(..) {
                 terminal::print_message(&format!(
-                    "The ban has revoked the join line for {machine}."
+                    "The ban has revoked the join command for {machine}."
                 ));
             }
         }
@@ -189,10 +189,10 @@ impl Dialog<'_> {
         }
         let page = page.line(match &self.invited[..] {
             [machine] => {
-                format!("Mews does the rest once you run the join line above on {machine}.")
+                format!("Mews does the rest once you run the join command above on {machine}.")
             }
             machines => format!(
-                "Mews does the rest once you run each join line above on its own machine: {}.",
+                "Mews does the rest once you run each join command above on its own machine: {}.",
                 machines.join(", and ")
             ),
         });

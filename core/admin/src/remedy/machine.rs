@@ -86,7 +86,7 @@ fn describe_absence(status: &Status, node: NodeId) -> String {
         );
     }
     if reaches_no_member(status) {
-        summary += " This node reaches no other, so its own line may be down.";
+        summary += " This node reaches no other, so its own network may be down.";
     }
     summary
 }

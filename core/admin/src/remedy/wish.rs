@@ -137,7 +137,7 @@ fn await_invited_nodes(status: &Status, remedy: Remedy, missing: u16) -> Remedy 
         return remedy;
     }
     let machines = if missing == 1 { "a new machine" } else { "each new machine" };
-    let step = format!("Run the join line of your invitation on {machines}.");
+    let step = format!("Run the join command of your invitation on {machines}.");
     Remedy { kind: RemedyKind::Outside, step, question: None, ..remedy }
 }
 

@@ -95,7 +95,7 @@ fn two_nodes_that_are_down_are_the_only_causes_of_an_outage() {
 #[test]
 fn only_a_node_that_reaches_no_other_suspects_its_own_line() {
     let suspects_line = |down: &[NodeId]| {
-        list_causes(&build_cluster(down))[0].summary.contains("its own line may be down")
+        list_causes(&build_cluster(down))[0].summary.contains("its own network may be down")
     };
     assert!(suspects_line(&[CELLAR, SHED]));
     assert!(!suspects_line(&[SHED]));

@@ -429,7 +429,7 @@ fn check_name_is_free(
         None => Ok(()),
         Some(_) => Err(format!(
             "the cluster already has a node named {name}; choose another name with --name. To take \
-             its place, run `mews node replace {}` at a running node, and use that join line",
+             its place, run `mews node replace {}` at a running node, and use its join command",
             mews_base::shell::quote(name)
         )),
     }

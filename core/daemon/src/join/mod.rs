@@ -177,7 +177,7 @@ const RETURN_MESSAGE: &str = "\
 This directory belongs to a node that was declared gone for good. That node starts again, with its data.
 Keep it running, and run `mews fix` at a node that has stayed. That command waits until this node
 has handed over the writes that only it has, and then offers to use it again.
-This counts as a use of the join line.
+This counts as a use of the join command.
 
 ";
 

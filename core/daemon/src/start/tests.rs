@@ -257,7 +257,7 @@ fn refused_starts_record_a_loss_first_and_claim_no_directory() {
     #[rustfmt::skip]
     let table: [(&[Change], &str, &str); 14] = [
         (&[NO_DATABASE], "", "has no database, but data has blocks"),
-        (&[NO_DATABASE, NO_META], "", "its `mewsd join` line here"),
+        (&[NO_DATABASE, NO_META], "", "its `mewsd join` command here"),
         (&[NO_DATABASE, |it| it.facts.data_dirs[0].has_blocks = false], "open loss advance id=5 end compact", "another metadata database"),
         (&[FOREIGN_DATA], "open end compact", "belongs to node 0202"),
         (&[FOREIGN_DATA, FORMAT_3], "open end compact", "belongs to node 0202"),
