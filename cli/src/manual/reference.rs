@@ -11,11 +11,25 @@ const INTRODUCTION: &str = "\
 
 `mews` manages a cluster through its [Admin API](admin-api.md), and [`mewsd`](#mewsd) runs a node. A test creates this page from their `--help`.
 
-* `mews --help` shows the thirteen everyday commands. This page has all, as `mews help all` does.
+* `mews --help` shows the everyday commands. This page has all, as `mews help all` does.
 * `mews` accepts any unique prefix of a name or ID. If a command grants access by such a prefix, it asks at a terminal, and warns elsewhere.
 * `--json` prints the answer of the Admin API.
 * Destructive commands ask for confirmation; `--yes` skips it.
 * `mewsd-smol` has the same commands as `mewsd`.
+";
+
+const TIMES: &str = "
+## Times and durations
+
+| kind | examples | options |
+|---|---|---|
+| duration | `45s`, `90min`, `12h`, `30d`, `6w`, `1y`, `'1d 12h'` | `--expires-in`, `--overlap`, `--keep` and others |
+| time | an age such as `2d`; `2026-12-24`, `'2026-12-24 18:00'`, `2026-12-24T18:00:00+01:00` | `--at`, `--since`, `--until` |
+
+* You can paste a size, rate, duration or time as Mews prints it.
+* A time without a time zone is in UTC. The console shows local times, so add your offset where it shows none.
+* If you give only a day or a minute, `--since` takes its beginning, and the other options take its end.
+* At a terminal, a number needs its unit. In a script, a plain number counts as seconds. For `mews restore --at`, it selects a run of the backup.
 ";
 
 /// A command's heading and help. The lines that all commands share stand only under the program.
@@ -66,7 +80,7 @@ fn command_reference_matches_golden_file() {
     let top = TopLevel::get_args_info();
     let links = top.commands.iter().map(|sub| format!("[{0}](#mews-{0})", sub.name));
     let page = format!(
-        "{INTRODUCTION}\nCommands of `mews`: {}.\n{}{}",
+        "{INTRODUCTION}\nCommands of `mews`: {}.\n{TIMES}{}{}",
         links.collect::<Vec<_>>().join(", "),
         format_cli_sections(&[], &top),
         format_daemon_sections(),

@@ -5,9 +5,9 @@ use mews_cluster::problem::{Code, Question, Way, code};
 use super::question::list_texts;
 
 const HEAD: &str = "\
-# Problems
+# Problem codes
 
-`mews status` shows each problem with its next step. If the step depends on facts that only you know, `mews fix` asks you a [question](#questions).
+`mews status` shows each problem with its next step. If the step depends on facts that only you know, `mews fix` asks for them.
 
 | severity | effect |
 |---|---|
@@ -22,90 +22,30 @@ A weakness that you accept in `mews fix` moves to `acceptedProblems`, and causes
 
 ## Codes
 
-A code never changes, but later releases add more.
+A code never changes its name. Scripts should expect new codes.
 
 | code | severity | meaning | next step |
 |---|---|---|---|
 ";
 
-const QUESTIONS_HEAD: &str = "
-## Questions
-
-`mews fix` offers only the answers that are possible at the moment.
-";
-
-/// A question of `mews fix` with its answers. Several problems may share one.
-#[derive(PartialEq)]
-struct Dialogue {
-    question: &'static str,
-    answers: Vec<&'static str>,
-}
-
-fn find_dialogue(code: &Code) -> Option<Dialogue> {
-    let Way::Ask(question, _) = code.way else { return None };
-    let (question, answers) = list_texts(question);
-    let answers = answers.into_iter().map(|(_, label)| label).collect();
-    Some(Dialogue { question, answers })
-}
-
-/// Each dialogue once, in the order of the table.
-fn list_dialogues() -> Vec<Dialogue> {
-    let mut dialogues = Vec::new();
-    for dialogue in code::ALL.iter().filter_map(find_dialogue) {
-        if !dialogues.contains(&dialogue) {
-            dialogues.push(dialogue);
-        }
-    }
-    dialogues
-}
-
-fn fill_placeholders(text: &str) -> String {
-    text.replace("{node}", "NODE").replace("{name}", "ID").replace("{copies}", "N copies")
-}
-
-/// The number keeps two questions with the same words apart.
-fn format_title(number: usize, dialogue: &Dialogue) -> String {
-    format!("{number}. {}", fill_placeholders(dialogue.question))
-}
-
-fn format_link(dialogue: &Dialogue, dialogues: &[Dialogue]) -> String {
-    let number = 1 + dialogues.iter().position(|it| it == dialogue).expect("a listed dialogue");
-    let mut anchor = format_title(number, dialogue).to_lowercase().replace(' ', "-");
-    anchor.retain(|letter| letter.is_alphanumeric() || letter == '-');
-    format!("[question {number}](#{anchor})")
-}
-
-fn format_row(code: &Code, dialogues: &[Dialogue]) -> String {
-    let link = find_dialogue(code).map(|it| format_link(&it, dialogues)).unwrap_or_default();
+fn format_row(code: &Code) -> String {
     let step = match code.way {
         Way::Wait(step) => format!("Wait. {step}"),
         Way::Outside(step) | Way::Restart(step) | Way::ByFinder(step) => step.to_owned(),
-        Way::Ask(Question::MachineOrWait, step) => format!("{step} If a node is down, see {link}."),
-        Way::Ask(_, step) => format!("{step} See {link}."),
+        Way::Ask(_, step) if step.contains("`mews fix`") => step.to_owned(),
+        Way::Ask(Question::MachineOrWait, step) => {
+            format!("{step} If a node stays down, run `mews fix`.")
+        }
+        Way::Ask(_, step) => format!("{step} Or run `mews fix`."),
     };
-    let step = fill_placeholders(&step);
+    let step = step.replace("{node}", "NODE").replace("{name}", "ID");
     format!("| `{}` | {} | {} | {step} |\n", code.name, code.severity.name(), code.meaning)
-}
-
-fn format_section(number: usize, dialogue: &Dialogue) -> String {
-    let asking = code::ALL.iter().filter(|code| find_dialogue(code).as_ref() == Some(dialogue));
-    let names: Vec<String> = asking.map(|code| format!("`{}`", code.name)).collect();
-    let title = format_title(number, dialogue);
-    let answers = fill_placeholders(&dialogue.answers.join("\n* "));
-    format!("\n### {title}\n\nAsked for {}. The answers are:\n\n* {answers}\n", names.join(", "))
 }
 
 #[test]
 fn the_manual_has_the_remedy_of_each_code() {
-    let dialogues = list_dialogues();
     let mut page = HEAD.to_owned();
-    for code in code::ALL {
-        page.push_str(&format_row(code, &dialogues));
-    }
-    page.push_str(QUESTIONS_HEAD);
-    for (index, dialogue) in dialogues.iter().enumerate() {
-        page.push_str(&format_section(index + 1, dialogue));
-    }
+    page.extend(code::ALL.iter().map(format_row));
     mews_golden::check("core/docs/problems.md", &page);
 }
 
@@ -115,9 +55,10 @@ fn remedies_use_no_term_of_the_architecture() {
                  worker held keyring";
     for code in code::ALL {
         let mut texts = vec![code.summary.unwrap_or_default(), code.way.step()];
-        if let Some(dialogue) = find_dialogue(code) {
-            texts.push(dialogue.question);
-            texts.extend(dialogue.answers);
+        if let Way::Ask(question, _) = code.way {
+            let (question, answers) = list_texts(question);
+            texts.push(question);
+            texts.extend(answers.into_iter().map(|(_, label)| label));
         }
         let text = texts.join(" ").to_lowercase();
         let mut words = text.split(|c: char| !c.is_alphabetic());

@@ -114,7 +114,7 @@ pub(super) const TOP_LEVEL: Section = Section {
             Value("3"),
             "1",
             "Number of replicas in the first layout, from 1 to 16. To change it later, use `mews \
-             layout config --replication-factor N`.",
+             settings copies N`.",
         ),
         key(
             "consistency_mode",
@@ -136,10 +136,10 @@ pub(super) const TOP_LEVEL: Section = Section {
             "metadata_auto_snapshot_interval",
             Described("only the daily snapshot, and `mews meta snapshot`"),
             "\"6h\"",
-            "Interval of automatic snapshots of the metadata database that keep their blocks for \
-             three days, from 10s to 366d. Together with `metadata_snapshots_dir`, they replace \
-             the daily snapshot, which turns the trash off. The newest two are kept; to change \
-             that, use `mews worker set metadata-snapshots-kept N`.",
+            "Interval of further snapshots of the metadata database, from 10s to 366d. The newest \
+             two are kept; to change that, use `mews worker set metadata-snapshots-kept N`. \
+             Together with `metadata_snapshots_dir`, they replace the daily snapshot, which turns \
+             the trash off.",
         ),
         key(
             "metadata_snapshots_dir",
@@ -177,8 +177,8 @@ pub(super) const TOP_LEVEL: Section = Section {
             "block_cache_size",
             Value("\"256MiB\""),
             "\"1GiB\"",
-            "Disk space for blocks that clients have read from other nodes over slow lines. `0` \
-             disables the cache.",
+            "Disk space for blocks that clients have read from other nodes over a slow \
+             connection. `0` disables the cache.",
         ),
         ConfigKey {
             name: "memory_limit",
