@@ -250,7 +250,8 @@ const fn localhost_address(port: u16) -> SocketAddr {
 #[argh(
     subcommand,
     name = "quickstart",
-    example = "  {command_name} --dir /srv/mews --s3-addr 0.0.0.0:3900"
+    example = "  {command_name} --dir /srv/mews --s3-addr 0.0.0.0:3900",
+    note = "An existing node keeps the addresses of its last start, unless you give others."
 )]
 pub struct Quickstart {
     /// data directory (default ./mews-data)

@@ -31,6 +31,9 @@ pub struct LastStart {
     pub rpc_addr: Option<SocketAddr>,
     pub web_addr: Option<SocketAddr>,
     pub admin_addr: Option<SocketAddr>,
+    /// Whether `quickstart` and `join` keep these addresses. Up to release 0.6.0 they did not, and an upgrade must not make
+    /// the same command open a port.
+    pub applies_to_commands: bool,
     /// The absolute path of a complete configuration, which replaces the addresses.
     pub config: Option<String>,
     pub variables: BTreeMap<String, String>,
@@ -49,7 +52,21 @@ impl LastStart {
             rpc_addr: args.rpc_addr,
             web_addr: args.web_addr,
             admin_addr: Some(args.admin_address()),
+            applies_to_commands: true,
             ..Self::default()
+        }
+    }
+
+    /// Adds the addresses that `quickstart` or `join` was not given.
+    pub(super) fn fill_addresses(&self, args: &mut Quickstart) {
+        args.s3_addr = args.s3_addr.or(self.s3_addr);
+        args.rpc_addr = args.rpc_addr.or(self.rpc_addr);
+        args.web_addr = args.web_addr.or(self.web_addr);
+        // These commands neither restore nor demand the token, so the open port could show the metrics to all.
+        let had_metrics_token = self.secret_variables.contains("MEWS_METRICS_TOKEN")
+            || self.variables.contains_key("MEWS_METRICS_TOKEN_FILE");
+        if !had_metrics_token {
+            args.admin_addr = args.admin_addr.or(self.admin_addr);
         }
     }
 

@@ -1,5 +1,5 @@
-//! What a node's directory decides about its start: all of it for `mewsd` without a command, and the port for other
-//! nodes and the configuration file for `quickstart` and `join`.
+//! What a node's directory decides about its start: all of it for `mewsd` without a command, and the addresses
+//! and the configuration file for `quickstart` and `join`.
 
 mod last_start;
 #[cfg(test)]
@@ -75,6 +75,13 @@ pub struct FolderFacts {
 impl FolderFacts {
     /// The setup of `quickstart`, or with `join` that of this command.
     pub fn build_setup(&self, mut args: Quickstart, join: Option<JoinOptions>) -> Setup {
+        // Without a layout, the record may be that of a failed join.
+        if let Some(last) = &self.last_start
+            && last.applies_to_commands
+            && self.has_layout
+        {
+            last.fill_addresses(&mut args);
+        }
         let is_invited = join.is_some() || self.has_inviter;
         let last = self.last_start.as_ref().and_then(|last| last.rpc_addr);
         let open = SocketAddr::from((Ipv6Addr::UNSPECIFIED, args.rpc_address().port()));

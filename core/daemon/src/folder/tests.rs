@@ -52,7 +52,42 @@ fn start_without_a_command_has_the_last_addresses_unless_given_others() {
     let setup = set_up_folder(&facts, "--s3-addr :9 --adopt-data").unwrap();
     assert_eq!(list_addresses(&setup), "0.0.0.0:9 0.0.0.0:2 127.0.0.1:3902 0.0.0.0:4");
     assert!(setup.adopt_data && setup.last_start.s3_addr.unwrap().port() == 9);
-    assert_eq!(set_up_folder(&facts, "quickstart").unwrap().s3.unwrap().address.port(), 3900);
+}
+
+const OPEN_START: &str = "quickstart --s3-addr :1 --rpc-addr :2 --web-addr :3 --admin-addr :4";
+
+#[test]
+fn quickstart_and_join_keep_the_last_addresses_unless_given_others() {
+    let facts = leave_folder(OPEN_START, &[]);
+    for command in ["quickstart", "join"] {
+        let setup = set_up_folder(&facts, command).unwrap();
+        assert_eq!(list_addresses(&setup), "0.0.0.0:1 0.0.0.0:2 0.0.0.0:3 0.0.0.0:4");
+        assert_eq!(Some(setup.last_start), facts.last_start);
+    }
+    let closed = set_up_folder(&facts, "quickstart --s3-addr 127.0.0.1:1").unwrap();
+    assert_eq!(list_addresses(&closed), "127.0.0.1:1 0.0.0.0:2 0.0.0.0:3 0.0.0.0:4");
+}
+
+#[test]
+fn quickstart_opens_no_port_after_an_upgrade_or_a_failed_join() {
+    let of_release_0_6 = LastStart::parse(r#"{"s3_addr": "0.0.0.0:1", "admin_addr": "[::]:4"}"#);
+    let upgraded = FolderFacts { last_start: of_release_0_6, ..leave_folder("quickstart", &[]) };
+    assert!(list_addresses(&set_up_folder(&upgraded, "").unwrap()).starts_with("0.0.0.0:1 "));
+    let unjoined =
+        FolderFacts { has_layout: false, has_inviter: false, ..leave_folder("join", &[]) };
+    for facts in [upgraded, unjoined] {
+        let addresses = list_addresses(&set_up_folder(&facts, "quickstart").unwrap());
+        assert_eq!(addresses, "127.0.0.1:3900 127.0.0.1:3901 127.0.0.1:3902 127.0.0.1:3903");
+    }
+}
+
+#[test]
+fn quickstart_does_not_reopen_metrics_that_a_variable_has_protected() {
+    for variable in ["MEWS_METRICS_TOKEN", "MEWS_METRICS_TOKEN_FILE"] {
+        let facts = leave_folder(OPEN_START, &[(variable, "token")]);
+        let addresses = list_addresses(&set_up_folder(&facts, "quickstart").unwrap());
+        assert_eq!(addresses, "0.0.0.0:1 0.0.0.0:2 0.0.0.0:3 127.0.0.1:3903");
+    }
 }
 
 #[test]
