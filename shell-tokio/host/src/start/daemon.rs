@@ -252,5 +252,5 @@ fn bind_listener<R: Runtime>(listen: Listen) -> Result<(R::Listener, SocketAddr)
         let (listener, address) = listen::open_listener(address)?;
         Ok((R::wrap_listener(listener)?, address))
     };
-    bind().map_err(|error| StartupError::from_listen_error(option, &address.to_string(), &error))
+    bind().map_err(|error| StartupError::from_listen_error(option, address, &error))
 }
