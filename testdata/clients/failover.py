@@ -38,7 +38,7 @@ def start_node(machine, command):
     log = machine.write("/run/mewsd.log", "")
     log.chmod(0o666)
     machine.open_terminal(f"{command} > /run/mewsd.log 2>&1")
-    wait_until(f"the start of {machine.name}", lambda: "Stop with Ctrl-C" in log.read_text())
+    wait_until(f"the start of {machine.name}", lambda: "is running. " in log.read_text())
 
 
 def invite(machine):

@@ -69,9 +69,9 @@ class Page:
 
 def start_without_invitations(machines):
     """Starts a node on each machine, as the section "Without invitations" says. They store nothing yet."""
-    home, page = machines[0], Page("advanced.md")
+    home, page = machines[0], Page("cluster.md")
     folders, secrets = page.take("openssl rand").splitlines()
-    config = re.search(r"`(encryption_key_file = .*?)`", page.text)[1] + "\n" + Page("cluster.md").take("metadata_dir", "toml")
+    config = re.search(r"`(encryption_key_file = .*?)`", page.text)[1] + "\n" + page.take("metadata_dir", "toml")
     home.run(f"{folders}\n{secrets}")
     for machine in machines:
         if machine is not home:
@@ -202,7 +202,7 @@ class Machine:
                 words += [] if flag in words else [flag, self.addresses[port]]
         with self.log.open("w") as log:
             self.daemon = subprocess.Popen(words, cwd=self.folder, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        wait_until(f"the start of {self.name}", lambda: "Stop with Ctrl-C" in self.log.read_text() or self.daemon.poll() is not None)
+        wait_until(f"the start of {self.name}", lambda: re.search(r"\n  node +\w{64}@", self.log.read_text()) or self.daemon.poll() is not None)
         assert self.daemon.poll() is None, f"{self.name} does not start"
         self.node_id = re.search(r"(\w{64})@", self.log.read_text())[1]
 

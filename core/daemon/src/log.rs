@@ -119,6 +119,17 @@ pub fn name_nodes(message: &str, names: &[(NodeId, String)]) -> String {
     Vec::from_iter(pieces).join("node ")
 }
 
+/// Begins each line with its syslog priority, which systemd's journal removes and filters by.
+pub fn add_journal_priority(level: log::Level, text: &str) -> String {
+    let priority = match level {
+        log::Level::Error => 3,
+        log::Level::Warn => 4,
+        log::Level::Info => 6,
+        log::Level::Debug | log::Level::Trace => 7,
+    };
+    text.lines().map(|line| format!("<{priority}>{line}\n")).collect()
+}
+
 fn parse_format(name: Option<&str>) -> Result<LogFormat, String> {
     match name {
         None | Some("" | "text") => Ok(LogFormat::Text),
@@ -209,6 +220,11 @@ mod tests {
 
     fn parse_config(rules: &str, form: &str) -> LogConfig {
         LogConfig::parse(Some(rules), Some(form)).expect("it makes sense")
+    }
+
+    #[test]
+    fn each_line_for_the_journal_has_a_priority() {
+        assert_eq!(add_journal_priority(Level::Warn, "one\n  two\n"), "<4>one\n<4>  two\n");
     }
 
     #[test]

@@ -73,14 +73,17 @@ pub fn to_connectable(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-/// The message on stdout after a successful start. Contains the secret key only if stdout is `private`, and
+/// The message on stdout after a successful start. Contains the secret key only on a terminal, and
 /// not after a start without a command.
-pub fn format_banner(ready: &StartupInfo<'_>, private: bool) -> String {
+pub fn format_banner(ready: &StartupInfo<'_>, is_terminal: bool) -> String {
     let StartupInfo { setup, bound, node, prepared } = *ready;
     let dir = setup.quickstart_dir.as_deref();
     let version = mews_base::release::Build::current(setup.config.commit);
-    let from = dir.unwrap_or(&setup.metadata_dir);
-    let mut text = format!("Mews {version} is running. Data directory: {from}\n\n");
+    let place = match dir {
+        Some(dir) => format!("Data directory: {dir}"),
+        None => format!("Metadata directory: {}", setup.metadata_dir),
+    };
+    let mut text = format!("Mews {version} is running. {place}\n\n");
     let apis = |wanted| {
         let plain = bound.apis.iter().map(|(api, address)| (*api, "http", *address));
         let secure = bound.tls_apis.iter().map(|(api, address)| (*api, "https", *address));
@@ -99,7 +102,7 @@ pub fn format_banner(ready: &StartupInfo<'_>, private: bool) -> String {
         text += &format!("  access key  {id}\n");
         let is_restart = setup.quickstart.as_ref().is_some_and(|it| it.is_restart);
         match dir {
-            Some(dir) if !private || is_restart => {
+            Some(dir) if !is_terminal || is_restart => {
                 text += &format!("  secret key  in {}\n", credentials_file(dir));
             }
             Some(_) | None => text += &format!("  secret key  {secret}\n"),
@@ -134,6 +137,10 @@ pub fn format_banner(ready: &StartupInfo<'_>, private: bool) -> String {
                      start `quickstart` with --access-key and --secret-key.\n";
         }
         (_, Some(_) | None, _) => {}
+    }
+    // Services and containers have other commands to stop and to start.
+    if !is_terminal {
+        return text;
     }
     text += "\nStop with Ctrl-C.";
     if let Some(dir) = dir {
@@ -204,14 +211,22 @@ pub fn stopped_message(left: usize) -> String {
     }
 }
 
-/// The time for requests in flight after a signal, in seconds.
-pub const SHUTDOWN_GRACE_SECS: u64 = 10;
+/// The time for requests in flight after a signal, in seconds. Docker kills the daemon after ten, and the last checkpoint
+/// must come before that.
+pub const SHUTDOWN_GRACE_SECS: u64 = 8;
 
 pub const TOO_MANY_CONNECTIONS: Reject = Reject::new(503, "Too many connections. Try again later.");
 /// The response to plain HTTP on a TLS port.
 pub const NEEDS_TLS: Reject =
     Reject::new(400, "This port requires TLS. Use a URL that begins with https://");
 /// The response when the task of a request has panicked.
+pub const HEAD_TOO_LARGE: Reject = Reject::new(431, "The URL or the header fields are too large.");
+
+pub const NOT_HTTP: Reject = Reject::new(
+    400,
+    "The request is not valid HTTP/1.1. The client may use https:// on a port without TLS.",
+);
+
 pub const INTERNAL_ERROR: Reject = Reject::new(500, "Internal error. See the server log.");
 
 /// The advice that ends the log line when the writer of the database has panicked.
@@ -442,7 +457,7 @@ mod tests {
     use super::*;
     use crate::args::{self, Invocation};
 
-    fn quickstart_banner(address: &str, prepared: &QuickstartOutcome, private: bool) -> String {
+    fn quickstart_banner(address: &str, prepared: &QuickstartOutcome, is_terminal: bool) -> String {
         let line = ["quickstart", "--s3-addr", address].map(str::to_owned);
         let Invocation::Quickstart(args) = args::parse("mewsd", &line, |_| None) else {
             panic!("not understood");
@@ -455,7 +470,7 @@ mod tests {
         let bound = &bound;
         let node = NodeId([0xab; 32]);
         let ready = StartupInfo { setup, bound, node, prepared: Some(prepared) };
-        super::format_banner(&ready, private).replace(env!("CARGO_PKG_VERSION"), "VERSION")
+        super::format_banner(&ready, is_terminal).replace(env!("CARGO_PKG_VERSION"), "VERSION")
     }
 
     fn sample_key() -> KeyPair {
@@ -468,7 +483,8 @@ mod tests {
             QuickstartOutcome { key: Some(sample_key()), bucket: Some("default".to_owned()) };
         let shown = quickstart_banner("127.0.0.1:3900", &prepared, true);
         mews_golden::check("testdata/daemon/ready.txt", &shown);
-        let logged = shown.replace("key  5ec4e7", "key  in ./mews-data/credentials");
+        let (logged, _) = shown.split_once("\nStop with Ctrl-C").unwrap();
+        let logged = logged.replace("key  5ec4e7", "key  in ./mews-data/credentials");
         assert_eq!(quickstart_banner("127.0.0.1:3900", &prepared, false), logged);
         let prepared = QuickstartOutcome { key: None, bucket: None };
         let shown = quickstart_banner("[::]:3900", &prepared, true);
@@ -484,6 +500,7 @@ mod tests {
         let prepared = Some(&QuickstartOutcome { key: Some(sample_key()), bucket: None });
         let text =
             format_banner(&StartupInfo { setup, bound, node: NodeId([1; 32]), prepared }, true);
+        assert!(text.ends_with("again, run: mewsd --dir store\n"), "{text}");
         assert!(
             text.contains("secret key  in store/credentials") && !text.contains("5ec4e7"),
             "{text}"

@@ -27,7 +27,7 @@ def start_daemon(command):
         environment = {**os.environ, "MEWSD_NO_DISK_WARNING": "1"}
         daemon = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment, start_new_session=True)
     PID.write_text(str(daemon.pid))
-    while b"Stop with Ctrl-C" not in LOG.read_bytes()[begin:]:
+    while b"is running. " not in LOG.read_bytes()[begin:]:
         if daemon.poll() is not None:
             sys.exit(LOG.read_bytes()[begin:].decode())
         time.sleep(0.1)

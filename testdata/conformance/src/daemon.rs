@@ -22,9 +22,12 @@ pub const ACCESS_KEY: &str = "conformance-key";
 /// The secret of that key.
 pub const SECRET_KEY: &str = "conformance-secret";
 
+/// Begins the last line of the addresses that a daemon prints once it serves.
+pub(crate) const LAST_ADDRESS_LABEL: &str = "\n  node        ";
+
 /// A start takes milliseconds, but a busy machine with an unoptimised build may need longer.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// The daemon gives requests in flight ten seconds. The rest of its shutdown must be short.
+/// The daemon gives requests in flight eight seconds. The rest of its shutdown must be short.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A running daemon with its own directory. Killed when dropped, and the test fails if the daemon has panicked.
@@ -105,7 +108,7 @@ impl Daemon {
     pub fn web(&self) -> Option<SocketAddr> {
         // It is printed before the line that ends the list.
         let began = Instant::now();
-        while !self.output().contains("Stop with Ctrl-C") {
+        while !self.output().contains(LAST_ADDRESS_LABEL) {
             assert!(began.elapsed() < START_TIMEOUT, "no start:\n{}", self.output());
             thread::sleep(Duration::from_millis(5));
         }

@@ -100,7 +100,6 @@ fn refused_first_start_leaves_no_folder() {
 fn start_without_a_command_has_the_last_addresses_and_reads_the_file(binary: &Path) {
     let mut first = Daemon::start(binary);
     assert_eq!(signed::put(&first, "kept", b"stored").status, 200);
-    wait_until(&first, || first.output().contains("again, run: mewsd --dir"));
     first.kill();
     let dir = first.shared_dir();
     let address = find_free_address();

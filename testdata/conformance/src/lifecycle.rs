@@ -4,7 +4,10 @@ use std::{
     fs,
     io::{BufRead, BufReader},
     net::{SocketAddr, TcpStream},
-    os::unix::{fs::PermissionsExt, net::UnixDatagram},
+    os::unix::{
+        fs::{MetadataExt, PermissionsExt},
+        net::UnixDatagram,
+    },
     path::Path,
     process::{Child, Command, Output, Stdio},
     thread,
@@ -14,7 +17,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
-    daemon::{ACCESS_KEY, BUCKET, Daemon},
+    daemon::{ACCESS_KEY, BUCKET, Daemon, LAST_ADDRESS_LABEL},
     metrics::get_admin,
     signed::{self, BucketAccess},
     wire::RawConnection,
@@ -35,6 +38,7 @@ test_both_daemons! {
     a_full_port_makes_room_for_tenants_but_not_for_visitors,
     usage_errors_exit_with_2_and_help_with_0,
     systemd_is_notified_of_start_and_stop,
+    only_the_journal_gets_priorities,
     quickstart_uses_or_refuses_each_variable,
 }
 
@@ -133,6 +137,27 @@ fn start_error_names_the_port_in_use(binary: &Path) {
     assert!(text.contains("--s3-addr"), "{text}");
 }
 
+fn only_the_journal_gets_priorities(binary: &Path) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    // The start warns that it has no API, and fails because its directories are below a file.
+    let config = "metadata_dir = 'journal/meta'\ndata_dir = 'journal/data'";
+    fs::write(dir.path().join("node.toml"), config).expect("written");
+    let path = dir.path().join("journal");
+    let journal = fs::File::create(&path).expect("a file");
+    let stream = journal.metadata().expect("its inode");
+    let mut command = Command::new(binary);
+    command.args(["serve", "--config", "node.toml"]).current_dir(dir.path());
+    command.env("JOURNAL_STREAM", format!("{}:{}", stream.dev(), stream.ino()));
+
+    let piped = command.output().expect("the daemon's binary runs").stderr;
+    let piped = String::from_utf8_lossy(&piped);
+    assert!(piped.contains("WARN") && !piped.lines().any(|line| line.starts_with('<')), "{piped}");
+
+    command.stderr(journal).status().expect("the daemon's binary runs");
+    let logged = fs::read_to_string(path).expect("text");
+    assert!(logged.starts_with("<4>") && logged.contains("\n<3>mewsd"), "{logged}");
+}
+
 fn quickstart_refuses_a_foreign_directory(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     fs::write(dir.path().join("thesis.txt"), "years").expect("a writable directory");
@@ -202,7 +227,7 @@ fn start_daemon(mut command: Command) -> (KillOnDrop, String) {
     let mut child = KillOnDrop(child);
     let mut stdout = BufReader::new(child.0.stdout.take().expect("it is piped"));
     let mut printed = String::new();
-    while !printed.contains("Ctrl-C") {
+    while !printed.contains(LAST_ADDRESS_LABEL) {
         assert!(stdout.read_line(&mut printed).expect("text") > 0, "it ended: {printed}");
     }
     (child, printed)

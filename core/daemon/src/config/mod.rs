@@ -572,12 +572,5 @@ fn collect_warnings(setup: &Setup) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if setup.rpc_secret.is_none() && setup.quickstart_dir.is_none() {
-        notes.push(
-            "no rpc_secret: using the secret in metadata_dir, which is created if missing. All \
-             nodes of a cluster need the same secret"
-                .to_owned(),
-        );
-    }
     notes
 }

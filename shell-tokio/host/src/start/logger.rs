@@ -1,14 +1,14 @@
 //! The log on stderr.
 
 use std::{
-    io::Write,
-    sync::{Arc, OnceLock},
+    io::{self, Write},
+    sync::{Arc, LazyLock, OnceLock},
 };
 
 use log::{Level, Log, Metadata, Record};
 use mews_core::{
     daemon::{
-        log::{LogConfig, name_nodes},
+        log::{LogConfig, add_journal_priority, name_nodes},
         log_throttle::{self, LogThrottle},
     },
     id::NodeId,
@@ -56,11 +56,26 @@ impl Log for StderrLogger {
             );
             line.push('\n');
             // If stderr is closed, the error cannot be reported anywhere.
-            drop(std::io::stderr().write_all(line.as_bytes()));
+            drop(write_to_stderr(record.level(), &line));
         }
     }
 
     fn flush(&self) {}
+}
+
+/// systemd names the device and the inode of its stream, because a process with another stderr may inherit the variable.
+static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+    let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
+    let stderr = rustix::fs::fstat(io::stderr());
+    stderr.is_ok_and(|stderr| stream == format!("{}:{}", stderr.st_dev, stderr.st_ino))
+});
+
+/// Writes whole lines, with their priority if stderr is systemd's journal.
+pub(super) fn write_to_stderr(level: Level, text: &str) -> io::Result<()> {
+    if *IS_JOURNAL {
+        return io::stderr().write_all(add_journal_priority(level, text).as_bytes());
+    }
+    io::stderr().write_all(text.as_bytes())
 }
 
 static LOGGER: OnceLock<StderrLogger> = OnceLock::new();

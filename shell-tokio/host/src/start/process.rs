@@ -43,10 +43,11 @@ pub fn main(
     commit: Option<&'static str>,
     run: impl FnOnce(&Setup, &ResourceLimits) -> Result<(), StartupError>,
 ) -> ExitCode {
+    let write_error = |text: &str| logger::write_to_stderr(log::Level::Error, text);
     let (written, code) = match run_command(name, commit, run) {
         Ok(text) => (write_and_flush(io::stdout(), &text), args::EXIT_SUCCESS),
-        Err(Exit::Failed(text)) => (write_and_flush(io::stderr(), &text), args::EXIT_FAILED),
-        Err(Exit::Usage(text)) => (write_and_flush(io::stderr(), &text), args::EXIT_USAGE),
+        Err(Exit::Failed(text)) => (write_error(&text), args::EXIT_FAILED),
+        Err(Exit::Usage(text)) => (write_error(&text), args::EXIT_USAGE),
     };
     ExitCode::from(if written.is_ok() { code } else { args::EXIT_FAILED })
 }

@@ -49,7 +49,8 @@ fn a_node_restarts_to_salvage_its_damaged_database() {
     cluster.wait_until(|| {
         let output = cluster.nodes[2].output();
         let restart = output.split_once("restarting to salvage the metadata database");
-        let is_back = restart.is_some_and(|(_, rest)| rest.contains("Stop with Ctrl-C"));
+        let is_back =
+            restart.is_some_and(|(_, rest)| rest.contains(crate::daemon::LAST_ADDRESS_LABEL));
         is_back.then_some(()).ok_or(output)
     });
     // Reads of the damaged page have panicked, and the Admin API has another port now.
