@@ -17,7 +17,9 @@ pub(super) fn assume_owner(client: &Client, dir: &Path) -> Result<(), Failure> {
         Some(file) => User::find_file_owner(&file),
         None => choose_first_user(client, dir),
     };
-    if let Some(user) = user {
+    if let Some(user) = user
+        && !user.is_locked_out(dir)
+    {
         user.assume().map_err(Failure::Failed)?;
     }
     Ok(())

@@ -2,7 +2,12 @@
 //!
 //! Nothing here changes the owner of a file: in a folder of another user, root could be led to any file by a link.
 
-use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
+use std::{
+    ffi::CString,
+    fs, io,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::{Path, PathBuf},
+};
 
 /// The owner of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +78,29 @@ impl User {
         }
     }
 
+    /// Whether this user cannot reach the mount that has `path`, and so has not written the files that it owns there. sshfs
+    /// shows the owners of another machine, and admits only the user who has mounted it. Only root can find out.
+    ///
+    /// Folders within the mount do not count: their owner could close one to keep a command with root.
+    pub fn is_locked_out(self, path: &Path) -> bool {
+        let Some(mount) = find_mount_point(path) else { return false };
+        let Ok(mount) = CString::new(mount.as_os_str().as_bytes()) else { return false };
+        let Account { gid, groups, .. } = self.read_account();
+        let mut status = 0;
+        // A change of identity is final, so a child tries it.
+        // SAFETY: the child only makes system calls with memory from before the fork, and never returns.
+        let has_answer = unsafe {
+            let child = libc::fork();
+            if child == 0 {
+                let is_refused = set_identity(self.uid, gid, &groups).is_ok()
+                    && libc::access(mount.as_ptr(), libc::F_OK) != 0;
+                libc::_exit(is_refused.into());
+            }
+            child > 0 && libc::waitpid(child, &raw mut status, 0) == child
+        };
+        has_answer && libc::WIFEXITED(status) && libc::WEXITSTATUS(status) == 1
+    }
+
     /// From the files, because a static program cannot load the system's modules for accounts.
     fn read_account(self) -> Account {
         // A container has neither file. The full names of users may have any encoding.
@@ -98,6 +126,14 @@ impl User {
         let groups = groups.lines().filter_map(find_group).collect();
         Account { name, gid, groups }
     }
+}
+
+/// The top folder of the file system that has `path`, or else its nearest existing parent.
+fn find_mount_point(path: &Path) -> Option<PathBuf> {
+    let real = std::path::absolute(path).ok()?.ancestors().find_map(|it| it.canonicalize().ok())?;
+    let device = fs::metadata(&real).ok()?.dev();
+    let is_on_device = |folder: &&Path| fs::metadata(folder).is_ok_and(|it| it.dev() == device);
+    real.ancestors().take_while(is_on_device).last().map(Path::to_owned)
 }
 
 /// The user comes last, because only root may change its groups.

@@ -110,7 +110,11 @@ fn find_user_of_export(args: &ExportArgs) -> Option<User> {
         Some(config) => find_user_of_config(config)?,
         None => find_user_of_dir(args.dir.first()?)?,
     };
-    if writer.id() == reader.id() { Some(writer) } else { None }
+    if writer.id() == reader.id() && !writer.is_locked_out(&last_write) {
+        Some(writer)
+    } else {
+        None
+    }
 }
 
 /// The command itself reports a file that it cannot read.
