@@ -14,6 +14,12 @@ pub enum BackupError {
     #[error("the folder above {0} does not exist. Check that its disk is mounted")]
     NoParent(PathBuf),
     #[error(
+        "no permission to create {0}. Check that its disk is mounted; a container sees a later \
+         mount only with `rslave`, or after a restart. The user of the backup must own the mounted \
+         disk, but not the empty mount point"
+    )]
+    ClosedParent(PathBuf),
+    #[error(
         "{dir} is no backup, and contains other files, such as {name}. Choose a new or empty \
          folder"
     )]

@@ -341,6 +341,9 @@ fn create_folder(dir: &Path) -> Result<(), BackupError> {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(BackupError::NoParent(dir.to_owned()));
         }
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            return Err(BackupError::ClosedParent(dir.to_owned()));
+        }
         Err(error) => {
             let path = dir.to_owned();
             return Err(BackupError::Io { action: "create", path, error: error.into() });
