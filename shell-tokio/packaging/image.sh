@@ -43,7 +43,7 @@ ports=$(of EXPOSE | sed 's|[0-9]\{1,\}|"&/tcp":{}|g; s/ /,/g')
 health=$(of HEALTHCHECK | sed 's/.* CMD \[/["CMD", /')
 cat > "$work/config" <<JSON
 {$platform,"created":"$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ)","config":{"User":"$(of USER)","Entrypoint":$(of ENTRYPOINT),"Cmd":$(of CMD),"ExposedPorts":{$ports},
-"Volumes":{"$(of VOLUME)":{}},"Healthcheck":{"Test":$health,"Interval":10000000000,"StartPeriod":10000000000}},
+"Env":["$(of ENV)"],"Volumes":{"$(of VOLUME)":{}},"Healthcheck":{"Test":$health,"Interval":10000000000,"StartPeriod":10000000000}},
 "rootfs":{"type":"layers","diff_ids":["sha256:$layer"]}}
 JSON
 config=$(blob "$work/config")

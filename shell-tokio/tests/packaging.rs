@@ -4,6 +4,7 @@ use mews_core::{
     daemon::{
         args::{self, Invocation},
         config::{self, ConfigSource, SecretFile},
+        messages::SHUTDOWN_GRACE_SECS,
     },
     options::StoreOptions,
 };
@@ -36,6 +37,14 @@ fn systemd_unit_serves_without_an_earlier_command() {
 }
 
 #[test]
+fn stop_leaves_time_for_a_checkpoint_before_systemd_or_docker_kills() {
+    const DOCKER_SECS: u64 = 10;
+    let unit = include_str!("../packaging/mewsd.service");
+    let systemd_secs = line_after_prefix(unit, "TimeoutStopSec=").parse().expect("seconds");
+    assert!(SHUTDOWN_GRACE_SECS + 2 <= DOCKER_SECS.min(systemd_secs));
+}
+
+#[test]
 fn backup_unit_finds_its_settings_and_may_write_to_its_target() {
     let unit = include_str!("../packaging/mews-backup.service");
     let settings = include_str!("../packaging/backup.env");
@@ -43,10 +52,10 @@ fn backup_unit_finds_its_settings_and_may_write_to_its_target() {
     let command = split_words(line_after_prefix(unit, "ExecStart="));
     assert_eq!(command[..3], ["/usr/bin/mews", "backup", "${BACKUP_DIR}"]);
     for variable in command.iter().filter_map(|word| word.strip_prefix('$')) {
-        assert!(
-            settings.contains(&format!("{}=", variable.trim_matches(['{', '}']))),
-            "{variable}"
-        );
+        let name = variable.trim_matches(['{', '}']);
+        assert!(settings.contains(&format!("{name}=")), "{name}");
+        let has_default = unit.contains(&format!("\nEnvironment={name}="));
+        assert!(has_default || settings.contains(&format!("\n{name}=")), "{name} is unset");
     }
     assert_eq!(line_after_prefix(unit, "Restart="), "on-failure");
     // One object with SSE-C must not cause a run each hour.
@@ -135,6 +144,7 @@ fn packaged_config_enables_the_local_admin_api() {
         },
     };
     let checked = config::parse_config(&source).unwrap_or_else(|problems| panic!("{problems}"));
+    assert_eq!(checked.warnings, Vec::<String>::new());
     let admin = checked.setup.admin.expect("`mews` needs it").address;
     assert!(admin.ip().is_loopback() && checked.setup.s3.is_some(), "{admin}");
     // Where `mews --dir /var/lib/mews` looks for its address.

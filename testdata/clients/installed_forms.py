@@ -44,7 +44,7 @@ def unpack_image(file, folder):
             subprocess.run(["tar", "--numeric-owner", "-xC", folder / "root"], input=image.extractfile(f"./{layer}").read(), check=True)
     # An engine makes the mount points. Only the programs of a release are static.
     run_shell("""
-        mkdir -p proc dev etc/mews mnt/usb mnt/disk2; touch etc/hosts
+        mkdir -p proc dev etc/mews mnt/usb; touch etc/hosts
         ldd mewsd mews | grep -o '/[^ ]*' | sort -u | xargs -r cp --parents -t .
     """, folder / "root")
 
@@ -79,9 +79,6 @@ class Form:
 
     def start_at_boot(self, machine):
         """Step 4 of the tutorial."""
-
-    def show_disk(self, machine, path):
-        """What the manual asks for before `mews disk add`."""
 
     def stop(self, machine):
         machine.run(self.look_up("stop the node"))
@@ -157,10 +154,6 @@ class Container(Form):
 
     def locate_node(self, machine):
         return machine.locate("/var/lib/volumes/mews")
-
-    def show_disk(self, machine, path):
-        machine.write("compose.yaml", machine.read("compose.yaml").replace('"/mnt/usb:/mnt/usb"', f'"/mnt/usb:/mnt/usb", "{path}:{path}"'))
-        self.start(machine)
 
     def use_cluster_variables(self, machine):
         variables = "".join(f"    {line}\n" for line in Page("install.md").take("MEWS_CREATE_STORE", "yaml").splitlines())

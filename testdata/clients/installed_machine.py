@@ -97,6 +97,8 @@ class Machine:
             mkdir -p run/systemd/system
             # In place of sudo. It is in memory, and no other mount namespace sees it.
             install -m 4755 /usr/bin/setpriv run/setpriv
+            # As systemd does, so that later mounts can reach a container.
+            mount --make-shared .
         """, self.root.parent)
         for prefix in {sys.prefix, sys.base_prefix} - {"/usr"}:
             bind_read_only(prefix, self.locate(prefix))
@@ -122,7 +124,7 @@ class Machine:
         return self.locate(path).read_text()
 
     def mount_disk(self, path, owner):
-        self.run_as_root(f"mkdir {path}; mount -t tmpfs -o size=2G,mode=755 tmpfs {path}; chown {owner} {path}")
+        self.run_as_root(f"mkdir -p {path}; mount -t tmpfs -o size=2G,mode=755 tmpfs {path}; chown {owner} {path}")
 
     def enter_network(self, *words):
         return ["nsenter", *self.namespaces, *map(str, words)]

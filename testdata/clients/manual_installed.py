@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from installed_forms import PROJECT, Container, Folder, Package, pack_programs
+from installed_forms import PROJECT, TEXT, Container, Folder, Package, pack_programs
 from installed_machine import Lan, isolate, run_shell
 from manual_machine import Page, wait_until
 
@@ -98,7 +98,7 @@ class Story:
         return wait_until("a daily snapshot", lambda: list(folder.glob("*-daily/db.redb")))[0].parent.name
 
     def take_inline(self, command):
-        assert f"`{command}`" in self.page.text, f"Bad days lacks {command}"
+        assert f"`{command}`" in self.page.text, f"disasters.md lacks {command}"
         return command
 
     def follow_tutorial(self):
@@ -107,6 +107,7 @@ class Story:
         assert page.take("quickstart").strip() == folder.look_up("create a store")
         form.create_store(home)
         home.run(page.take("bucket create photos"))
+        home.run(page.take("mews undo"), expect="1 object is back.")
         form.prepare_for_cluster(home)
         (token,) = find_tokens(home.run(page.take("node invite")))
         assert page.take("mewsd join").strip() == folder.look_up("join a cluster")
@@ -145,11 +146,11 @@ class Story:
         self.wait_for_next_day(home)
         wait_until("the status tells about the snapshot", lambda: (undo := home.read_status()["undo"])["since"] or undo["nearlyFullNodes"])
         home.run("mews bucket delete photos --force")
-        self.parents.run(self.page.take("mews undo"), expect="1 object is back.")
+        self.parents.run(Page("undo.md").take("mews undo"), expect="1 object is back.")
         self.wait_for_photo(self.office)
 
         home.run("mews bucket delete photos --force")
-        home.run(self.page.take("mewsd export").replace("2h", "0s"))
+        home.run(Page("undo.md").take("mewsd export").replace("2h", "0s"))
         self.wait_for_photo(self.office)
 
     def repair_database(self):
@@ -232,8 +233,7 @@ class Story:
     def add_disk(self):
         home = self.home
         home.mount_disk("/mnt/disk2", "root")
-        self.form.show_disk(home, "/mnt/disk2")
-        command = Page("cluster.md").take("disk add")
+        command = Page("disks.md").take("disk add")
         home.run_refused(command.replace("/mnt/disk2", "/run/media/unmounted"), "Mount the new disk")
         home.run(re.search(r"sudo install .*", home.run_refused(command, "may not write"))[0])
         for printed in re.findall(r"^  (.*)", home.run(command), re.M):
@@ -266,6 +266,9 @@ class Story:
         self.rebuild_all_metadata()
         self.replace_two_homes()
         self.add_disk()
+        # The drill needs no installation, so manual_disasters.py runs it.
+        for part in ("restore --dir drill", "--dir drill lost"):
+            self.page.take(part)
         self.page.assert_all_taken()
         self.check_files()
 
@@ -300,6 +303,11 @@ def check_package(form, lan):
     # On exFAT, the files of root's first export belong to the user of the mount.
     export = "mewsd export /tmp/rescue --at 0s"
     machine.run(f"mews meta snapshot; {export}; sudo chown -R me /tmp/rescue; {export}")
+    # As on root's sshfs, the owner of the files cannot reach the mount.
+    machine.run_as_root("mkdir -m 700 /closed")
+    machine.mount_disk("/closed/nas", "mews")
+    for command in ("mews backup /closed/nas/backup", "mewsd export /closed/nas/rescue --at 0s"):
+        machine.run(f"{command}; sudo chown -R mews /closed/nas; {command}")
     form.stop(machine)
     machine.run_refused("mkdir linked; cd linked; ln -s /mnt/unmounted mews-data; mewsd salvage", "./mews-data")
     machine.write("/etc/mews/mews.toml", f'rpc_secret_file = "/run/credentials/secret"\n{config}')
@@ -323,6 +331,47 @@ def check_starts_as_root(form, machine):
     machine.open_terminal("mewsd").wait_for_node().press_control_c()
 
 
+def check_package_with_data_disk(form, lan):
+    """The node gets the capacity of its data disk, not that of its metadata disk."""
+    machine = lan.add_machine("board")
+    form.install(machine)
+    machine.mount_disk("/mnt/disk1", "root")
+    create, option, drop_in, restart = re.findall(r"^\d\. .*`((?:sudo|data_dir|ReadWritePaths).*?)`", TEXT.split("### Data on a large disk")[1], re.M)[:4]
+    machine.write("/etc/mews/mews.toml", re.sub(r"(?m)^data_dir.*", option, machine.read("/etc/mews/mews.toml")))
+    machine.run_as_root("mkdir -p /etc/systemd/system/mewsd.service.d")
+    machine.write("/etc/systemd/system/mewsd.service.d/override.conf", f"[Service]\n{drop_in}\n")
+    machine.run(f"{create}; sudo systemctl daemon-reload; {restart}")
+    form.create_store(machine)
+    (node,) = machine.read_status()["nodes"]
+    assert 1 << 30 < node["role"]["capacity"] <= 2 << 30, node
+    form.stop(machine)
+
+
+def check_backup_disks_of_container(form, lan):
+    """A first backup fails without its disk, and reaches a disk that is mounted later."""
+    machine = lan.add_machine("plugged")
+    form.install(machine)
+    machine.mount_disk("/mnt/usb", form.find_user())
+    form.create_store(machine)
+    machine.run("docker compose exec mews mews status")
+    give_disk = Page("install.md").take("chown 65532")
+
+    def swap_disk(name, after_change):
+        backup = f"mews backup /mnt/usb/{name}"
+        machine.run(f"sudo umount /mnt/usb; {after_change}")
+        machine.attempt(give_disk)
+        machine.run_refused(backup, "Check that its disk is mounted")
+        machine.mount_disk("/mnt/usb", "root")
+        machine.run(f"{give_disk}\n{after_change}\n{backup}")
+        assert machine.locate(f"/mnt/usb/{name}/.mews").is_dir()
+
+    swap_disk("shared", "")
+    machine.write("compose.yaml", machine.read("compose.yaml").replace("/mnt:/mnt:rslave", "/mnt/usb:/mnt/usb"))
+    form.start(machine)
+    swap_disk("private", "docker compose restart")
+    form.stop(machine)
+
+
 def check_container(form, lan):
     """The file in the volume overrides the image's addresses, and one at the place of a package is named."""
     machine = lan.add_machine("secured")
@@ -331,7 +380,7 @@ def check_container(form, lan):
     form.create_store(machine)
     (form.locate_node(machine) / "mews.toml").write_text('[s3_api]\ntls_bind_addr = "[::]:3943"\n[tls]\nself_signed = true\n')
     machine.run_as_root("mkdir /etc/mews; touch /etc/mews/mews.toml")
-    machine.write("compose.yaml", machine.read("compose.yaml").replace('"/mnt/usb:/mnt/usb"', '"/etc/mews:/etc/mews"'))
+    machine.write("compose.yaml", machine.read("compose.yaml").replace('"/mnt:/mnt:rslave"', '"/etc/mews:/etc/mews"'))
     form.start(machine)
     machine.run("curl --insecure --silent --output /dev/null https://secured.example.org:3943/")
     assert "ignoring /etc/mews/mews.toml" in machine.read("/run/mewsd.log")
@@ -344,8 +393,10 @@ def follow(form, lan):
             form.stop(machine)
         if isinstance(form, Package):
             check_package(form, lan)
+            check_package_with_data_disk(form, lan)
         if isinstance(form, Container):
             check_container(form, lan)
+            check_backup_disks_of_container(form, lan)
     except Exception as failure:
         failure.add_note(f"In the form {type(form).__name__}.\n{lan.read_logs()}")
         raise

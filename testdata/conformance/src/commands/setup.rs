@@ -54,6 +54,7 @@ fn packaged_node_joins_with_one_command() {
 #[test]
 fn packaged_node_stores_objects_after_one_command() {
     let (daemon, mut setup) = start_packaged_node();
+    assert!(daemon.output().contains("Metadata directory: "), "{}", daemon.output());
     setup.arg(daemon.dir());
     let output = setup.output().expect("the script runs");
     assert!(output.status.success(), "{output:?}");
