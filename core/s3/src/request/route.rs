@@ -5,6 +5,7 @@ use mews_http::RequestHead;
 use super::operation::{Operation, ROUTES, Resource, Route};
 use crate::{
     error::{Code, S3Error},
+    refusal::Refusal,
     request::QueryParams,
 };
 
@@ -36,6 +37,9 @@ const PLAIN_PARAMETERS: &[&str] = &[
 
 /// Prefixes of more such parameters. AWS reserves `x-` for notes in its access logs.
 const PLAIN_PREFIXES: &[&str] = &["cache-control", "content-", "if-", "response-", "x-"];
+
+/// Parameters that only a listing of one bucket has. Some clients add `prefix` and `delimiter` to ListBuckets, too.
+const LISTING_PARAMETERS: &[&str] = &["list-type", "max-keys", "uploads", "versions"];
 
 pub(super) fn find_operation(
     head: &RequestHead,
@@ -151,6 +155,10 @@ fn refine_operation(
         {
             Operation::Unsupported { name: "ListObjectAnnotations" }
         }
+        // The client would take the list of buckets for an empty bucket, and a sync would delete its files.
+        (Operation::ListBuckets, _) if LISTING_PARAMETERS.iter().any(|name| query.has(name)) => {
+            return Err(missing_bucket());
+        }
         (Operation::ListObjects, _) => select_list_version(query)?,
         (operation, _) => operation,
     })
@@ -169,6 +177,12 @@ fn select_list_version(query: &QueryParams) -> Result<Operation, S3Error> {
         }
         None => Ok(operation),
     }
+}
+
+fn missing_bucket() -> S3Error {
+    let message = "This request lists objects, but its path names no bucket. If the bucket is in \
+         the host name, switch the client to path style, or set root_domain on the server.";
+    S3Error::new(Code::InvalidRequest, message).because(Refusal::BucketInHost)
 }
 
 fn missing_parameter(parameter: &str) -> S3Error {
