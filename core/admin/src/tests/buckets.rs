@@ -109,7 +109,7 @@ fn bucket_is_created_with_a_local_alias() {
     }]);
     assert_eq!(info["keys"], key);
     assert_eq!(host.send(Req::put("/mine/k", "x")).outcome(), "200");
-    assert_eq!(host.send(Req::put("/mine", "")).outcome(), "409 BucketAlreadyExists");
+    assert_eq!(host.send(Req::put("/mine", "")).outcome(), "200");
     host.add_key("other", "other secret", true);
     let other = Req::get("/mine/k").key("other", "other secret");
     assert_eq!(host.send(other).outcome(), "404 NoSuchBucket");

@@ -15,7 +15,8 @@ use mews_domain::{
 };
 use mews_store::table::{
     self,
-    access::{AccessKeyRow, Permissions, SettingRow},
+    access::{AccessKeyRow, BucketRow, Permissions, SettingRow},
+    public::Acl,
 };
 use serde::Deserialize;
 
@@ -40,7 +41,7 @@ struct CreateBucketXml {
     tags: Option<TagSet>,
 }
 
-/// The request's key becomes the owner. If it is the owner already, nothing changes.
+/// The request's key becomes the owner. If the bucket exists, nothing changes.
 pub async fn create_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket_name = call.request.bucket.as_deref().unwrap_or_default();
     name::check(bucket_name)?;
@@ -48,17 +49,6 @@ pub async fn create_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> 
     let configuration = parse_configuration(&document)?;
     let location = parse_location(cx, call, configuration.location_constraint)?;
     let tags = configuration.tags.map(tagging::of_new_bucket).transpose()?.flatten();
-    let signer = call.signer();
-    let found = call.bucket.as_ref().map(|bucket| bucket.id);
-    if found.is_some() && signer.key.resolve_local_alias(bucket_name) == found {
-        return handle_name_taken(cx, call, &signer.key, found, tags).await;
-    }
-    if call.bucket.is_none() {
-        key::check_bucket_limit(cx, &signer.key, None).await.map_err(bucket_limit_error)?;
-        crate::quota::admit_bucket(cx, call).await?;
-    }
-    let owner =
-        NewOwner { id: &signer.id, key: &signer.key, permissions: Permissions::ALL, alias: None };
     let lock = call.request.header("x-amz-bucket-object-lock-enabled");
     let lock = lock.is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     let ownership = call.request.header_text("x-amz-object-ownership")?;
@@ -73,14 +63,23 @@ pub async fn create_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> 
         public: false,
         document: tags.as_deref().map(|tags| (BucketTagging::NAME, tags)),
     };
+    let signer = call.signer();
+    if let Some(bucket) = &call.bucket {
+        let is_local_alias = signer.key.resolve_local_alias(bucket_name) == Some(bucket.id);
+        // A key that may not create buckets must not become an owner if the bucket has just been deleted.
+        if is_local_alias || !signer.key.create_bucket.value {
+            return handle_name_taken(cx, call, Some(bucket.id), settings).await;
+        }
+    } else {
+        key::check_bucket_limit(cx, &signer.key, None).await.map_err(bucket_limit_error)?;
+        crate::quota::admit_bucket(cx, call).await?;
+    }
+    let owner =
+        NewOwner { id: &signer.id, key: &signer.key, permissions: Permissions::ALL, alias: None };
     let wanted = NewBucket { name: Some(bucket_name), owner: Some(owner), settings };
     match domain::bucket::create::create_bucket(cx, wanted).await? {
         CreateOutcome::New(_) => Ok(created_response(bucket_name)),
-        CreateOutcome::NameTaken(owner) => {
-            // This node's copy of the key may still lack the permission for the bucket.
-            let key = quorum::get_confirmed_row(cx, signer.id.as_bytes()).await?;
-            handle_name_taken(cx, call, key.as_ref().unwrap_or(&signer.key), owner, tags).await
-        }
+        CreateOutcome::NameTaken(bucket) => handle_name_taken(cx, call, bucket, settings).await,
     }
 }
 
@@ -149,30 +148,84 @@ fn is_aws_region(region: &str) -> bool {
         && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Succeeds for the owner of the bucket, who may be retrying, unless the bucket has other tags than the requested ones.
+/// Succeeds for an owner, who may be retrying, and for a writer: many applications create their bucket at each start.
 async fn handle_name_taken(
     cx: &Cx,
     call: &S3Call,
-    key: &AccessKeyRow,
     bucket: Option<BucketId>,
-    tags: Option<String>,
+    wanted: NewSettings<'_>,
 ) -> Result<Response, S3Error> {
     let name = call.request.bucket.as_deref().unwrap_or_default();
-    let is_owned = |id: &BucketId| key.buckets.get(id).is_some_and(|granted| granted.value.owner);
-    let Some(id) = bucket.filter(is_owned) else {
-        let message = "The requested bucket name is not available. Please select a different name \
-             and try again.";
-        return Err(S3Error::new(Code::BucketAlreadyExists, message).detail("BucketName", name));
+    let (code, message) = match bucket {
+        Some(id) if is_signed_by_writer(cx, call, id).await? => {
+            match describe_missing_setting(cx, id, wanted).await? {
+                Some(message) => (Code::BucketAlreadyOwnedByYou, message),
+                None => return Ok(created_response(name)),
+            }
+        }
+        Some(_) | None => (
+            Code::BucketAlreadyExists,
+            "The requested bucket name is not available. Please select a different name and try \
+             again.",
+        ),
     };
-    if tags.is_some() {
-        let row_key = table::key::setting(id, BucketTagging::NAME);
-        let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &row_key).await?;
-        if row.and_then(|row| row.document.value) != tags {
-            let message = "You already own this bucket, and it has other tags. Change them with \
-                 PutBucketTagging.";
-            let error = S3Error::new(Code::BucketAlreadyOwnedByYou, message);
-            return Err(error.detail("BucketName", name));
+    let error = S3Error::new(code, message).detail("BucketName", name);
+    let is_reader = call.bucket.as_ref().is_some_and(|bucket| bucket.permissions.read);
+    if code == Code::BucketAlreadyExists && is_reader {
+        return Err(error.because(call.access(cx).find_missing_grant(&call.signer().id)));
+    }
+    Err(error)
+}
+
+/// Whether the request's key owns the bucket, or may write to any part of the bucket.
+async fn is_signed_by_writer(cx: &Cx, call: &S3Call, id: BucketId) -> Result<bool, S3Error> {
+    let may_write = |key: &AccessKeyRow| {
+        let prefixes = key.prefix_permissions(id).into_values();
+        let granted = prefixes.fold(key.permissions(id), Permissions::union);
+        granted.write || granted.owner
+    };
+    let signer = call.signer();
+    if may_write(&signer.key) {
+        return Ok(true);
+    }
+    // This node's copy of the key may still lack the permission for the bucket.
+    let key: Option<AccessKeyRow> = quorum::get_confirmed_row(cx, signer.id.as_bytes()).await?;
+    Ok(key.as_ref().is_some_and(may_write))
+}
+
+/// The message for a requested setting that the bucket lacks. After a success, the client would rely on that setting.
+async fn describe_missing_setting(
+    cx: &Cx,
+    id: BucketId,
+    wanted: NewSettings<'_>,
+) -> Result<Option<&'static str>, S3Error> {
+    // Clients send `private` by default, also for a bucket that its owner has made public.
+    let wants_acl = wanted.acl != Acl::Private;
+    if wanted.lock || wants_acl {
+        let row: BucketRow = quorum::get_confirmed_row(cx, &id.0).await?.unwrap_or_default();
+        if wanted.lock && row.lock.value.is_none() {
+            return Ok(Some(
+                "Your bucket already exists, but without object lock. Its owner can enable that \
+                 with PutObjectLockConfiguration.",
+            ));
+        }
+        if wants_acl && row.acl.value != wanted.acl {
+            return Ok(Some(
+                "Your bucket already exists, but with another ACL. Its owner can change that with \
+                 PutBucketAcl.",
+            ));
         }
     }
-    Ok(created_response(name))
+    if let Some((setting, tags)) = wanted.document {
+        let row_key = table::key::setting(id, setting);
+        let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &row_key).await?;
+        let stored = row.and_then(|row| row.document.value);
+        if !tagging::contains_all(stored.as_deref(), tags)? {
+            return Ok(Some(
+                "Your bucket already exists, but without these tags. Its owner can set them with \
+                 PutBucketTagging.",
+            ));
+        }
+    }
+    Ok(None)
 }

@@ -43,6 +43,14 @@ pub(crate) fn of_new_bucket(tag_set: TagSet) -> Result<Option<String>, S3Error> 
     to_bucket_document(&collect_tags(tag_set, BUCKET_TAGS_MAX)?)
 }
 
+/// Whether a bucket has each wanted tag. Both arguments are in the stored form.
+pub(super) fn contains_all(stored: Option<&str>, wanted: &str) -> Result<bool, S3Error> {
+    let Some(stored) = stored else { return Ok(false) };
+    let stored = parse_tags(stored.as_bytes(), BUCKET_TAGS_MAX)?;
+    let wanted = parse_tags(wanted.as_bytes(), BUCKET_TAGS_MAX)?;
+    Ok(wanted.iter().all(|(key, value)| stored.get(key) == Some(value)))
+}
+
 fn to_bucket_document(tags: &Tags) -> Result<Option<String>, S3Error> {
     if tags.is_empty() {
         return Ok(None);

@@ -1,6 +1,7 @@
 //! Operations on buckets.
 
 use mews_core::testing::{Host, Req};
+use serde_json::{Value, json};
 
 use super::{put_ok, take_trace};
 
@@ -27,6 +28,79 @@ fn bucket_name_cannot_be_taken_by_another_key() {
     host.add_key("other", "other secret", true);
     let other = Req::put("/bucket", "").key("other", "other secret");
     assert_eq!(host.send(other).outcome(), "409 BucketAlreadyExists");
+}
+
+/// Gives the key `app` one permission.
+fn grant_to_app(host: &mut Host, bucket: &str, permission: &str, prefix: Option<&str>) {
+    let info = host.admin(&format!("GetBucketInfo?globalAlias={bucket}"), &Value::Null).ok();
+    let grant = json!({
+        "bucketId": info["id"], "accessKeyId": "app", "permissions": { permission: true }, "prefix": prefix,
+    });
+    host.admin("AllowBucketKey", &grant).ok();
+}
+
+#[test]
+fn creation_of_an_existing_bucket_succeeds_for_a_writer_and_changes_nothing() {
+    for (permission, prefix, may_create, expected) in [
+        ("write", None, false, "200"),
+        ("write", None, true, "200"),
+        ("write", Some("app/"), false, "200"),
+        ("read", None, false, "409 BucketAlreadyExists"),
+        ("read", Some("app/"), true, "409 BucketAlreadyExists"),
+    ] {
+        let mut host = Host::new();
+        host.add_key("app", "secret", may_create);
+        grant_to_app(&mut host, "bucket", permission, prefix);
+        take_trace(&mut host);
+        let reply = host.send(Req::put("/bucket", "").key("app", "secret"));
+        assert_eq!(reply.outcome(), expected, "{permission} {prefix:?}");
+        let effects = take_trace(&mut host);
+        assert!(!effects.contains("Commit"), "{effects}");
+        if !may_create {
+            let history = host.admin("ListHistory", &json!({})).ok().to_string();
+            assert!(history.contains("AllowBucketKey") && !history.contains("CreateBucket"));
+        }
+    }
+}
+
+#[test]
+fn creation_of_an_existing_bucket_fails_if_it_lacks_a_requested_setting() {
+    const LOCK: &str = "x-amz-bucket-object-lock-enabled";
+    let with_tags = |path: &str, keys: &[&str]| {
+        let tags = keys.iter().map(|key| format!("<Tag><Key>{key}</Key><Value>v</Value></Tag>"));
+        let tags = format!("<Tags>{}</Tags>", String::from_iter(tags));
+        Req::put(path, format!("<CreateBucketConfiguration>{tags}</CreateBucketConfiguration>"))
+    };
+    let mut host = Host::new();
+    host.add_key("app", "secret", false);
+    let full = with_tags("/full", &["a", "b"]).header(LOCK, "true");
+    assert_eq!(host.send(full.header("x-amz-acl", "public-read")).outcome(), "200");
+    for (bucket, outcome) in [("bucket", "409 BucketAlreadyOwnedByYou"), ("full", "200")] {
+        grant_to_app(&mut host, bucket, "write", None);
+        let path = &format!("/{bucket}");
+        for (req, expected) in [
+            (Req::put(path, "").header(LOCK, "true"), outcome),
+            (Req::put(path, "").header("x-amz-acl", "public-read"), outcome),
+            (with_tags(path, &["a"]), outcome),
+            (Req::put(path, "").header(LOCK, "false").header("x-amz-acl", "private"), "200"),
+        ] {
+            assert_eq!(host.send(req.clone()).outcome(), expected, "the owner of {bucket}");
+            assert_eq!(host.send(req.key("app", "secret")).outcome(), expected, "{bucket}");
+        }
+    }
+}
+
+#[test]
+fn listing_of_objects_without_a_bucket_is_refused() {
+    let mut host = Host::new();
+    for query in ["list-type=2&prefix=", "delimiter=%2F&max-keys=1000", "versions", "uploads"] {
+        let reply = host.send(Req::get(&format!("/?{query}")));
+        assert_eq!(reply.outcome(), "400 InvalidRequest", "{query}");
+        assert!(reply.text().contains("path style") && reply.text().contains("root_domain"));
+    }
+    for query in ["prefix=b", "delimiter=%2F", "max-buckets=5"] {
+        assert_eq!(host.send(Req::get(&format!("/?{query}"))).elements("Name"), ["bucket"]);
+    }
 }
 
 #[test]
