@@ -7,7 +7,7 @@
 //! |---|---|
 //! | the health, and the problem `only-relay` | the present one without each node, and without each zone |
 //! | "switch it off" | the present one without all nodes that it is said of |
-//! | a remedy that restarts a node | the present one without that node |
+//! | a remedy that restarts a node, and MinIO's maintenance check | the present one without that node |
 //! | a plan | the one during the change, and the one after it |
 //! | the salvage | the present one without this node's rows |
 
