@@ -17,6 +17,8 @@ mod import;
 mod manual;
 mod metrics;
 mod page;
+#[cfg(test)]
+mod printed_value_tests;
 mod restore;
 mod terminal;
 mod times;

@@ -30,8 +30,12 @@ pub fn parse_until(text: &str) -> Result<Timestamp, String> {
 fn parse_time(text: &str, choose: fn(Moment, Timestamp) -> Timestamp) -> Result<Timestamp, String> {
     let time = choose(moment::parse_moment(text)?, wall_clock());
     check_unit(text)?;
-    report_meaning(text, &format!("{:.19} UTC", date::to_iso8601(time).replace('T', " ")));
+    report_meaning(text, &spell_time(time));
     Ok(time)
+}
+
+pub fn spell_time(time: Timestamp) -> String {
+    format!("{:.19} UTC", date::to_iso8601(time).replace('T', " "))
 }
 
 /// The node parses the value of a variable, and answers with its meaning. But it cannot tell a person from a script.

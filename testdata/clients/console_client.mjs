@@ -18,6 +18,19 @@ equal([0, 1023, 1536, 2 ** 40, null].map(format.bytes), ["0 B", "1023 B", "1.5 K
 equal(["5 GB", "1.5KiB", "20", "2tib", "lots", "1i"].map(format.parseBytes), [5e9, 1536, 20, 2 ** 41, null, null]);
 equal([2e10, 2 ** 40, 512 * 2 ** 30, 499999999744, 123456789].map(format.givenBytes), ["20 GB", "1 TiB", "512 GiB", "500 GB", "117 MiB"]);
 equal([251.9 * 2 ** 30, 99.99 * 2 ** 20, 2047].map(format.bytes), ["251 GiB", "99.9 MiB", "1.9 KiB"]);
+// The console accepts each size that it prints. Its durations and times have forms that `mews` accepts.
+for (let count = 0; count < 2 ** 50; count = Math.floor(count * 1.01) + 1) {
+  equal(format.bytes(format.parseBytes(format.bytes(count))), format.bytes(count));
+  const round = Number(count.toPrecision(3));
+  check(Math.abs(format.parseBytes(format.givenBytes(round)) - round) <= round / 10, `the size ${round} is accepted`);
+  check(/^\d+ (s|min|h|d)$/.test(format.duration(count)), `the duration ${count} has a known unit`);
+}
+const ownZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+for (const [zone, text] of [["Asia/Kolkata", "2027-01-01 05:00:05 +05:30"], ["America/Lima", "2026-12-31 18:30:05 -05:00"]]) {
+  process.env.TZ = zone;
+  equal(format.exactTime("2026-12-31T23:30:05.250Z"), text);
+}
+process.env.TZ = ownZone;
 equal(["a/b/c.txt", "a/b/", "c"].map(format.baseName), ["c.txt", "b/", "c"]);
 equal(format.folders("a/b/"), [{ name: "a", prefix: "a/" }, { name: "b", prefix: "a/b/" }]);
 equal(format.crc32(Buffer.from("123456789")), Buffer.from("cbf43926", "hex").toString("base64"));

@@ -246,17 +246,12 @@ fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, Failure> {
 }
 
 /// Parses a duration: `10s`, `2m`, `500ms`.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit = unit.trim_start();
-    let number: u64 =
-        number.parse().map_err(|_| format!("invalid duration {text}; example: 10s"))?;
-    let duration = match unit {
-        "" | "s" => Duration::from_secs(number),
-        "ms" => Duration::from_millis(number),
-        "m" => Duration::from_secs(number.saturating_mul(60)),
-        _ => return Err(format!("unknown unit of time {unit}; use ms, s or m")),
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let duration = match text.strip_suffix("ms") {
+        Some(millis) => millis.trim_end().parse().ok().map(Duration::from_millis),
+        None => mews_base::span::parse(text),
     };
+    let duration = duration.ok_or_else(|| format!("invalid duration {text}; example: 10s"))?;
     if duration.is_zero() || duration > Duration::from_secs(24 * 3600) {
         return Err("the duration must be more than 0 and at most one day".to_owned());
     }

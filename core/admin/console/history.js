@@ -1,6 +1,7 @@
 // Who has deleted or changed what, and why requests were slow.
 
 import { post } from "./api.js";
+import { exactTime } from "./format.js";
 import { describeEntry, isSignIn } from "./sentences.js";
 import { badge, button, checkbox, failed, field, h, select, table } from "./ui.js";
 import { isUndoable, loadReach, undoDeletions } from "./undo.js";
@@ -32,7 +33,7 @@ function formatEvent(entry, reach) {
 const listColumns = (reach) => [
   { label: "Event", main: true, cell: (entry) => formatEvent(entry, reach) },
   { label: "From", cell: ({ client, nodeName }) => [client ?? "–", hint(`on ${nodeName}`)] },
-  { label: "Time", cell: ({ time }) => new Date(time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" }) },
+  { label: "Time", cell: ({ time }) => exactTime(time) },
 ];
 
 /** The newest matches, newest first. */

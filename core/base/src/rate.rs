@@ -2,9 +2,12 @@
 
 use crate::size;
 
-/// Parses a rate such as `5Mbit`, `800 kbit/s` or `1.5 Mbps`. `5MB` and `5M` are refused, because they may mean bytes.
+/// Parses a rate such as `5Mbit`, `800 kbit/s`, `1.5 Mbps` or `2 MiB/s`. `5MB` and `5M` are refused as ambiguous.
 pub fn parse(text: &str) -> Option<u64> {
-    // A capital B stands for bytes.
+    // A capital B stands for bytes, in which transfers print their progress.
+    if let Some(bytes) = text.trim().strip_suffix("B/s") {
+        return size::parse(bytes).ok();
+    }
     let text = text.trim().replace("bps", "bit").to_ascii_lowercase();
     let bits = text.strip_suffix("/s").unwrap_or(&text).strip_suffix("bit")?;
     size::parse(bits).ok().map(|bits| bits / 8)
@@ -33,11 +36,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_parse_in_bits_and_reject_byte_units() {
-        for text in ["5Mbit", "5 mbit/s", " 5000kbit ", "5Mbps", "0.005Gbit"] {
+    fn rates_parse_only_with_an_unambiguous_unit() {
+        for text in ["5Mbit", "5 mbit/s", " 5000kbit ", "5Mbps", "0.005Gbit", "625 kB/s"] {
             assert_eq!(parse(text).map(format_exact).as_deref(), Some("5Mbit"), "{text}");
         }
-        for text in ["5", "5M", "5MB", "5MB/s", "5MBps", "Mbit", "-5Mbit"] {
+        for text in ["5", "5M", "5MB", "5mb/s", "5MBps", "Mbit", "-5Mbit"] {
             assert_eq!(parse(text), None, "{text}");
         }
         assert_eq!(

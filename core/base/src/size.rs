@@ -5,7 +5,8 @@
 pub const BLOCK_MAX: u32 = 64 << 20;
 
 /// Prefixes and their exponents: of 1024 if an `i` follows, else of 1000, as disks are sold.
-const PREFIXES: [(&str, u32); 6] = [("", 0), ("k", 1), ("m", 2), ("g", 3), ("t", 4), ("p", 5)];
+const PREFIXES: [(&str, u32); 7] =
+    [("", 0), ("k", 1), ("m", 2), ("g", 3), ("t", 4), ("p", 5), ("e", 6)];
 
 /// Parses a size such as `4096`, `512KiB`, `1.5T` or `2 TB`. The error says what is wrong.
 pub fn parse(text: &str) -> Result<u64, String> {
@@ -21,14 +22,12 @@ pub fn parse(text: &str) -> Result<u64, String> {
         return Err(format!("invalid size `{text}`; examples: 512KiB, 1.5T"));
     }
     let too_large = || format!("size `{text}` is too large: the maximum is 18446744 T");
-    // Trailing zeros would count against the limit of decimals.
-    let part = part.trim_end_matches('0');
+    let part = scale_decimals(part, factor);
+    if factor == 1 && part > 0 {
+        return Err(format!("size `{text}` is not a whole number of bytes; add a unit: {number}G"));
+    }
     let bytes = whole.parse::<u64>().ok().and_then(|whole| whole.checked_mul(factor));
-    let bytes = bytes.ok_or_else(too_large)?;
-    let part = scale_decimals(part, factor).ok_or_else(|| {
-        format!("size `{text}` is not a whole number of bytes; use fewer decimals")
-    })?;
-    bytes.checked_add(part).ok_or_else(too_large)
+    bytes.and_then(|bytes| bytes.checked_add(part)).ok_or_else(too_large)
 }
 
 fn parse_unit(unit: &str) -> Option<u64> {
@@ -42,16 +41,11 @@ fn parse_unit(unit: &str) -> Option<u64> {
     Some(base.pow(*power))
 }
 
-/// The fraction of the factor given by these decimals; `None` if it is no whole number.
-fn scale_decimals(decimals: &str, factor: u64) -> Option<u64> {
-    if decimals.is_empty() {
-        return Some(0);
-    }
-    // With more digits the sum below might overflow.
-    let len = u32::try_from(decimals.len()).ok().filter(|len| *len <= 22)?;
-    let parts = decimals.parse::<u128>().ok()?.checked_mul(factor.into())?;
-    let of = 10_u128.pow(len);
-    if parts.is_multiple_of(of) { u64::try_from(parts / of).ok() } else { None }
+/// The fraction of the factor given by these digits. It is rounded up, because printing rounds down: `1.8TiB` must not
+/// come back as `1.7 TiB`.
+fn scale_decimals(decimals: &str, factor: u64) -> u64 {
+    // Each sum is at most ten times the factor, which fits even for EiB.
+    decimals.bytes().rfold(0, |rest, digit| (u64::from(digit - b'0') * factor + rest).div_ceil(10))
 }
 
 #[cfg(test)]
@@ -73,6 +67,10 @@ mod tests {
             ("2T", 2_000_000_000_000),
             ("0.5TB", 500_000_000_000),
             ("1.000K", 1000),
+            ("1.0001K", 1001),
+            ("0.1KiB", 103),
+            ("1.8TiB", 1_979_120_929_997),
+            ("0.99999999999999999999999999999999EiB", 1 << 60),
             ("0.000000000000001P", 1),
             ("0.0009765625KiB", 1),
             ("18446.744073709551615P", u64::MAX),
@@ -98,9 +96,6 @@ mod tests {
             ("1 2K", "invalid size"),
             ("1e3", "invalid size"),
             ("1.9", "not a whole number"),
-            ("1.0001K", "not a whole number"),
-            ("0.1KiB", "not a whole number"),
-            ("0.00000000000000000000000000000001P", "not a whole number"),
             ("18446744073709551616", "too large"),
             ("18446.744073709551616P", "too large"),
             ("16384PiB", "too large"),

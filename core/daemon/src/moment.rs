@@ -27,22 +27,44 @@ pub fn parse_moment(text: &str) -> Result<Moment, String> {
         return Ok(Moment::Number(number));
     }
     let age = || span::parse(text.trim_end_matches("ago")).map(Moment::Ago);
-    parse_period(text).or_else(age).ok_or_else(|| {
+    let period = parse_period(text).map(|(first, last)| Moment::Period { first, last });
+    period.or_else(age).ok_or_else(|| {
         "invalid time; examples: 90min, 2d, 2026-01-31, 2026-01-31T12:00:00Z".to_owned()
     })
 }
 
-fn parse_period(text: &str) -> Option<Moment> {
-    if let Some(time) = plan::find_snapshot_time(text) {
-        return Some(Moment::Period { first: time, last: time });
+/// Parses a day, or a time with its zone. For files, where no note tells the author how the time is understood.
+pub fn parse_fixed_time(text: &str) -> Option<Timestamp> {
+    let (local, zone) = split_zone(text);
+    if local.contains(':') && zone.is_empty() {
+        return None;
     }
-    let written = text.replacen(' ', "T", 1);
-    let second = if text.contains('.') { 1 } else { 1000 };
-    let endings = [("", second), ("Z", second), (":00Z", 60_000), ("T00:00:00Z", 86_400_000)];
+    parse_period(text).map(|(first, _)| first)
+}
+
+/// The first and the last millisecond.
+fn parse_period(text: &str) -> Option<(Timestamp, Timestamp)> {
+    if let Some(time) = plan::find_snapshot_time(text) {
+        return Some((time, time));
+    }
+    let (local, zone) = split_zone(text);
+    let local = local.trim_end().replacen(' ', "T", 1);
+    let offset = match zone.strip_prefix("UTC").unwrap_or(zone) {
+        "" => "Z",
+        offset => offset,
+    };
+    let second = if local.contains('.') { 1 } else { 1000 };
+    let endings = [("", second), (":00", 60_000), ("T00:00:00", 86_400_000)];
     endings.into_iter().find_map(|(ending, millis)| {
-        let first = date::parse_iso8601(format!("{written}{ending}").as_bytes())?;
-        Some(Moment::Period { first, last: Timestamp(first.0 + millis - 1) })
+        let first = date::parse_iso8601(format!("{local}{ending}{offset}").as_bytes())?;
+        Some((first, Timestamp(first.0 + millis - 1)))
     })
+}
+
+/// Splits a time before `Z`, `UTC` or an offset.
+fn split_zone(text: &str) -> (&str, &str) {
+    let mut starts = text.match_indices(['Z', 'z', 'U', '+', '-']).map(|(at, _)| at);
+    text.split_at(starts.find(|at| *at > "2026-12-24".len()).unwrap_or(text.len()))
 }
 
 impl Moment {
@@ -114,6 +136,9 @@ mod tests {
             ("2026-12-24T18:00:05+01:00", "24T17:00:05.000", "24T17:00:05.999"),
             ("2026-12-24T18:00:05.250Z", "24T18:00:05.250", "24T18:00:05.250"),
             ("2026-12-24T18-00-05.250Z-daily", "24T18:00:05.250", "24T18:00:05.250"),
+            ("2026-12-24 18:00:05 UTC", "24T18:00:05.000", "24T18:00:05.999"),
+            ("2026-12-24T18:00+01:00", "24T17:00:00.000", "24T17:00:59.999"),
+            ("2026-12-24 UTC-02:00", "24T02:00:00.000", "25T01:59:59.999"),
             ("2 days ago", "26T12:00:00.000", "26T12:00:00.000"),
             ("7", "28T11:59:53.000", "28T11:59:53.000"),
         ] {
@@ -121,7 +146,9 @@ mod tests {
             let found = [moment.to_first(now), moment.to_last(now)].map(date::to_iso8601);
             assert_eq!(found, [first, last].map(|time| format!("2026-12-{time}Z")), "{text}");
         }
-        assert!(parse_moment("24.12.2026").is_err() && parse_moment("").is_err());
+        for text in ["24.12.2026", "", "2026-12-24 18:00 CET"] {
+            assert!(parse_moment(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -6,8 +6,11 @@ use std::{
 };
 
 use mews_admin_api::api::ZoneRedundancy;
-use mews_base::{date, size, spelling, time::Timestamp};
-use mews_daemon::config::reader::{ConfigReader, Located, Table, parse_integer};
+use mews_base::{size, spelling, time::Timestamp};
+use mews_daemon::{
+    config::reader::{ConfigReader, Located, Table, parse_integer},
+    moment,
+};
 use toml::{Spanned, de::DeValue};
 
 use crate::admin::change::NewParameters;
@@ -197,7 +200,7 @@ fn parse_size(value: &DeValue) -> Option<u64> {
 /// A TOML date or time, or a string with one.
 fn parse_time(value: &DeValue) -> Option<Timestamp> {
     let text = value.as_datetime().map(ToString::to_string).or(value.as_str().map(Into::into))?;
-    date::parse_iso8601(if text.contains('T') { text } else { text + "T00:00:00Z" }.as_bytes())
+    moment::parse_fixed_time(&text)
 }
 
 fn read_parameters(reader: &mut ConfigReader, table: Table) -> NewParameters {

@@ -234,7 +234,8 @@ impl std::fmt::Display for RoundSize {
                 let hundredths = (u128::from(self.0) * 100 + unit / 2) / unit;
                 // Capacities are rounded to whole partitions.
                 let exact = hundredths * unit / 100;
-                let fits = (100..u128::from(base) * 100).contains(&hundredths);
+                let fits = (100..u128::from(base) * 100).contains(&hundredths)
+                    && u64::try_from(exact).is_ok();
                 if fits && exact.abs_diff(self.0.into()) <= exact / 1_000_000 {
                     let whole = hundredths / 100;
                     let rest = format!("{:02}", hundredths % 100);
