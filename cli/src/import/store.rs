@@ -171,6 +171,34 @@ pub fn add_own_key(inventory: &mut Inventory, key: &Credentials) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::tests::{
+        list_page_edges, response_with_body, split_into_pages, start_server,
+    };
+
+    #[test]
+    fn bucket_list_is_complete_at_the_edges_of_pages() {
+        // The source chooses the size of a page.
+        const PAGE: usize = 3;
+        let build_page = |names: &[String]| {
+            let buckets = names.iter().map(|name| format!("<Bucket><Name>{name}</Name></Bucket>"));
+            let mut body = format!("<Buckets>{}</Buckets>", String::from_iter(buckets));
+            if let Some(last) = names.get(PAGE - 1) {
+                body += &format!("<ContinuationToken>{last}+</ContinuationToken>");
+            }
+            response_with_body(&format!("<ListAllMyBucketsResult>{body}</ListAllMyBucketsResult>"))
+        };
+        for count in list_page_edges(PAGE) {
+            let names = Vec::from_iter((1..=count).map(|number| format!("b{number}")));
+            let connections = split_into_pages(&names, PAGE).map(|page| vec![build_page(page)]);
+            let (addr, server) = start_server(connections.collect());
+            let store = S3Store::resolve(&addr.to_string(), DEFAULT_REGION).unwrap();
+            assert_eq!(list_buckets(&store).unwrap(), names);
+            for (page, request) in server.join().unwrap().iter().enumerate().skip(1) {
+                let query = format!("?continuation-token=b{}%2B ", page * PAGE);
+                assert!(request.contains(&query), "{request}");
+            }
+        }
+    }
 
     #[test]
     fn bucket_list_is_recognised_by_its_root_or_its_content() {
