@@ -44,7 +44,7 @@ fn describe_backup(name: &str, report: &BackupReport, now: Timestamp) -> api::Ba
         last_success: report.last_success.map(date::to_iso8601),
         objects: report.objects,
         bytes: report.bytes,
-        overdue_after_secs: report.overdue_after_secs,
+        overdue_after_secs: report.overdue_after_secs.filter(|it| *it != backup::NEVER_OVERDUE),
         overdue: report.overdue_since(now).is_some(),
         deletions: report.deletions.iter().map(backup_deletion::describe_deletion).collect(),
         answers: report.answers.iter().map(backup_deletion::describe_answer).collect(),
@@ -163,7 +163,8 @@ fn add_run(
         report.deletions = deletions.iter().map(backup_deletion::store_deletion).collect();
     }
     if let Some(seconds) = run.overdue_after_secs {
-        report.overdue_after_secs = (seconds > 0).then_some(seconds);
+        report.overdue_after_secs =
+            Some(if seconds == 0 { backup::NEVER_OVERDUE } else { seconds });
     }
     report
 }

@@ -15,6 +15,12 @@ pub const REPORTS: ClusterSetting<BackupReport> =
 /// Rows per read. It is small, because the last page may have other settings.
 const PAGE_ROWS: usize = 32;
 
+/// The [`BackupReport::overdue_after_secs`] of a backup whose owner wants no warning. Earlier releases would take 0 for "at once".
+pub const NEVER_OVERDUE: u64 = u64::MAX;
+
+/// The allowed time without a success, if the last run has failed and the owner has set none. A nightly run may fail once.
+const FAILING_TIME_MAX: Duration = Duration::from_secs(2 * 24 * 3600);
+
 /// The state of a backup after its last reported run. The times are from the clocks of the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -76,7 +82,12 @@ impl BackupReport {
 
     /// The time since which the backup is overdue, if it is.
     pub fn overdue_since(&self, now: Timestamp) -> Option<Timestamp> {
-        let allowed = Duration::from_secs(self.overdue_after_secs?);
+        let allowed = match self.overdue_after_secs {
+            Some(seconds) => Duration::from_secs(seconds),
+            None if self.failure.is_some() => FAILING_TIME_MAX,
+            // A backup that is made by hand has no schedule.
+            None => return None,
+        };
         Some(self.last_success.unwrap_or(self.first_run).after(allowed)).filter(|due| *due < now)
     }
 }

@@ -146,6 +146,22 @@ fn an_overdue_backup_is_a_warning_in_status_health_and_metrics() {
 }
 
 #[test]
+fn a_failing_backup_is_overdue_after_two_days_unless_it_has_its_own_time() {
+    let mut host = Host::new();
+    host.admin("ReportBackup", &build_run("by hand", None, None)).ok();
+    for (name, time) in [("failing", None), ("never", Some(0)), ("weekly", Some(8 * DAY))] {
+        host.admin("ReportBackup", &build_run(name, None, time)).ok();
+        host.admin("ReportBackup", &build_run(name, Some("unplugged"), None)).ok();
+    }
+    host.elapse(Duration::from_secs(DAY));
+    assert_eq!(list_problems(&mut host), [Value::Null; 0]);
+    host.elapse(Duration::from_secs(2 * DAY));
+    let [problem] = &list_problems(&mut host)[..] else { panic!("one problem") };
+    assert_eq!(problem["code"], "backup-overdue");
+    assert_eq!(problem["subject"]["name"], "failing");
+}
+
+#[test]
 fn a_backup_without_a_success_is_overdue_from_its_first_report() {
     let mut host = Host::new();
     for _ in 0..3 {

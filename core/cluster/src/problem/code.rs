@@ -73,8 +73,8 @@ codes! {
         meaning: "Requests of clients have failed in the last minute.",
         way: Wait("It ends after a minute without failures. The log of {node} has the reasons.");
     SLOW_REQUESTS = "slow-requests": Warning, Later, Outage, Sound,
-        meaning: "One disk, line or other node holds up many requests of a node.",
-        way: Outside("Check the load and the health of that disk, line or node. `mews history \
+        meaning: "One disk, network or other node holds up many requests of a node.",
+        way: Outside("Check the load and the health of that disk, network or node. `mews history \
             --kind slow` lists the requests.");
 
     // Connections.
@@ -240,7 +240,8 @@ codes! {
 
     // Backups.
     BACKUP_OVERDUE = "backup-overdue": Warning, Soon, Own, Sound,
-        meaning: "A backup has had no success for longer than its `--overdue-after`.",
+        meaning: "A backup has had no success for longer than its `--overdue-after`. Without \
+            that option: its last run has failed, and none has succeeded for two days.",
         way: Ask(Question::Backup, "Check its schedule and its disk, and run it again. If it is \
             no longer in use, run `mews fix`.");
     BACKUP_DELETION = "backup-deletion": Warning, Soon, Own, Sound,
@@ -297,8 +298,8 @@ codes! {
 
     // Forks.
     FORK = "fork": Critical, Soon, Separation, InDoubt,
-        meaning: "Nodes that you have declared destroyed are running as a second group, and serve \
-            different data.",
+        meaning: "Split brain: nodes that you have declared destroyed are running as a second \
+            group, and serve different data.",
         summary: "Two groups of nodes have run separately, and exchange no data.",
         way: Ask(Question::Fork, "Start all machines that still exist, then run `mews fix`.");
     DUPLICATE_NODE = "duplicate-node": Error, Soon, Separation, Sound,
