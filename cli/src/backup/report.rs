@@ -35,6 +35,7 @@ pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
         "name": name,
         "run": report.run,
         "complete": report.describe_failure().is_none(),
+        "lacksKeys": report.lacks_keys,
         "objects": objects,
         "bytes": bytes,
         "copied": copied,
@@ -127,7 +128,7 @@ pub fn send_report(client: &Client, request: ReportBackupRequest, is_new: bool) 
         terminal::print_warning(&format!("`mews status` will not show this run: {failure}"));
     } else if is_new && !warns_when_overdue {
         terminal::print_message(
-            "note: for a warning in `mews status` when this backup is overdue, add \
+            "note: for a warning in `mews status` when this backup stops running, add \
              --overdue-after 2d",
         );
     }

@@ -107,6 +107,8 @@ pub struct RunReport {
     pub set_aside: u64,
     /// Whether the run was for some buckets only (`--bucket`).
     pub is_selective: bool,
+    /// Whether the backup is made without `--keys`. That is a choice, and so no omission.
+    pub lacks_keys: bool,
     /// Whether the source was the whole store or only a part, and whether the store has reported
     /// lost data.
     pub coverage: Coverage,
@@ -289,7 +291,11 @@ impl RunReport {
         } else {
             format!("The backup is complete: {all}")
         };
-        format!("Run {} copied {copied}. {state}.", self.run)
+        let mut line = format!("Run {} copied {copied}. {state}.", self.run);
+        if self.lacks_keys {
+            line += " The access keys are left out; add --keys to include them.";
+        }
+        line
     }
 }
 

@@ -87,6 +87,7 @@ pub fn run_backup(
         )?;
     let mut report = begin_run(folder, &mut identity, &options, &states)?;
     report.left_in_place = objects_left_in_place;
+    report.lacks_keys = options.keys.is_none() && !folder.has_keys()?;
 
     let earliest = options.clocks.iter().min().copied().unwrap_or_default();
     expiry::expire_runs(folder, &identity, earliest, &mut report)?;

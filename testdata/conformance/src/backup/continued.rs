@@ -86,12 +86,12 @@ fn backup_remembers_its_keys_until_it_is_told_to_forget_them() {
     let has_keys = |run| Path::new(&format!("{backup}/.mews/runs/00000{run}.keys.json")).exists();
     let created = site.json(&["token", "create", "timer", "--scope", "Backup"]);
     let token = created["secretToken"].as_str().unwrap();
-    site.run_ok(&["backup", &backup, "--keys"]);
-    site.run_ok(&["backup", &backup]);
+    assert_eq!(site.json(&["backup", &backup, "--keys"])["lacksKeys"], false);
+    assert!(!site.run_ok(&["backup", &backup]).contains("left out"));
     site.expect(&["backup", &backup, "--token", token], 0, "--forget-keys");
     assert_eq!([1, 2, 3].map(has_keys), [true, true, false]);
-    site.run_ok(&["backup", &backup, "--forget-keys"]);
-    site.run_ok(&["backup", &backup]);
+    assert_eq!(site.json(&["backup", &backup, "--forget-keys"])["lacksKeys"], true);
+    site.expect(&["backup", &backup], 0, "The access keys are left out; add --keys");
     assert_eq!([1, 2, 3, 4, 5].map(has_keys), [false; 5]);
 }
 
