@@ -30,13 +30,14 @@ pub(super) async fn add_away_times(cx: &Cx, status: &mut Status) {
     }
 }
 
-/// How long a node has been down. After a restart, the queried node counts from its first sight of the absence.
+/// How long a node has been down. If the queried node has missed the beginning, it counts from its first sight of the absence.
 fn measure_absence(status: &Status, node: NodeId) -> Duration {
     let first_seen = || {
         let keys = status.first_seen.iter().filter(|((_, on, _), _)| *on == Some(node));
         keys.map(|(_, at)| *at).min()
     };
-    let since = status.find_node(node).and_then(|it| it.last_seen).or_else(first_seen);
+    let known = status.find_node(node).and_then(|it| it.last_seen.or(it.absent_since));
+    let since = known.or_else(first_seen);
     Duration::from_millis(since.map_or(0, |at| status.now.wall.0.saturating_sub(at.0)))
 }
 

@@ -40,6 +40,15 @@ fn a_planned_absence_and_its_lag_send_no_alert_until_the_time_is_over() {
 }
 
 #[test]
+fn a_restart_of_the_sender_does_not_extend_a_planned_absence() {
+    let mut watcher = watch_planned_absence();
+    watcher.status.nodes[1].last_seen = None;
+    watcher.status.nodes[1].absent_since = Some(watcher.status.now.wall.before(11 * HOUR));
+    assert_eq!(watcher.watch(61), "");
+    assert_eq!(watcher.watch(5), "Mews problem: node-down on cellar");
+}
+
+#[test]
 fn each_absence_gets_the_whole_time() {
     let mut watcher = watch_planned_absence();
     for _ in 0..3 {

@@ -236,7 +236,7 @@ impl Membership {
             // A node that is up tells its name itself.
             let hostname = peer.hostname.as_ref().filter(|_| !peer.is_admitted && names_machines);
             let hostname = hostname.cloned();
-            Some(Known { id, addresses, progress: peer.progress, hostname, is_forked: false })
+            Some(Known { id, addresses, progress: peer.progress, hostname, ..Known::default() })
         };
         let knows_keyrings = level >= Feature::Keyring.level();
         let gossip = Gossip {

@@ -463,4 +463,7 @@ pub struct Known {
     /// Only in the file of peers: this node has kept a quorum, and has refused a recovery of that one.
     #[serde(rename = "f", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forked: bool,
+    /// Only in the file of peers: the beginning of a member's present absence.
+    #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
+    pub absent_since: Option<Timestamp>,
 }

@@ -225,7 +225,12 @@ impl Membership {
             Ok(known) => {
                 let own = known.iter().find(|known| known.id == me);
                 this.progress.restore_count(own.map_or(0, |own| own.progress));
-                known.iter().for_each(|known| this.merge_peer(known, now));
+                for known in &known {
+                    this.merge_peer(known, now);
+                    this.peers
+                        .entry(known.id)
+                        .and_modify(|it| it.absent_since = known.absent_since);
+                }
                 let forked = known.iter().filter(|known| known.is_forked);
                 this.record_forked(&forked.map(|known| known.id).collect(), now);
             }
@@ -492,6 +497,7 @@ impl Membership {
             self.next_round_at = now.mono.after(GOSSIP_INTERVAL);
             self.prune_links_and_peers(now, summary, effects);
             self.increment_progress(now);
+            self.record_absences(now, summary);
             self.classify_lines(now.mono);
             self.search_relays(now, summary, effects);
             self.improve_relays(now, summary, effects);

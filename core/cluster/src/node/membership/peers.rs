@@ -184,6 +184,8 @@ pub(in crate::node) struct PeerState {
     pub(in crate::node) last_seen: Timestamp,
     /// The same by the monotonic clock.
     pub(in crate::node) down_since: Instant,
+    /// The beginning of a member's present absence, which outlasts a restart of this node.
+    pub(in crate::node) absent_since: Option<Timestamp>,
 }
 
 impl PeerState {

@@ -1,10 +1,10 @@
-//! The file of peers: their addresses, host names and counters of progress.
+//! The file of peers: their addresses, host names, counters of progress and absences.
 
 use std::time::Duration;
 
-use mews_base::time::{Instant, Now};
+use mews_base::time::{Instant, Now, Timestamp};
 
-use super::{Membership, Separation};
+use super::{LineageSummary, Membership, PeerState, Separation};
 use crate::{
     cbor,
     effect::EffectId,
@@ -17,6 +17,9 @@ const SAVE_DELAY: Duration = Duration::from_secs(5);
 /// The wait after a failed save.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
+/// After a start, peers need a moment to connect, and a board without a battery needs one to set its clock.
+const START_GRACE: Duration = Duration::from_secs(120);
+
 /// The first byte of the file.
 const FORMAT: u8 = 1;
 
@@ -28,6 +31,18 @@ impl Membership {
     pub(super) fn save_by(&mut self, at: Instant) {
         self.peers_changed_at = self.peers_changed_at.max(at);
         self.save_at = Some(self.save_at.map_or(at, |planned| planned.min(at)));
+    }
+
+    /// Saves the beginning and the end of each member's absence, so that restarts do not extend a planned one.
+    pub(super) fn record_absences(&mut self, now: Now, summary: &LineageSummary) {
+        for (id, peer) in &mut self.peers {
+            let is_absent = !peer.is_admitted && summary.members.contains(id);
+            let since = if is_absent { date_absence(peer, now) } else { None };
+            if since != peer.absent_since {
+                peer.absent_since = since;
+                self.save_at = Some(now.mono);
+            }
+        }
     }
 
     /// Handles the end of a save.
@@ -59,10 +74,26 @@ impl Membership {
             progress: peer.progress,
             hostname: peer.hostname.clone(),
             is_forked: peer.separation == Separation::Forked,
+            absent_since: peer.absent_since,
         });
         let me = Known { id: self.me, progress: self.progress.count(), ..Known::default() };
         let me = Some(me).filter(|me| me.progress > 0);
         cbor::append_encoded(vec![FORMAT], &known.chain(me).collect::<Vec<_>>())
+    }
+}
+
+/// The beginning of a peer's absence; `None` while this node cannot tell.
+fn date_absence(peer: &PeerState, now: Now) -> Option<Timestamp> {
+    let is_plausible = |at: &Timestamp| at.is_set() && !at.is_ahead_of(now.wall);
+    let downtime = now.mono.since(peer.down_since);
+    if !now.wall.is_set() || peer.absent_since.as_ref().is_some_and(is_plausible) {
+        peer.absent_since
+    } else if peer.info.is_some() && is_plausible(&peer.last_seen) {
+        Some(peer.last_seen)
+    } else if downtime >= START_GRACE {
+        Some(now.wall.before(downtime)).filter(is_plausible)
+    } else {
+        peer.absent_since
     }
 }
 

@@ -88,6 +88,8 @@ impl Membership {
             return;
         };
         peer.progress = count;
+        // The peer has been running, perhaps while this node was off.
+        peer.absent_since = None;
         let is_new =
             self.links.of_peer(id).any(|(_, link)| now.mono < link.since.after(INCREMENT_INTERVAL));
         self.save_by(if is_new { now.mono } else { now.mono.after(INCREMENT_INTERVAL) });

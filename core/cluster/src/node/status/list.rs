@@ -37,6 +37,7 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
             dial_errors: peer.list_dial_errors(),
             is_displaced: !up && cluster.membership.is_displaced(peer),
             last_seen: (!up && info.is_some()).then_some(peer.last_seen),
+            absent_since: peer.absent_since,
             rtt: peer.rtt.filter(|_| up),
             clock_skew: peer.clock_skew.filter(|_| up),
             ..info.map(|info| NodeStatus::from_info(info, peer.level)).unwrap_or_default()

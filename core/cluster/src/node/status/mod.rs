@@ -306,6 +306,8 @@ pub struct NodeStatus {
     pub has_rival_ban: bool,
     /// When the connection to it ended; `None` while it is up, or if there never was one.
     pub last_seen: Option<Timestamp>,
+    /// The beginning of a member's absence, even if that was before the start of the queried node.
+    pub absent_since: Option<Timestamp>,
     /// The round-trip time.
     pub rtt: Option<Duration>,
     /// How many milliseconds its clock is ahead of the queried node's.

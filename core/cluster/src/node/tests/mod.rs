@@ -1,6 +1,7 @@
 //! Whole clusters of machines on a network of this module's own, in virtual time.
 #![allow(clippy::wildcard_enum_match_arm)]
 
+mod absences;
 mod disks;
 mod first_layout;
 mod forks;
