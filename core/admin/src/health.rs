@@ -1,6 +1,7 @@
 //! The health of the cluster: what can be read and written, and whether all copies are known to exist.
 
 mod message;
+mod neighbours;
 mod probe;
 
 use mews_admin_api::api;

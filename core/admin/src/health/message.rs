@@ -15,6 +15,8 @@ use mews_cluster::{
 };
 use mews_store::block::status::DiskState;
 
+use super::neighbours::find_neighbours;
+
 /// A judged health, and the findings from which it follows.
 pub(super) struct Findings<'a> {
     pub status: &'a Status,
@@ -61,7 +63,15 @@ impl Findings<'_> {
             return "The cluster cannot store data yet".to_owned();
         };
         if let (Some(survival), Some(verdict)) = (self.survival, &self.health.survival) {
-            let text = describe_healthy(layout, survival, verdict, self.describe_working());
+            let mut text = describe_healthy(layout, survival, verdict, self.describe_working());
+            if verdict.zones > 1
+                && let Some(nodes) = find_neighbours(self.status, layout)
+            {
+                let names = format_ids(&nodes);
+                text += &format!(
+                    ". But the nodes {names} seem to be in one place, and may fail together"
+                );
+            }
             return NodeNames::from_status(self.status).replace_ids(&text);
         }
         let wanted = usize::from(self.status.history.wanted_copies());

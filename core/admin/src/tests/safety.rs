@@ -212,6 +212,32 @@ fn the_status_says_safe_only_if_each_node_and_each_zone_may_fail() {
 }
 
 #[test]
+fn the_status_says_that_near_nodes_without_named_zones_seem_to_be_in_one_place() {
+    // The zones are a, b and c. The first nodes are in one network.
+    for (names, near, address, expected) in [
+        ("abc", 3, "10.0.0.1:1", Some("a, b, c")),
+        ("abc", 2, "10.0.0.1:1", Some("a, b")),
+        ("abc", 0, "127.0.0.1:1", Some("a, b, c")),
+        ("abc", 0, "10.0.0.1:1", None),
+        ("xyz", 3, "127.0.0.1:1", None),
+    ] {
+        let mut status = build_three_copies("abc");
+        open_ports(&mut status, &[0, 1, 2]);
+        for (node, name) in status.nodes.iter_mut().zip(names.chars()) {
+            node.hostname = Some(name.to_string());
+            node.address = Some(address.to_owned());
+        }
+        let lines = status.nodes[..near].iter_mut().flat_map(|node| &mut node.network.lines);
+        lines.filter(|line| line.peer < id(near)).for_each(|line| line.rtt_micros = Some(300));
+        let message = get_health(&status).message;
+        let doubt = message.split_once(". But the nodes ").map(|(_, doubt)| doubt.to_owned());
+        let end = "seem to be in one place, and may fail together.";
+        assert_eq!(doubt, expected.map(|names| format!("{names} {end}")), "{message}");
+        assert_eq!(list_codes(&status), [""; 0]);
+    }
+}
+
+#[test]
 fn the_only_relay_is_a_problem_and_two_forwarded_ports_are_none() {
     for (zones, open, needed) in [
         ("abc", &[0][..], Some("n0")),
@@ -538,4 +564,27 @@ fn a_node_without_a_role_that_reaches_no_member_does_not_ask_to_give_them_up() {
     let remedy = find_remedy_of(&status, "node-down");
     assert_eq!(remedy.kind, api::RemedyKind::Outside);
     assert!(remedy.step.contains("`mews node connect HOST:PORT`"), "{}", remedy.step);
+}
+
+#[test]
+fn the_maintenance_check_refuses_a_node_that_is_needed() {
+    let ask = |status: &Status| {
+        let mut host = mews_core::testing::Host::new();
+        host.status = Some(status.clone());
+        ["?maintenance=true", "/read?maintenance=true", "?maintenance=false"].map(|end| {
+            let req = mews_core::testing::Req::get(&format!("/minio/health/cluster{end}"));
+            host.send(req.anonymous()).status
+        })
+    };
+    let mut status = build_three_copies("abc");
+    assert_eq!(ask(&status), [200; 3]);
+    status.nodes[2].disk = Some(Space { total: 1 << 40, available: 0 });
+    assert_eq!(ask(&status), [412, 200, 200], "another node is full");
+    status.nodes[2].up = false;
+    assert_eq!(ask(&status), [412, 412, 200], "another node is down");
+    let mut status = build_three_copies("Gabc");
+    assert_eq!(ask(&status), [200; 3], "a gateway");
+    open_ports(&mut status, &[0]);
+    assert_eq!(ask(&status), [412, 412, 200], "the only relay");
+    assert_eq!(ask(&single_node().1), [412, 412, 200], "a single node");
 }
