@@ -22,7 +22,7 @@ const DIFFERENCES: ClusterSetting<Document> =
     ClusterSetting::new(SettingPrefix::AcceptedDifferences, "accepted differences");
 
 /// The accepted problems, oldest first: the name of each, and its extent.
-const PROBLEMS: ClusterSetting<Vec<(String, String)>> =
+pub(super) const PROBLEMS: ClusterSetting<Vec<(String, String)>> =
     ClusterSetting::new(SettingPrefix::AcceptedProblems, "accepted problems");
 
 /// Bounds that row. The oldest acceptance is forgotten first, and its problem is then reported again.

@@ -1,4 +1,5 @@
 mod absences;
+mod acceptances;
 mod alerts;
 mod aliases;
 mod backup_access;
@@ -28,6 +29,7 @@ mod remedies;
 mod revocation;
 mod safety;
 mod sessions;
+mod trace;
 mod undo;
 mod undo_buckets;
 mod undo_trash;

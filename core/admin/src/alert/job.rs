@@ -19,13 +19,15 @@ use mews_store::{
 };
 
 use super::{
-    Target, join_all,
+    Target,
+    acceptances::review_acceptances,
+    join_all,
     memory::{AlertMemory, Channel, Sightings},
     message::Message,
     parse_targets,
     plan::Survey,
 };
-use crate::{backup, error::AdminError};
+use crate::{accepted, backup, error::AdminError};
 
 const ROW_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -58,8 +60,12 @@ async fn send_due_alerts(cx: &Cx) -> Result<(), AdminError> {
         AlertMemory { targets: read.clone().unwrap_or(old.targets), ..AlertMemory::default() };
     let targets = parse_targets(view, &memory.targets)?;
     let mut failures = Vec::new();
+    let mut acceptances = Vec::new();
+    if read.is_ok() && view.has_role() {
+        acceptances = accepted::read_for_status(cx, &accepted::PROBLEMS).await;
+    }
     // A node without a role would not learn that a target is removed.
-    if !targets.is_empty() && view.has_role() {
+    if view.has_role() && !(targets.is_empty() && acceptances.is_empty()) {
         let survey = &Survey::new(backup::read_status_with_backups(cx).await?.0);
         memory.sightings = old.sightings;
         survey.update_sightings(&mut memory.sightings);
@@ -82,6 +88,9 @@ async fn send_due_alerts(cx: &Cx) -> Result<(), AdminError> {
             }
             memory.channels.insert(name.id, channel);
         }
+        memory.missed = old.missed;
+        memory.review_at = old.review_at;
+        review_in_turn(cx, survey, &acceptances, &mut memory).await;
     }
     cx.ask(control::Remember(memory)).await;
     let failing = (!failures.is_empty()).then(|| {
@@ -91,6 +100,25 @@ async fn send_due_alerts(cx: &Cx) -> Result<(), AdminError> {
     });
     problem::report(cx, code::ALERT_FAILING, failing).await;
     Ok(read.map(drop)?)
+}
+
+/// A failure only delays the end of an acceptance, and its cause is a problem of its own.
+async fn review_in_turn(
+    cx: &Cx,
+    survey: &Survey,
+    acceptances: &[(String, String)],
+    memory: &mut AlertMemory,
+) {
+    memory.missed.update(survey, acceptances);
+    let is_due = survey.has_turn() && cx.now().mono >= memory.review_at;
+    if acceptances.is_empty() || !is_due || !survey.has_quorum() {
+        return;
+    }
+    let review = Box::pin(review_acceptances(cx, survey, acceptances, &memory.missed));
+    if let Err(error) = limit_wait(cx, review).await {
+        log::warn!("cannot record which accepted problems still exist: {error}; retrying later");
+        memory.review_at = cx.now().mono.after(RETRY.max);
+    }
 }
 
 fn may_send(survey: &Survey, channel: &Channel) -> bool {
@@ -116,10 +144,15 @@ async fn send_due_message(
     };
     let nodes = if cx.view().supports(Feature::Alerts) { &survey.senders[..] } else { &[] };
     learn_sent(cx, nodes, &key, channel).await;
-    if !may_send(survey, channel) || !deliver_message(cx, target, &message, channel).await {
+    if !may_send(survey, channel) {
         return;
     }
-    log::info!("sent an alert to {}: {}", target.describe().address, message.title);
+    if let Some(message) = message {
+        if !deliver_message(cx, target, &message, channel).await {
+            return;
+        }
+        log::info!("sent an alert to {}: {}", target.describe().address, message.title);
+    }
     // After a network partition, the row of the side with a quorum wins.
     let time = if survey.has_quorum() { survey.time } else { Timestamp(0) };
     SENT_ALERTS.set(&mut channel.sent, Some(&open), time);

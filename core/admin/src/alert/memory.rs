@@ -6,6 +6,8 @@ use mews_base::time::Instant;
 use mews_cluster::problem::ProblemKey;
 use mews_store::table::access::SettingRow;
 
+use super::acceptances::MissedProblems;
+
 /// It is in memory, because alerts are needed most when disks fail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AlertMemory {
@@ -14,6 +16,9 @@ pub(crate) struct AlertMemory {
     pub sightings: Sightings,
     /// By the IDs of the targets.
     pub channels: BTreeMap<String, Channel>,
+    pub missed: MissedProblems,
+    /// The earliest time for the next review of the acceptances.
+    pub review_at: Instant,
 }
 
 /// The problems that this node has seen lately.

@@ -2,6 +2,7 @@
 //!
 //! This file has the targets and their calls. The job is in this crate because it needs the whole status.
 
+pub(crate) mod acceptances;
 mod job;
 pub(crate) mod memory;
 mod message;

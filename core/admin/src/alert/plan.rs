@@ -69,6 +69,10 @@ pub(crate) struct Survey {
     /// The median of their clocks.
     pub time: Timestamp,
     problems: Vec<Problem>,
+    /// The accepted problems that still exist.
+    pub accepted: Vec<Problem>,
+    /// Whether the options of the nodes differ, be that accepted or not.
+    has_differences: bool,
     /// The problems of a planned absence. They begin no alert, end none, and explain no other problem.
     excused: Vec<ProblemKey>,
     /// A smaller lag begins no alert, and ends none.
@@ -89,7 +93,11 @@ impl Survey {
             node.clock_skew = skew.map(|skew| skew.saturating_sub(lead));
         }
         let is_lagging = status.nodes.iter().any(|it| status.count_lag_bytes(it) >= LAG_BYTES_MIN);
-        let mut problems = status.list_problems();
+        let mut problems = status.list_all_problems();
+        let accepted = problems.extract_if(.., |problem| status.is_accepted(problem)).collect();
+        let accepted_differences = std::mem::take(&mut status.accepted_differences);
+        let has_differences = !status.find_differences().is_empty();
+        status.accepted_differences = accepted_differences;
         problems.retain(|it| find_alert_delay(it) != AlertDelay::Never);
         let away = absence::list_away_nodes(&status);
         let excused = problems.extract_if(.., |problem| absence::is_excused(problem, &away));
@@ -112,7 +120,7 @@ impl Survey {
         problems.sort_by_cached_key(Problem::key);
         problems.dedup_by_key(|problem| problem.key());
         let time = Timestamp(status.now.wall.0.saturating_add_signed(lead));
-        Self { status, senders, time, problems, excused, is_lagging }
+        Self { status, senders, time, problems, accepted, has_differences, excused, is_lagging }
     }
 
     pub fn has_turn(&self) -> bool {
@@ -186,6 +194,14 @@ impl Survey {
         })
     }
 
+    /// Whether a problem has left the list only because the operator has accepted it, or because its quota is now full.
+    fn is_unresolved(&self, sent: &Problem) -> bool {
+        let is_full = |it: &Problem| it.is(code::QUOTA_FULL) && it.subject == sent.subject;
+        (sent.is(code::DIFFERENT_OPTIONS) && self.has_differences)
+            || (sent.is(code::NEARLY_FULL) && self.status.quota_problems.iter().any(is_full))
+            || self.accepted.iter().any(|problem| problem.name() == sent.name())
+    }
+
     fn record_alert(&self, problem: &Problem) -> SentAlert {
         let seen = clip_text(&problem.seen, SEEN_MAX);
         let advice = String::new();
@@ -198,11 +214,13 @@ impl Survey {
     }
 
     /// The message that is due for a target that has received `sent`, and the list that replaces `sent` after it.
+    ///
+    /// An accepted problem is not resolved, so it leaves the list without a message.
     pub fn plan_message(
         &self,
         sightings: &Sightings,
-        sent: Vec<SentAlert>,
-    ) -> Option<(Message, Vec<SentAlert>)> {
+        mut sent: Vec<SentAlert>,
+    ) -> Option<(Option<Message>, Vec<SentAlert>)> {
         let unseen = Sighting { present: Duration::ZERO, absent: sightings.watched };
         let look_up = |it: &Problem| sightings.problems.get(&it.key()).copied().unwrap_or(unseen);
         let mut begun = vec![];
@@ -210,20 +228,25 @@ impl Survey {
         let mut lasting = vec![];
         let mut open = vec![];
         let mut is_due = false;
-        for mut alert in sent {
+        let mut closed = vec![];
+        for alert in &mut sent {
             alert.problem.node = alert.node.as_deref().and_then(NodeId::from_hex);
             let key = alert.problem.key();
             let absent = look_up(&alert.problem).absent;
             if let Some(problem) = self.problems.iter().find(|it| it.key() == key) {
-                is_due |= self.measure_age(&alert) >= DAY && look_up(problem).present >= JOIN_DELAY;
+                is_due |= self.measure_age(alert) >= DAY && look_up(problem).present >= JOIN_DELAY;
                 lasting.push(problem.clone());
                 open.push(self.record_alert(problem));
-            } else if absent >= JOIN_DELAY && self.can_judge(&alert) {
-                is_due |= absent >= END_DELAY;
-                ended.push(alert.problem);
+            } else if absent >= JOIN_DELAY && self.can_judge(alert) {
+                if self.is_unresolved(&alert.problem) {
+                    closed.push(key);
+                } else {
+                    is_due |= absent >= END_DELAY;
+                    ended.push(alert.problem.clone());
+                }
             } else {
                 lasting.push(alert.problem.clone());
-                open.push(alert);
+                open.push(alert.clone());
             }
         }
         for problem in &self.problems {
@@ -239,6 +262,14 @@ impl Survey {
                 open.push(self.record_alert(problem));
             }
         }
-        is_due.then(|| (Message::new(&self.status, [begun, ended, lasting]), open))
+        if is_due {
+            Some((Some(Message::new(&self.status, [begun, ended, lasting])), open))
+        } else if !closed.is_empty() {
+            // Without a message, the target learns of no other change.
+            sent.retain(|alert| !closed.contains(&alert.problem.key()));
+            Some((None, sent))
+        } else {
+            None
+        }
     }
 }

@@ -206,8 +206,8 @@ impl Action {
             Self::Accept(acceptance) => {
                 let level = cx.view().check_level(Feature::AcceptedProblems.level());
                 level.map_err(|error| AdminError::invalid(error.to_string()))?;
-                let line = "Mews sends no alert about this, until it gets worse. The status still \
-                            names it, and does not say \"safe\".";
+                let line = "Mews sends no alert about this, until it gets worse, or returns after \
+                            more than a week. The status still names it, and does not say \"safe\".";
                 let operation = Operation::Accept(acceptance.clone());
                 Plan::new(vec![line.to_owned()], operation, "It is accepted.")
             }

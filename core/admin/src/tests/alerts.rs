@@ -39,7 +39,7 @@ impl Watcher {
             survey.time = survey.time.after(step);
             survey.update_sightings(&mut self.sightings);
             if let Some((message, open)) = survey.plan_message(&self.sightings, self.sent.clone()) {
-                titles.push(message.title);
+                titles.extend(message.map(|message| message.title));
                 self.sent = open;
             }
         }
@@ -120,6 +120,7 @@ fn texts_of_users_stay_text_and_fit_each_service() {
     assert_eq!(watcher.watch(5), "Mews problem: backup-overdue on cellar");
     let (message, _) =
         Survey::new(watcher.status).plan_message(&watcher.sightings, Vec::new()).unwrap();
+    let message = message.unwrap();
     assert!(message.text.len() < 4096 && !message.text.contains("\n~"));
     for (format, field) in [(AlertFormat::Slack, "text"), (AlertFormat::Discord, "content")] {
         let target =

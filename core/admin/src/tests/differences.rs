@@ -4,7 +4,7 @@ use mews_admin_api::api::ChoiceKind;
 use mews_cluster::{node::status::Status, options::StoreOptions};
 use mews_core::testing::cluster::Cluster;
 
-use super::problems::three_nodes;
+use super::{alerts::Watcher, problems::three_nodes};
 use crate::accepted;
 
 /// Three nodes with these values of `max_retention_days`.
@@ -49,4 +49,13 @@ fn an_acceptance_holds_on_all_nodes_but_not_for_a_later_difference() {
     assert!(!is_problem(&mut cluster, 0, limits) && !is_problem(&mut cluster, 1, limits));
     assert!(is_problem(&mut cluster, 1, [Some("30"), None, None]));
     assert!(is_problem(&mut cluster, 1, [Some("30"), Some("30"), Some("9000")]));
+}
+
+#[test]
+fn an_accepted_difference_is_not_announced_as_resolved() {
+    let mut watcher = Watcher::new();
+    watcher.status = build_status([Some("30"), None, None]);
+    assert_eq!(watcher.watch(7 * 60), "Mews problem: different-options");
+    watcher.status.accepted_differences = watcher.status.find_differences();
+    assert_eq!(watcher.watch(25 * 60), "");
 }

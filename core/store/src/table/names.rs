@@ -197,6 +197,8 @@ key_table! {
         AcceptedDifferences = "options/accepted",
         /// The problems that the operator has accepted: a single row with an empty name.
         AcceptedProblems = "problems/accepted",
+        /// When each accepted problem was last seen: a single row with an empty name.
+        SeenProblems = "problems/seen",
         /// The quotas that are nearly or wholly used up: a single row with an empty name.
         QuotaFindings = "quotas/findings",
         /// The time that each node may be away: a single row with an empty name.
