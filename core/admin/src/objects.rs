@@ -22,7 +22,7 @@ use mews_s3::{
     error::{Code, S3Error},
     operator::{self, OperatorGrant},
     request::{self, Operation, Request, Requirement},
-    serve::answer::{error_response, send_response},
+    serve::answer::{error_response, send_response, trace_error},
 };
 use mews_store::table::access::Permissions;
 use percent_encoding::percent_decode;
@@ -86,6 +86,7 @@ pub(super) async fn serve(cx: &Cx, path: ObjectPath, head: RequestHead, tokens: 
             let level =
                 if answer == AnswerState::Broken { log::Level::Info } else { log::Level::Debug };
             log::log!(level, "{} {}: {}", visit.method, visit.path, error.code.name());
+            trace_error(cx, &error);
             error_response(&error, &visit, "")
         }
     };

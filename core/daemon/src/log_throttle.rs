@@ -13,7 +13,7 @@ const KIND_FIELD: &str = "kind";
 /// After a line is logged, others of its kind are suppressed for this time.
 const THROTTLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The maximum number of separate kinds: more than exist, of about 100 bytes each. Further ones count as one kind.
+/// The maximum number of separate kinds, of about 100 bytes each. Further ones count as one kind.
 const KINDS_MAX: usize = 256;
 
 /// Recently logged kinds.

@@ -13,6 +13,7 @@ use crate::{
     call::{OwnerXml, Response, S3Call},
     error::{Code, S3Error, access_denied},
     object::{get, tags_and_acl, version},
+    refusal::Refusal,
     request::{
         Request,
         acl::{
@@ -192,7 +193,8 @@ fn parse_document(document: &[u8], owner: &OwnerXml) -> Result<Acl, S3Error> {
         .with_cause(error)
     })?;
     if policy.owner.id != owner.id {
-        return Err(access_denied("the Owner of the ACL must be the one that a GET of it shows."));
+        return Err(access_denied("the Owner of the ACL must be the one that a GET of it shows.")
+            .because(Refusal::WrongOwner));
     }
     find_canned(&policy.access_control_list.grant, &owner.id)
 }

@@ -8,7 +8,7 @@ use mews_domain::{bucket::name::InvalidName, object::ObjectError};
 use mews_http::decode::BodyError;
 use mews_store::StoreError;
 
-use crate::xml;
+use crate::{refusal::Refusal, xml};
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $status:literal,)*) => {
@@ -175,8 +175,10 @@ pub struct S3Error {
     pub headers: Vec<(String, String)>,
     /// Additional elements of the XML document, in order, such as `BucketName`. Never a secret.
     pub details: Vec<(&'static str, String)>,
-    /// The internal cause, only for the log.
-    pub cause: Option<String>,
+    /// The internal cause, only for the operator.
+    pub cause: Option<Box<str>>,
+    /// Set if the node knows more than the code says. Only for the operator.
+    pub(crate) refusal: Option<Box<Refusal>>,
 }
 
 impl S3Error {
@@ -186,7 +188,14 @@ impl S3Error {
         if code.status() == 503 {
             headers.push(("retry-after".to_owned(), RETRY_AFTER_SECS.to_owned()));
         }
-        Self { code, message: message.into(), headers, details: Vec::new(), cause: None }
+        Self {
+            code,
+            message: message.into(),
+            headers,
+            details: Vec::new(),
+            cause: None,
+            refusal: None,
+        }
     }
 
     /// The 501 for an unsupported operation, header or value, which `what` names.
@@ -233,8 +242,21 @@ impl S3Error {
     /// Adds the internal cause, for the log.
     #[must_use]
     pub fn with_cause(mut self, cause: impl std::fmt::Display) -> Self {
-        self.cause = Some(cause.to_string());
+        self.cause = Some(cause.to_string().into());
         self
+    }
+
+    /// Sets the cause of a refusal, for the trace and the log.
+    #[must_use]
+    pub(crate) fn because(mut self, refusal: Refusal) -> Self {
+        self.refusal = Some(Box::new(refusal));
+        self
+    }
+
+    /// Like [`S3Error::because`], but keeps a cause that is known already.
+    #[must_use]
+    pub(crate) fn or_because(self, find: impl FnOnce() -> Refusal) -> Self {
+        if self.refusal.is_some() { self } else { self.because(find()) }
     }
 
     /// Returns the XML document. `resource` is the requested path, and the IDs are those of the response's headers. A
@@ -295,12 +317,13 @@ impl From<ObjectError> for S3Error {
                 "This upload took too long, and its data was dropped. Please upload it again.",
             ),
             ObjectError::Locked => {
-                (Code::AccessDenied, "Access Denied because object protected by object lock.")
+                let message = "Access Denied because object protected by object lock.";
+                return Self::new(Code::AccessDenied, message).because(Refusal::ObjectLock);
             }
-            ObjectError::HoldNeedsOwner => (
-                Code::AccessDenied,
-                "Access Denied: only a key that owns the bucket may end a legal hold.",
-            ),
+            ObjectError::HoldNeedsOwner => {
+                return access_denied("only a key that owns the bucket may end a legal hold.")
+                    .because(Refusal::ObjectLock);
+            }
             ObjectError::UplinkFull => (
                 Code::SlowDown,
                 "The uplink of this node is too slow for so many uploads at once. Send fewer at a \

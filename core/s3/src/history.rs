@@ -30,6 +30,8 @@ pub(crate) fn set_target(cx: &Cx, call: &S3Call) {
 fn find_kind(call: &S3Call) -> Option<EntryKind> {
     match call.request.op {
         Operation::DeleteObject => Some(EntryKind::Deletion),
+        // Such a key only learns that its bucket exists.
+        Operation::CreateBucket if !call.signer().key.create_bucket.value => None,
         Operation::PutObjectAcl
         | Operation::PutObjectTagging
         | Operation::DeleteObjectTagging

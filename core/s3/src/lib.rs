@@ -27,6 +27,7 @@ pub mod object;
 pub mod operator;
 pub mod post;
 mod quota;
+mod refusal;
 pub mod request;
 pub mod resharding;
 pub mod serve;

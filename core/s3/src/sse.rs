@@ -19,6 +19,7 @@ use mews_store::table::{
 use crate::{
     call::{Response, S3Call},
     error::{Code, S3Error, access_denied},
+    refusal::Refusal,
     request::{
         Operation, Request,
         sse::{
@@ -59,7 +60,8 @@ pub(super) fn new_encryptor(cx: &Cx, call: &S3Call) -> Result<Option<Encryptor>,
             Err(access_denied(
                 "the bucket blocks SSE-C. Upload without a key of your own, or set \
                  BlockedEncryptionTypes to NONE.",
-            ))
+            )
+            .because(Refusal::BlockedByBucket))
         }
         Some(RequestedSse::Customer(secret)) => Ok(Some(Encryptor::for_customer(cx, secret))),
         None if !call.bucket().row.encryption.value => Ok(None),

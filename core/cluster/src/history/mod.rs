@@ -79,6 +79,24 @@ pub struct RequestFacts {
     pub bucket_id: Option<BucketId>,
     pub bucket: String,
     pub key: Vec<u8>,
+    /// Whether the access key has really signed the request. Anybody can send its ID.
+    pub is_verified: bool,
+    /// Also with the status 200, if a part of the request has failed.
+    pub failure: Option<Box<RequestFailure>>,
+}
+
+/// Why a request has failed, for the operator. No text has a secret, a signature, a query or a control character.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RequestFailure {
+    /// The error code that the client got, such as `AccessDenied`.
+    pub code: &'static str,
+    /// Groups similar failures, such as `MissingPermission`. It repeats the code if the node knows no more.
+    pub cause: &'static str,
+    pub reason: String,
+    /// May be empty. Commands are in backticks.
+    pub advice: String,
+    /// The shortened ID, if the request names an access key that does not exist.
+    pub unknown_key: String,
 }
 
 /// The part of an entry that [`RequestFacts`] lack.

@@ -143,7 +143,7 @@ pub fn parse_cached(text: &str) -> ParsedPolicy {
 }
 
 /// Whether the bucket has a readable policy with this property.
-pub fn has_property(row: &BucketRow, property: fn(&BucketPolicy) -> bool) -> bool {
+pub fn has_property(row: &BucketRow, property: impl Fn(&BucketPolicy) -> bool) -> bool {
     let policy = row.policy.value.as_deref().map(parse_cached);
     policy.is_some_and(|policy| policy.as_ref().as_ref().is_ok_and(property))
 }
@@ -200,6 +200,28 @@ impl BucketPolicy {
             (Truth::False, Truth::True) => Decision::Allow,
             (Truth::False, Truth::False) => Decision::NoMatch,
         }
+    }
+
+    /// The number of the first statement that denies the action, from 1.
+    pub fn find_denial(
+        &self,
+        action: &str,
+        key: Option<&str>,
+        context: &dyn RequestValues,
+    ) -> Option<usize> {
+        let resource = key.map(|key| format!("/{key}")).unwrap_or_default();
+        let action = ActionSet::from_name(action);
+        let denies = |each: &Statement| {
+            each.effect == Effect::Deny && each.applies(action, &resource, context) == Truth::True
+        };
+        self.statements.iter().position(denies).map(|index| index + 1)
+    }
+
+    /// Whether a statement allows something to this access key, and not to the public.
+    pub fn has_private_allow_for(&self, key_id: &str) -> bool {
+        self.statements.iter().any(|each| {
+            each.effect == Effect::Allow && !each.is_public() && each.matches_sender(Some(key_id))
+        })
     }
 
     /// Whether the policy allows something to everybody, without a condition that restricts the senders.

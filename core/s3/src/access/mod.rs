@@ -1,8 +1,10 @@
 //! Access control: the permission that each operation needs, and AccessDenied for requests without it.
 
 pub(crate) mod context;
+mod denial;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+pub(crate) mod grant;
 mod others;
 #[cfg(test)]
 mod tests;
@@ -32,6 +34,7 @@ use crate::{
     auth::unsigned_error,
     cors,
     error::{Code, S3Error, access_denied, no_such_bucket},
+    refusal::Refusal,
     request::{Operation, Request, Requirement},
 };
 
@@ -79,13 +82,19 @@ impl AccessCheck<'_> {
     }
 
     fn authorize_with(&self, document: KnownTags<'_>) -> Result<AccessGrant, S3Error> {
+        self.decide_access(document)
+            .map_err(|decision| self.denied_error(decision, KnownTags::Unread, document))
+    }
+
+    /// Fails with the policy's decision. Allowed requests ask too, and must not pay for an explanation.
+    fn decide_access(&self, document: KnownTags<'_>) -> Result<AccessGrant, Decision> {
         let is_per_key = self.bucket.row.policy.value.is_some() || !self.bucket.prefixes.is_empty();
         if is_per_key && self.op == Operation::DeleteObjects {
             // Each key is decided on its own.
             return Ok(AccessGrant::ByObject);
         }
         match self.evaluate_policy(KnownTags::Unread, document) {
-            refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
+            refusal @ (Decision::Deny | Decision::OverBudget) => Err(refusal),
             Decision::NeedsTags => Ok(AccessGrant::ByObject),
             Decision::Allow | Decision::NoMatch if self.has_permission() => {
                 Ok(AccessGrant::Everything)
@@ -95,7 +104,7 @@ impl AccessCheck<'_> {
                 Ok(AccessGrant::ByObject)
             }
             Decision::Allow => Ok(AccessGrant::Everything),
-            Decision::NoMatch => others::find_public_grant(self).ok_or_else(|| self.denied_error()),
+            Decision::NoMatch => others::find_public_grant(self).ok_or(Decision::NoMatch),
         }
     }
 
@@ -118,13 +127,14 @@ impl AccessCheck<'_> {
                     && !self.may_list()
                     && !self.has_permission() =>
             {
-                return Err(self.denied_error());
+                return Err(self.absent_object_error());
             }
             Err(error) => return Err(error),
         };
         let tags = KnownTags::Read(Some(&stored.row.marks.tags.value));
-        match self.evaluate_policy(tags, KnownTags::Read(document)) {
-            refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
+        let document = KnownTags::Read(document);
+        let decision = self.evaluate_policy(tags, document);
+        match decision {
             Decision::Allow => Ok(stored),
             Decision::NoMatch | Decision::NeedsTags
                 if allowed == AccessGrant::Website
@@ -133,7 +143,9 @@ impl AccessCheck<'_> {
             {
                 Ok(stored)
             }
-            Decision::NoMatch | Decision::NeedsTags => Err(self.denied_error()),
+            Decision::Deny | Decision::OverBudget | Decision::NoMatch | Decision::NeedsTags => {
+                Err(self.denied_error(decision, tags, document))
+            }
         }
     }
 
@@ -152,7 +164,8 @@ impl AccessCheck<'_> {
         };
         deletion.authorize()?;
         if has_condition && !deletion.may_read(None) && !deletion.may_list() {
-            return Err(access_denied(
+            return Err(deletion.unreadable_error(
+                None,
                 "a condition reveals the object, so it needs permission to read.",
             ));
         }
@@ -180,7 +193,8 @@ impl AccessCheck<'_> {
         {
             return Ok(());
         }
-        Err(access_denied(
+        Err(self.unreadable_error(
+            Some(tags),
             "this change can make the object readable, so it needs permission to read it. A key \
              that only writes can set ACL and tags with its upload.",
         ))
@@ -199,11 +213,15 @@ impl AccessCheck<'_> {
     /// Decides whether a copy may have these tags of its source.
     pub(super) fn check_copied_tags(&self, tags: &Tags) -> Result<(), S3Error> {
         let tagging = AccessCheck { op: Operation::PutObjectTagging, ..*self };
-        match tagging.evaluate_policy(KnownTags::Read(None), KnownTags::Read(Some(tags))) {
-            refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
+        let existing = KnownTags::Read(None);
+        let copied = KnownTags::Read(Some(tags));
+        let decision = tagging.evaluate_policy(existing, copied);
+        match decision {
             Decision::Allow => Ok(()),
             Decision::NoMatch | Decision::NeedsTags if self.is_granted() => Ok(()),
-            Decision::NoMatch | Decision::NeedsTags => Err(tagging.denied_error()),
+            Decision::Deny | Decision::OverBudget | Decision::NoMatch | Decision::NeedsTags => {
+                Err(tagging.denied_error(decision, existing, copied))
+            }
         }
     }
 
@@ -231,12 +249,15 @@ impl AccessCheck<'_> {
 
     /// The permissions for the bucket, and those for each prefix that covers the object or the listing.
     fn collect_permissions(&self) -> Permissions {
+        let covering = self.list_covering_prefixes();
+        covering.fold(self.bucket.permissions, |all, (_, more)| all.union(*more))
+    }
+
+    fn list_covering_prefixes(&self) -> impl Iterator<Item = (&String, &Permissions)> {
         let is_listing = self.op.is_listing() && self.op == self.request.op;
         let listed = is_listing.then(|| self.request.query.get("prefix").unwrap_or_default());
         let text = self.key.or(listed.map(str::as_bytes)).unwrap_or_default();
-        let covering =
-            self.bucket.prefixes.iter().filter(|(prefix, _)| text.starts_with(prefix.as_bytes()));
-        covering.fold(self.bucket.permissions, |all, (_, more)| all.union(*more))
+        self.bucket.prefixes.iter().filter(move |(prefix, _)| text.starts_with(prefix.as_bytes()))
     }
 
     /// Whether the response to a write or a deletion reveals the entity tag, size or date of the object. Then it needs
@@ -259,7 +280,7 @@ impl AccessCheck<'_> {
     /// Whether the sender may list with the object's key as the prefix, and so learn whether it exists.
     fn may_list(&self) -> bool {
         let listing = AccessCheck { op: Operation::ListObjects, version: None, ..*self };
-        listing.authorize() == Ok(AccessGrant::Everything)
+        listing.decide_access(KnownTags::Unread) == Ok(AccessGrant::Everything)
     }
 
     /// Whether the policy of the bucket allows this action, which has no operation of its own, to the sender.
@@ -309,6 +330,29 @@ impl AccessCheck<'_> {
                 return Decision::Deny;
             }
         };
+        let decision = self.with_policy_context(existing_tags, body_tags, |key, context| {
+            let decisions = actions.iter().map(|action| policy.evaluate(action, key, context));
+            decisions.reduce(Decision::and).unwrap_or(Decision::NoMatch)
+        });
+        let lacks_permissions =
+            self.sender.is_none() || self.bucket.permissions == Permissions::default();
+        if decision == Decision::Allow
+            && lacks_permissions
+            && is_restricted(&self.bucket.row)
+            && policy.is_public()
+        {
+            return Decision::NoMatch;
+        }
+        decision
+    }
+
+    /// Calls `evaluate` with the object's key and the request's values, as a policy sees them.
+    fn with_policy_context<T>(
+        &self,
+        existing_tags: KnownTags<'_>,
+        body_tags: KnownTags<'_>,
+        evaluate: impl FnOnce(Option<&str>, &PolicyContext<'_>) -> T,
+    ) -> T {
         let existing_tags =
             if others::reads_object_row(self.op) { existing_tags } else { KnownTags::Read(None) };
         let key = self.key.map(String::from_utf8_lossy);
@@ -326,18 +370,7 @@ impl AccessCheck<'_> {
             body_tags,
             budget: &Budget::new(self.max_steps),
         };
-        let decisions = actions.iter().map(|action| policy.evaluate(action, key, &context));
-        let decision = decisions.reduce(Decision::and).unwrap_or(Decision::NoMatch);
-        let lacks_permissions =
-            self.sender.is_none() || self.bucket.permissions == Permissions::default();
-        if decision == Decision::Allow
-            && lacks_permissions
-            && is_restricted(&self.bucket.row)
-            && policy.is_public()
-        {
-            return Decision::NoMatch;
-        }
-        decision
+        evaluate(key, &context)
     }
 
     /// The actions of the request, without `s3:`.
@@ -364,26 +397,6 @@ impl AccessCheck<'_> {
         }
         actions
     }
-
-    fn denied_error(&self) -> S3Error {
-        if self.sender.is_none() {
-            return unsigned_error();
-        }
-        access_denied(&format!(
-            "This access key has not been given permission for {} on this bucket.",
-            self.op.name()
-        ))
-    }
-}
-
-fn describe_refusal(decision: Decision) -> S3Error {
-    if decision == Decision::OverBudget {
-        return access_denied(
-            "the policy of the bucket takes too many steps for this request. Send shorter headers \
-             or fewer keys, or simplify its wildcards.",
-        );
-    }
-    access_denied("the policy of the bucket denies this request.")
 }
 
 /// Whether the owner of the bucket may run this operation whatever the policy says.
@@ -420,8 +433,9 @@ pub(super) fn authorize_request(
         (Requirement::CreateBucket, Some((_, key))) if key.create_bucket.value => {
             return Ok(AccessGrant::Everything);
         }
-        (Requirement::CreateBucket, _) if bucket.is_none() => {
-            return Err(access_denied("This access key may not create buckets."));
+        (Requirement::CreateBucket, Some((id, _))) if bucket.is_none() => {
+            let refusal = Refusal::MayNotCreateBuckets { key_id: id.to_owned() };
+            return Err(access_denied("This access key may not create buckets.").because(refusal));
         }
         (_, Some(_)) => {}
     }
@@ -467,7 +481,8 @@ fn check_unsigned(
     if !view.config.allow_public_access {
         return Err(access_denied(
             "the request has no signature, and this store does not allow public access.",
-        ));
+        )
+        .because(Refusal::Unsigned));
     }
     Ok(())
 }
@@ -489,7 +504,8 @@ pub(super) fn check_expiration(key: &AccessKeyRow, now: Timestamp) -> Result<(),
         Some(at) if key.is_expired(now) => Err(access_denied(&format!(
             "this access key expired on {}. Ask the operator to extend it or to create a new one.",
             date::to_iso8601(at)
-        ))),
+        ))
+        .because(Refusal::KeyExpired { at })),
         Some(_) | None => Ok(()),
     }
 }
@@ -497,7 +513,7 @@ pub(super) fn check_expiration(key: &AccessKeyRow, now: Timestamp) -> Result<(),
 pub(crate) const OWNER_HEADER: &str = "x-amz-expected-bucket-owner";
 
 /// No access key has a longer ID.
-const KEY_ID_MAX: usize = 128;
+pub(crate) const KEY_ID_MAX: usize = 128;
 
 /// Fails if this header of the request expects another owner of the bucket. An owner is an access key, or for unsigned
 /// requests the bucket itself. Responses show both.
@@ -522,7 +538,8 @@ pub(crate) async fn check_owner(
             format!("The value of {header} must be the ID of an access key."),
         )),
         Some(_) | None => {
-            Err(access_denied(&format!("the bucket has another owner than {header} says.")))
+            Err(access_denied(&format!("the bucket has another owner than {header} says."))
+                .because(Refusal::WrongOwner))
         }
     }
 }

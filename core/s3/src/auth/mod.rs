@@ -7,6 +7,7 @@
 
 pub mod canonical;
 mod chain;
+mod evidence;
 mod form;
 mod header;
 mod presigned;
@@ -20,12 +21,14 @@ use std::time::Duration;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use canonical::{CanonicalRequest, CredentialScope};
 pub(crate) use chain::SignatureChain;
+pub(crate) use evidence::find_claimed_key;
 use mews_base::{date, time::Timestamp};
 use mews_cluster::view::Config;
 use ring::hmac;
 
 use crate::{
     error::{Code, S3Error},
+    refusal::Refusal,
     request::{self, Request},
 };
 
@@ -196,6 +199,7 @@ pub fn unsigned_error() -> S3Error {
         Code::AccessDenied,
         "Access Denied: the request has no signature, and the resource is not public.",
     )
+    .because(Refusal::Unsigned)
 }
 
 impl SignatureClaim {
@@ -257,7 +261,6 @@ impl SignatureClaim {
     }
 
     fn mismatch_error(&self, text: &str, signature: &str, request: &Request) -> S3Error {
-        log::debug!("{} {}: signature does not match", request.head.method, request.resource());
         let canonical = match &self.proof {
             SignatureProof::V4 { signed: SignedContent::Request(canonical), .. } => Some(canonical),
             SignatureProof::V4 { signed: SignedContent::Policy(_), .. }
@@ -287,6 +290,7 @@ impl SignatureClaim {
 /// Such a request is not served: the signature of a HEAD does not permit reading the object's data.
 fn head_as_get_error() -> S3Error {
     S3Error::new(Code::SignatureDoesNotMatch, proxy::HEAD_AS_GET_MESSAGE)
+        .because(Refusal::HeadAsGet)
 }
 
 /// Removes SSE-C keys from the signed text, because clients write errors to their logs.
@@ -337,6 +341,7 @@ fn parse_credential(
     config: &Config,
     malformed: &dyn Fn(String) -> S3Error,
 ) -> Result<Credential, S3Error> {
+    let malformed = |what| malformed(what).because(Refusal::MalformedCredential);
     let mut parts = text.rsplitn(5, '/');
     let mut next = || parts.next().filter(|part| !part.is_empty());
     let (Some(end), Some(service), Some(region), Some(day), Some(key_id)) =
@@ -364,7 +369,11 @@ fn parse_credential(
             "the region '{region}' is wrong; expecting '{}'",
             config.region
         ))
-        .detail("Region", config.region.as_str()));
+        .detail("Region", config.region.as_str())
+        .because(Refusal::WrongRegion {
+            signed: region.to_owned(),
+            expected: config.region.clone(),
+        }));
     }
     let scope = CredentialScope {
         day: day.to_owned(),
@@ -399,11 +408,13 @@ fn parse_signed_headers<'a>(
         return Ok(names);
     }
     missing.dedup();
+    let names = missing.join(", ");
     Err(S3Error::new(
         Code::AccessDenied,
         "There were headers present in the request which were not signed",
     )
-    .detail("HeadersNotSigned", missing.join(", ")))
+    .detail("HeadersNotSigned", &names)
+    .because(Refusal::UnsignedHeaders { names }))
 }
 
 /// Rebuilds the client's canonical request.
@@ -440,6 +451,7 @@ fn clock_skew_error(date: Timestamp, now: Timestamp) -> S3Error {
     .detail("RequestTime", date::to_iso8601(date))
     .detail("ServerTime", date::to_iso8601(now))
     .detail("MaxAllowedSkewMilliseconds", SKEW_MAX.as_millis().to_string())
+    .because(Refusal::WrongClock { dated: date, now })
 }
 
 fn sigv2_error() -> S3Error {

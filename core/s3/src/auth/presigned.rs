@@ -15,6 +15,7 @@ use crate::{
         sigv4a_error,
     },
     error::{Code, S3Error},
+    refusal::Refusal,
     request::Request,
 };
 
@@ -104,14 +105,16 @@ fn check_validity_period(
     if date > now.after(SKEW_MAX) {
         return Err(S3Error::new(Code::AccessDenied, "Request is not valid yet")
             .detail("RequestTime", date::to_iso8601(date))
-            .detail("ServerTime", date::to_iso8601(now)));
+            .detail("ServerTime", date::to_iso8601(now))
+            .because(Refusal::WrongClock { dated: date, now }));
     }
     let end = date.after(expires);
     if end < now || expires.is_zero() {
         return Err(S3Error::new(Code::AccessDenied, "Request has expired")
             .detail("X-Amz-Expires", sent)
             .detail("Expires", date::to_iso8601(end))
-            .detail("ServerTime", date::to_iso8601(now)));
+            .detail("ServerTime", date::to_iso8601(now))
+            .because(Refusal::SignatureExpired { at: end, now }));
     }
     Ok(())
 }

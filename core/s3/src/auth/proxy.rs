@@ -11,18 +11,20 @@ const REWRITTEN_HEADERS: [(&str, &[&str]); 2] =
 pub(super) fn restore_requests(canonical: &str) -> Vec<String> {
     let mut requests = vec![canonical.to_owned()];
     for (name, values) in REWRITTEN_HEADERS {
-        let restore = |request: &str, value: &str| {
-            let (before, rest) = request.split_once(&format!("\n{name}:"))?;
-            let (received, after) = rest.split_once('\n')?;
-            (received != value).then(|| format!("{before}\n{name}:{value}\n{after}"))
-        };
-        let restored = requests
-            .iter()
-            .flat_map(|request| values.iter().filter_map(|value| restore(request, value)));
+        let restored = requests.iter().flat_map(|request| {
+            values.iter().filter_map(|value| restore_header(request, name, value))
+        });
         let restored: Vec<String> = restored.collect();
         requests.extend(restored);
     }
     requests.split_off(1)
+}
+
+/// The canonical request with another value of a header. `None` if the header is not signed, or has this value.
+pub(super) fn restore_header(canonical: &str, name: &str, value: &str) -> Option<String> {
+    let (before, rest) = canonical.split_once(&format!("\n{name}:"))?;
+    let (received, after) = rest.split_once('\n')?;
+    if received == value { None } else { Some(format!("{before}\n{name}:{value}\n{after}")) }
 }
 
 /// The whole message for a request that is signed as HEAD and has arrived as GET. Its key is right.
@@ -58,6 +60,12 @@ pub(super) fn describe_change(request: &Request, canonical: &str) -> Option<Stri
              Configure it to pass the header on unchanged."
         ));
     }
+    describe_other_header(request, canonical)
+}
+
+/// Like [`describe_change`], for the signed headers beside `Host`.
+pub(super) fn describe_other_header(request: &Request, canonical: &str) -> Option<String> {
+    let text = |name: &str| request.header(name).map(String::from_utf8_lossy);
     // The names of the signed headers precede the last line.
     let signed = || canonical.rsplit('\n').nth(1).unwrap_or_default().split(';');
     let is_restored = |name: &str| REWRITTEN_HEADERS.iter().any(|(each, _)| *each == name);

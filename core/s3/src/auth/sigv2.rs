@@ -9,6 +9,7 @@ use mews_base::{date, time::Timestamp};
 use crate::{
     auth::{PayloadMode, SignatureClaim, SignatureProof, header, parse_payload_mode},
     error::{Code, S3Error},
+    refusal::Refusal,
     request::{Request, is_subresource},
 };
 
@@ -63,7 +64,8 @@ pub(super) fn parse_url_claim(
     if until < now {
         return Err(denied_error("Request has expired")
             .detail("Expires", date::to_iso8601(until))
-            .detail("ServerTime", date::to_iso8601(now)));
+            .detail("ServerTime", date::to_iso8601(now))
+            .because(Refusal::SignatureExpired { at: until, now }));
     }
     build_claim(request, key_id, expires, signature)
 }

@@ -15,6 +15,7 @@ use super::setting;
 use crate::{
     call::{Response, S3Call},
     error::{Code, S3Error, access_denied},
+    refusal::Refusal,
     xml,
 };
 
@@ -73,7 +74,8 @@ pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response
         if blocks && policy.is_public() {
             return Err(access_denied(
                 "the public access block of the bucket refuses public policies.",
-            ));
+            )
+            .because(Refusal::BlockedByBucket));
         }
         row.policy.set(Some(text.to_owned()), now);
         Ok(())

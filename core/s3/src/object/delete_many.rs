@@ -42,7 +42,7 @@ use crate::{
         delete,
         version::{self, RemovedVersion},
     },
-    quota,
+    quota, refusal,
     request::KEY_MAX,
     resharding, xml,
 };
@@ -240,6 +240,11 @@ fn build_result(
         let error = refusal.or(error);
         let DeleteEntry { key, version_id, .. } = object;
         history::record_deletion(cx, call, &key, version_id.as_deref(), error.as_ref());
+        if let Some(error) = &error
+            && result.errors.is_empty()
+        {
+            report_first_error(cx, call, &key, error);
+        }
         // One unreadable key would hide the results of all others.
         let key = xml::to_lossy_text(&key);
         let version_id = version_id.as_deref().map(xml::to_lossy_text);
@@ -258,6 +263,15 @@ fn build_result(
         }
     }
     result
+}
+
+/// The status is 200, so nothing else tells the operator.
+fn report_first_error(cx: &Cx, call: &S3Call, key: &str, error: &S3Error) {
+    let failure = refusal::describe_failure(error);
+    let request = format!("DeleteObjects in {}", call.bucket().name);
+    refusal::log_refusal(cx, &request, error, &failure);
+    cx.with_facts(|facts| facts.key = key.bytes().take(KEY_MAX).collect());
+    refusal::record_failure(cx, failure);
 }
 
 fn entry_count_error() -> S3Error {

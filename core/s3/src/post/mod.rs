@@ -49,8 +49,8 @@ const FILE_NAME_VARIABLE: &str = "${filename}";
 const SIGNATURE_FIELDS: &[&str] =
     &["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
 
-/// Reads the fields of a form, and returns the request that they describe.
-pub(super) async fn read_form(cx: &Cx, mut request: Request) -> Result<Request, S3Error> {
+/// Reads the fields of a form, and turns the request into the one that they describe.
+pub(super) async fn read_form(cx: &Cx, request: &mut Request) -> Result<(), S3Error> {
     let boundary = form::parse_boundary(request.header("content-type").unwrap_or_default())?;
     cx.open_body(S3BodyDecoder::for_prefix());
     let max = u32::try_from(form::PREFIX_LEN).expect("some KiB");
@@ -96,7 +96,7 @@ pub(super) async fn read_form(cx: &Cx, mut request: Request) -> Result<Request, 
     };
     let unread = body.slice(file_offset..);
     request.set_form(FormUpload { fields, policy_result, boundary, unread });
-    Ok(request)
+    Ok(())
 }
 
 fn insert_file_name(fields: &mut [(String, String)], file_name: &str) -> Result<(), S3Error> {

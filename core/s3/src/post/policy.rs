@@ -8,7 +8,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::{date, time::Timestamp};
 use serde_json::Value;
 
-use crate::error::{Code, S3Error};
+use crate::{
+    error::{Code, S3Error},
+    refusal::Refusal,
+};
 
 /// Fields that need no condition.
 const EXEMPT_FIELDS: &[&str] =
@@ -36,7 +39,8 @@ pub(super) fn check(
 ) -> Result<Option<RangeInclusive<u64>>, S3Error> {
     let policy = parse_policy(policy)?;
     if policy.expiration < now {
-        return Err(policy_violation("Policy expired."));
+        let refusal = Refusal::SignatureExpired { at: policy.expiration, now };
+        return Err(policy_violation("Policy expired.").because(refusal));
     }
     let value = |name: &str| {
         let found = fields.iter().find(|(each, _)| each == name);
@@ -86,6 +90,7 @@ pub(super) fn check(
 
 fn policy_violation(reason: &str) -> S3Error {
     S3Error::new(Code::AccessDenied, format!("Invalid according to Policy: {reason}"))
+        .because(Refusal::FormPolicy)
 }
 
 fn invalid_policy(reason: &str) -> S3Error {

@@ -8,6 +8,7 @@ use mews_store::table::{
 
 use crate::{
     error::{Code, S3Error, access_denied},
+    refusal::Refusal,
     request::{Operation, Request},
 };
 
@@ -76,7 +77,8 @@ pub(crate) fn check_acl_allowed(row: &BucketRow, acl: Acl) -> Result<(), S3Error
     }
     let blocks_acls = row.public_access_block.value.is_some_and(|block| block.block_acls);
     if blocks_acls && acl != Acl::Private {
-        return Err(access_denied("the public access block of the bucket refuses public ACLs."));
+        return Err(access_denied("the public access block of the bucket refuses public ACLs.")
+            .because(Refusal::BlockedByBucket));
     }
     Ok(())
 }

@@ -75,20 +75,25 @@ pub fn parse(head: RequestHead, config: &Config) -> Result<Request, S3Error> {
 
 /// Like [`parse`], but without the check for unsupported headers and parameters.
 pub fn parse_unchecked(mut head: RequestHead, config: &Config) -> Result<Request, S3Error> {
+    take_request(&mut head, config)
+}
+
+/// Like [`parse_unchecked`]. After a failure, the caller still has the head.
+pub(crate) fn take_request(head: &mut RequestHead, config: &Config) -> Result<Request, S3Error> {
     let (path, query) = head.path_and_query();
     let query = QueryParams::parse(query.unwrap_or_default())?;
     let path = decode_path(path)?;
-    let host = find_virtual_bucket(&head, config);
+    let host = find_virtual_bucket(head, config);
     let is_virtual_hosted = host.is_some();
     let (bucket, key) = match host {
         Some(bucket) => (Some(bucket), parse_key(&path[1..])?),
         None => split_path(&path[1..])?,
     };
     let sent_header_count = head.headers.len();
-    copy_conditions_to_headers(&mut head, &query)?;
-    copy_query_to_headers(&mut head, &query);
-    let op = route::find_operation(&head, &query, bucket.is_some(), key.is_some())?;
-    let request = Request::new(head, bucket, key, op);
+    copy_conditions_to_headers(head, &query)?;
+    copy_query_to_headers(head, &query);
+    let op = route::find_operation(head, &query, bucket.is_some(), key.is_some())?;
+    let request = Request::new(std::mem::take(head), bucket, key, op);
     Ok(Request { query, is_virtual_hosted, sent_header_count, ..request })
 }
 

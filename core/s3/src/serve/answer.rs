@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::api::Api;
-use mews_cluster::{effect::ResponseBody, task::Cx, view::View};
+use mews_cluster::{effect::ResponseBody, task::Cx, trace::REFUSED_LABEL, view::View};
 use mews_domain::request_log::{self, RequestLog};
 use mews_http::{RequestHead, ResponseHead};
 
@@ -10,10 +10,8 @@ use crate::{
     body_stream::BodyStream,
     call::{Body, Response},
     error::{Code, S3Error},
+    refusal,
 };
-
-/// The operation in metrics and logs if a request is refused unread.
-const REFUSED_LABEL: &str = "Refused";
 
 /// Sends a complete response. Returns true if it was aborted midway.
 pub async fn send_response(cx: &Cx, visit: &RequestLog, response: Response) -> bool {
@@ -58,50 +56,29 @@ fn start_response(cx: &Cx, id: &str, Response { head, body }: Response) -> Optio
     None
 }
 
-/// Logs an error response, as a warning if the store is at fault.
+/// Logs an error response, as a warning if the store is at fault, and keeps its reason for the trace.
 pub(crate) fn log_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
-    let RequestLog { method, path, .. } = visit;
-    let cause = error.cause.as_deref().unwrap_or_default();
+    if error.code == Code::NotModified {
+        return;
+    }
+    let request = format!("{} {}", visit.method, refusal::hide_signature(&visit.path));
+    let failure = refusal::describe_failure(error);
     if error.code.is_server_fault() {
         cx.record_failure();
         // These messages are written for this store, and say more than the code.
         let kind = error.message.as_str();
-        log::warn!(
-            target: request_log::REFUSED_LOG, kind = kind;
-            "{method} {path}: {error} {cause}"
-        );
-    } else if let Some(advice) = operator_advice(error.code) {
-        let kind = error.code.name();
-        log::info!(
-            target: request_log::REFUSED_LOG, kind = kind;
-            "{method} {path}: {error} {cause} {advice}"
-        );
+        let cause = error.cause.as_deref().unwrap_or_default();
+        log::warn!(target: request_log::REFUSED_LOG, kind = kind; "{request}: {error} {cause}");
     } else {
-        log::debug!("{method} {path}: {error} {cause}");
+        refusal::log_refusal(cx, &request, error, &failure);
     }
+    refusal::record_failure(cx, failure);
 }
 
-/// The operator's remedy for a refusal; `None` if only the client can solve it.
-#[allow(
-    clippy::wildcard_enum_match_arm,
-    reason = "most codes are about what a client has asked for"
-)]
-fn operator_advice(code: Code) -> Option<&'static str> {
-    match code {
-        Code::AccessDenied => Some(
-            "Check the permissions with `mews key info KEY`; grant more with `mews bucket allow \
-             BUCKET --key KEY --read --write`.",
-        ),
-        Code::InvalidAccessKeyId => Some("List the access keys with `mews key list`."),
-        Code::SignatureDoesNotMatch => Some(
-            "The client uses a wrong secret key, or a proxy modifies its requests. Show the secret \
-             with `mews key info KEY --show-secret`.",
-        ),
-        Code::RequestTimeTooSkewed => {
-            Some("Synchronise the clocks of the client and of this machine.")
-        }
-        Code::NotImplemented => Some("The client needs an unsupported feature."),
-        _ => None,
+/// Keeps the reason of an error for the trace, for a port that has its own log lines.
+pub fn trace_error(cx: &Cx, error: &S3Error) {
+    if error.code != Code::NotModified {
+        refusal::record_failure(cx, refusal::describe_failure(error));
     }
 }
 

@@ -26,6 +26,7 @@ use crate::{
     event, health, history,
     object::{attributes, get},
     post,
+    refusal::{Refusal, diagnose::diagnose_error},
     request::{self, Operation, Request},
     serve::{
         answer::{error_response, host_id, log_error, send_response},
@@ -93,33 +94,57 @@ pub fn handle_signed_request(
 /// The stages before the answer.
 async fn handle_request(
     cx: &Cx,
-    head: RequestHead,
+    mut head: RequestHead,
     context: &mut RequestContext,
 ) -> Result<Response, S3Error> {
     if let Some(response) = health::handle_check(cx, &head).await {
         context.operation = HEALTH_LABEL;
         return response;
     }
-    let (request, claim) = parse_request(cx, head, context).await?;
-    let mut call = S3Call::new(request);
+    let parsed = health::refuse_minio_admin(&head)
+        .and_then(|()| request::take_request(&mut head, &cx.view().config));
+    let mut call = match parsed {
+        Ok(request) => S3Call::new(request),
+        Err(error) => return Err(Box::pin(diagnose_error(cx, &head, None, error)).await),
+    };
+    let result = match admit_call(cx, &mut call, context).await {
+        Ok(()) => run_call(cx, &call).await,
+        Err(error) => Err(error),
+    };
+    match result {
+        Err(error) if call.bucket.is_none() => {
+            let request = &call.request;
+            Err(Box::pin(diagnose_error(cx, &request.head, Some(request), error)).await)
+        }
+        result => result,
+    }
+}
+
+/// Authenticates and authorises a request.
+async fn admit_call(
+    cx: &Cx,
+    call: &mut S3Call,
+    context: &mut RequestContext,
+) -> Result<(), S3Error> {
+    let claim = read_claim(cx, &mut call.request, context).await?;
     let mut resolver = Resolver::new(claim);
     loop {
-        let verdict = match resolver.resolve_call(cx, &mut call).await {
+        let verdict = match resolver.resolve_call(cx, call).await {
             Ok(()) => {
                 context.bucket = None;
-                authorize_call(cx, &mut call).await
+                authorize_call(cx, call).await
             }
             Err(error) => Err(error),
         };
         context.bucket_row = call.bucket.as_ref().map(|bucket| Arc::clone(&bucket.row));
-        if resolver.is_final(cx, &call, &verdict).await? {
+        if resolver.is_final(cx, call, &verdict).await? {
             break verdict?;
         }
     }
     if cx.view().is_crowded {
         Box::pin(take_share(cx)).await?;
     }
-    run_call(cx, &call).await
+    Ok(())
 }
 
 async fn take_share(cx: &Cx) -> Result<(), S3Error> {
@@ -132,36 +157,35 @@ async fn take_share(cx: &Cx) -> Result<(), S3Error> {
     }
 }
 
-/// Returns the request with its unverified signature, if any. Reads no rows.
-async fn parse_request(
+/// Reads the form of a request, if any, and returns the unverified signature. Reads no rows.
+async fn read_claim(
     cx: &Cx,
-    head: RequestHead,
+    request: &mut Request,
     context: &mut RequestContext,
-) -> Result<(Request, Option<auth::SignatureClaim>), S3Error> {
-    health::refuse_minio_admin(&head)?;
-    let mut request = request::parse_unchecked(head, &cx.view().config)?;
+) -> Result<Option<auth::SignatureClaim>, S3Error> {
     context.operation = request.op.name();
     if context.cors_request.is_some() {
         context.bucket.clone_from(&request.bucket);
     }
     if request.op == Operation::PostObject {
-        request = Box::pin(post::read_form(cx, request)).await?;
+        Box::pin(post::read_form(cx, request)).await?;
     }
-    request::check_duplicates(&request)?;
+    request::check_duplicates(request)?;
     if let Operation::Unsupported { name } = request.op {
         return Err(S3Error::not_implemented(name));
     }
     let claim = if request.op == Operation::Options {
         // Browsers do not sign preflights, but these have the parameters of the presigned request that follows.
         None
-    } else if !auth::is_unsigned(&request) {
-        Some(auth::parse_claim(&request, cx.now().wall, &cx.view().config)?)
+    } else if !auth::is_unsigned(request) {
+        let claim = auth::parse_claim(request, cx.now().wall, &cx.view().config);
+        Some(claim.map_err(|error| error.or_because(|| Refusal::MalformedSignature))?)
     } else if request.bucket.is_none() || request.op == Operation::CreateBucket {
         return Err(auth::unsigned_error());
     } else {
         None
     };
-    Ok((request, claim))
+    Ok(claim)
 }
 
 /// Authorises a request, and then checks its headers and parameters, in this order, as AWS does. Reads no body, and can

@@ -12,13 +12,14 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_domain::bucket::find::{RowSource, decode_live_key, resolve_alias};
-use mews_store::{Stored, Table};
+use mews_store::{Stored, Table, table::access::AccessKeyRow};
 
 use crate::{
     access::{self, AccessGrant},
-    auth::{self, SignatureClaim},
+    auth::{self, SignatureClaim, VerifiedRequest},
     call::{S3Call, Signer},
     error::{Code, S3Error},
+    refusal::{Refusal, shorten_key_id},
     request::Request,
 };
 
@@ -163,21 +164,39 @@ fn authenticate_request(
 ) -> Result<Signer, S3Error> {
     let key = decode_live_key(row)?.ok_or_else(|| {
         let message = "The AWS Access Key Id you provided does not exist in our records.";
-        S3Error::new(Code::InvalidAccessKeyId, message).detail("AWSAccessKeyId", claim.key_id())
+        S3Error::new(Code::InvalidAccessKeyId, message)
+            .detail("AWSAccessKeyId", claim.key_id())
+            .because(Refusal::UnknownKey { id: shorten_key_id(claim.key_id()) })
     })?;
     // Not earlier: an unknown ID may be a secret in the wrong place.
     cx.set_actor(ActorKind::Client, claim.key_id(), &key.name.value);
-    let verified = claim.verify(key.current_secret(), request).or_else(|error| {
-        let Some((previous, _)) = key.previous_secret(cx.now().wall) else { return Err(error) };
-        // Only the right secret can reveal what a proxy has changed.
-        claim.verify(previous, request).or(Err(error))
-    })?;
+    let verified = verify_with_any_secret(cx, request, claim, &key);
+    cx.with_facts(|facts| facts.is_verified = verified.is_ok());
+    let verified = verified?;
     if let Some(form) = &request.form {
         form.check_policy()?;
     }
     access::check_expiration(&key, cx.now().wall)?;
     cx.set_tenant(Tenant::of(claim.key_id()));
     Ok(Signer { id: claim.key_id().to_owned(), verified, key })
+}
+
+fn verify_with_any_secret(
+    cx: &Cx,
+    request: &Request,
+    claim: &SignatureClaim,
+    key: &AccessKeyRow,
+) -> Result<VerifiedRequest, S3Error> {
+    claim.verify(key.current_secret(), request).or_else(|error| {
+        let mut secrets = vec![key.current_secret()];
+        if let Some((previous, _)) = key.previous_secret(cx.now().wall) {
+            if let Ok(verified) = claim.verify(previous, request) {
+                return Ok(verified);
+            }
+            secrets.push(previous);
+        }
+        Err(error.or_because(|| claim.explain_mismatch(&secrets, request, &cx.view().config)))
+    })
 }
 
 /// Finishes an interrupted creation of the request's bucket.

@@ -26,6 +26,7 @@ mod post;
 mod put;
 mod quotas;
 mod race;
+mod refusals;
 mod sse;
 mod subresources;
 mod tagging;

@@ -32,7 +32,7 @@ fn form_req(fields: &[(&str, &str)], file: &[u8]) -> Req {
 }
 
 /// The Base64 form of a policy with conditions beside those that every form here needs.
-fn encode_policy(conditions: &str) -> String {
+pub(super) fn encode_policy(conditions: &str) -> String {
     STANDARD.encode(format!(
         r#"{{"expiration": "2030-01-01T00:00:00Z", "conditions": [{{"bucket": "bucket"}}, ["starts-with", "$key", "in/"],
         ["starts-with", "$x-amz-algorithm", ""], ["starts-with", "$x-amz-credential", ""],
@@ -41,7 +41,7 @@ fn encode_policy(conditions: &str) -> String {
 }
 
 /// A form with a policy that is signed with Version 4.
-fn signed_form(policy: &str, fields: &[(&str, &str)], file: &[u8]) -> Req {
+pub(super) fn signed_form(policy: &str, fields: &[(&str, &str)], file: &[u8]) -> Req {
     let scope = CredentialScope {
         day: "20231114".to_owned(),
         region: "mews".to_owned(),

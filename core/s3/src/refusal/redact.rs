@@ -1,0 +1,93 @@
+//! Removes secrets and signatures from texts that repeat a client's input.
+
+use mews_base::secret::hide_secrets;
+
+/// Longer than any reason without a client's input.
+const REASON_BYTES_MAX: usize = 600;
+
+/// Enough to compare with a list of keys.
+const SHOWN_ID_CHARS: usize = 6;
+
+/// The endings of the names of fields that authenticate a request.
+const SIGNATURE_FIELDS: [&str; 5] =
+    ["x-amz-algorithm", "x-amz-security-token", "awsaccesskeyid", "credential", "signature"];
+
+/// An unknown ID may be a secret in the wrong place. Shows at most a quarter, because imported secrets can be short.
+pub(crate) fn shorten_key_id(id: &str) -> String {
+    let shown = id.chars().take(SHOWN_ID_CHARS.min(id.chars().count() / 4));
+    let shown: String = shown.map(|c| if c.is_ascii_alphanumeric() { c } else { '?' }).collect();
+    format!("{shown}...")
+}
+
+/// Cuts a text at the value of the first field of a signature.
+pub(crate) fn hide_signature(text: &str) -> String {
+    for (at, _) in text.match_indices(['=', '%']) {
+        let (before, rest) = text.split_at(at);
+        let is_assignment = ["=", "%3D", "%3d", "%25"].iter().any(|sign| rest.starts_with(sign));
+        let is_field = |name: &&str| {
+            let start = before.len().saturating_sub(name.len());
+            before.as_bytes()[start..].eq_ignore_ascii_case(name.as_bytes())
+        };
+        if is_assignment && SIGNATURE_FIELDS.iter().any(is_field) {
+            return format!("{before}=(hidden)");
+        }
+    }
+    text.to_owned()
+}
+
+/// Whether a character shows as itself. Backticks mark commands, so no client may send its own.
+pub(super) fn is_plain(c: char) -> bool {
+    if c.is_ascii() { !c.is_ascii_control() && c != '`' } else { c.escape_debug().len() == 1 }
+}
+
+pub(super) fn clean_reason(reason: &str) -> String {
+    const ELLIPSIS: &str = "...";
+    let mut cleaned = String::new();
+    for c in hide_secrets(&hide_signature(reason), |_| false).chars() {
+        if cleaned.len() + c.len_utf8() + ELLIPSIS.len() > REASON_BYTES_MAX {
+            return cleaned + ELLIPSIS;
+        }
+        cleaned.push(match c {
+            '`' => '"',
+            c if is_plain(c) => c,
+            _ => '?',
+        });
+    }
+    cleaned
+}
+
+/// Advice repeats a `Host` header only if the value has the form of a host.
+pub(super) fn show_host(host: &str) -> String {
+    const HOST_BYTES_MAX: usize = 128;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte);
+    if (1..=HOST_BYTES_MAX).contains(&host.len()) && host.bytes().all(is_allowed) {
+        return hide_secrets(host, |_| false);
+    }
+    "(not shown)".to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_key_id_shows_at_most_a_quarter() {
+        assert_eq!(shorten_key_id("password"), "pa...");
+        assert_eq!(shorten_key_id(&"ab".repeat(32)), "ababab...");
+        assert_eq!(shorten_key_id("\né345678"), "??...");
+    }
+
+    #[test]
+    fn signature_is_hidden_in_each_encoding() {
+        for sign in ["=", "%3D", "%253D"] {
+            assert_eq!(hide_signature(&format!("/é?Signature{sign}abc")), "/é?Signature=(hidden)");
+        }
+        assert_eq!(hide_signature("/day=1/signature%20a.png"), "/day=1/signature%20a.png");
+    }
+
+    #[test]
+    fn reason_is_bounded_and_has_no_command_or_control_character() {
+        assert_eq!(clean_reason("é `rm`\n\u{202e}"), "é \"rm\"??");
+        assert!(clean_reason(&"é".repeat(1000)).len() <= REASON_BYTES_MAX);
+    }
+}
