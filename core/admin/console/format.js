@@ -77,9 +77,6 @@ export function exactTime(iso) {
   return `${local} ${ahead < 0 ? "-" : "+"}${new Date(Math.abs(ahead)).toISOString().slice(11, 16)}`;
 }
 
-/** The local time of an ISO date, to the second. */
-export const formatExactTime = (iso) => `${time(iso)}:${String(new Date(iso).getSeconds()).padStart(2, "0")}`;
-
 /** The first characters of an ID, as `mews` shows and accepts them. */
 export const shortId = (id) => id.slice(0, 16);
 

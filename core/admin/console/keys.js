@@ -2,7 +2,7 @@
 
 import { endpoints, get, getAll, post } from "./api.js";
 import { bucketName } from "./buckets.js";
-import { bytes, clientSettings, count, formatExactTime, localHint, time } from "./format.js";
+import { bytes, clientSettings, count, exactTime, localHint, time } from "./format.js";
 import { addGrant, grantButtons } from "./grants.js";
 import { badge, button, checkbox, confirm, copyable, dialog, field, h, link, section, select, table, tabs, toast } from "./ui.js";
 
@@ -85,7 +85,7 @@ async function manage(context, key) {
 function describeTraffic({ keys, since, missingNodes }, accessKeyId) {
   const isComplete = Object.keys(missingNodes).length === 0;
   const hint = (text) => h("div", { class: "hint" }, text);
-  if (!Object.hasOwn(keys, accessKeyId)) return isComplete ? ["no requests", hint(`since ${formatExactTime(since)}`)] : ["unknown"];
+  if (!Object.hasOwn(keys, accessKeyId)) return isComplete ? ["no requests", hint(`since ${exactTime(since)}`)] : ["unknown"];
   const traffic = keys[accessKeyId];
   // A node that has restarted since then may have forgotten a later use.
   const isLastUseKnown = isComplete && Date.parse(traffic.lastUsed) >= Date.parse(since);

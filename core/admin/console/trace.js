@@ -1,7 +1,7 @@
 // The recent requests of all nodes, with the reasons of refusals, as `mews trace` shows them.
 
 import { post } from "./api.js";
-import { bytes, formatExactTime, millis } from "./format.js";
+import { bytes, exactTime, millis } from "./format.js";
 import { badge, checkbox, field, formatCommands, h, table } from "./ui.js";
 
 const SHOWN = 200;
@@ -26,7 +26,7 @@ const COLUMNS = [
   { label: "Request", main: true, cell: formatRequest },
   { label: "Key", cell: ({ accessKeyId, accessKeyName, client }) => [h("bdi", { title: accessKeyId }, accessKeyName || accessKeyId || "none"), client && hint(`from ${client}`)] },
   { label: "Transfer", cell: ({ bytesReceived, bytesSent, durationMicros }) => [`${bytes(bytesReceived)} in, ${bytes(bytesSent)} out`, hint(millis(durationMicros / 1000))] },
-  { label: "Time", cell: ({ time, nodeName }) => [formatExactTime(time), hint(`on ${nodeName}`)] },
+  { label: "Time", cell: ({ time, nodeName }) => [exactTime(time), hint(`on ${nodeName}`)] },
 ];
 
 /** The matches of one filter. Each has its own element, so a late answer cannot replace that of a newer filter. */
