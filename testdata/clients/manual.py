@@ -24,10 +24,15 @@ def assert_restored(machine):
     assert [file.read_text() for file in (machine.folder / "restored").rglob("letter.txt")] == [LETTER]
 
 
+def follow_readme(home):
+    shown = home.run(Page("../../README.md").take("mews undo", ""), expect="1 object is back.")
+    assert shown.endswith("\nhello\n"), shown
+    home.open_terminal()
+
+
 def follow_buckets(home):
     page = Page("buckets.md")
-    for part in ("key create owner", "key create phone", "key rotate"):
-        home.run(page.take(part))
+    home.run(page.take("key create owner"))
     home.write("upload/shared/cat.jpg", PHOTO)
     home.write("upload/archive/cat.jpg", PHOTO)
     home.run("aws s3 sync upload s3://files")
@@ -47,12 +52,23 @@ def follow_buckets(home):
     home.run(page.take("--max-size 10M"))
     home.write("large", "x" * 11_000_000)
     home.run_refused("aws s3 cp large s3://files/", "QuotaExceeded")
-    for part in ("bucket versioning", "put-bucket-lifecycle", "put-bucket-cors", "put-bucket-policy"):
+    for part in ("bucket versioning", "put-bucket-lifecycle", "put-bucket-cors"):
         home.run(page.take(part))
     preflight = "--request OPTIONS --header 'Origin: https://app.example.org' --header 'Access-Control-Request-Method: PUT'"
     home.run(f"{download} --include {preflight}", expect="access-control-allow-origin: https://app.example.org")
+    page.assert_all_taken()
+
+
+def follow_access(home):
+    """Continues with the key and the bucket of `follow_buckets`."""
+    page = Page("access.md")
+    for part in ("key create phone", "key rotate", "put-bucket-policy"):
+        home.run(page.take(part))
     home.run_refused("aws s3 rm s3://files/archive/cat.jpg", "AccessDenied")
     home.run("aws s3 rm s3://files/shared/cat.jpg")
+    home.write("cluster.toml", page.take("[buckets.", "toml"))
+    home.run(page.take("mews apply"))
+    home.run("mews bucket info photos", expect="reader")
     page.assert_all_taken()
 
 
@@ -66,6 +82,9 @@ def follow_applications(home):
     def take_with_key(part):
         return page.take(part).replace("=KEY_ID", f"={key['accessKeyId']}").replace("=SECRET_KEY", f"={key['secretAccessKey']}")
 
+    home.run(take_with_key("aws s3 cp"), expect="cat.jpg")
+    link = home.run(page.take("presign")).strip()
+    home.run(f"curl --fail --silent '{link}' | cmp - cat.jpg")
     home.run(take_with_key("rclone sync"), expect="0 differences found")
     home.run(take_with_key("restic init"))
     assert_restored(home)
@@ -79,19 +98,23 @@ def follow_references(home):
     page.assert_all_taken()
 
 
-def follow_advanced(home):
-    page = Page("advanced.md")
-    home.write("cluster.toml", page.take("[buckets.", "toml"))
-    home.run(page.take("mews apply"))
-    home.run("mews bucket info photos", expect="reader")
+def follow_disks(home):
+    page = Page("disks.md")
     home.run(page.take("scrub-hours"), expect="Scrub complete")
+    page.take("disk add")  # manual_installed.py has disks to mount.
+    page.assert_all_taken()
+
+
+def follow_undo(home):
+    page = Page("undo.md")
+    home.run(page.take("metadata-snapshot-hold"))
     snapshot, restore = page.take("meta snapshot").splitlines()
     home.run(snapshot)
     home.stop()
     (name,) = (home.folder / "mews-data/meta/snapshots").iterdir()
     home.run(restore.replace("SNAPSHOT", name.name))
-    # The parts for clusters and for disasters run these.
-    for part in ("layout assign", "openssl rand", "serve --config", "restore --dir drill", "--dir drill lost"):
+    # manual_disasters.py runs these.
+    for part in ("mews undo", "mewsd export"):
         page.take(part)
     page.assert_all_taken()
 
@@ -99,7 +122,7 @@ def follow_advanced(home):
 def follow_single_node_pages(folder, programs):
     with Network(folder, programs, ["home"]) as (home,):
         home.start("mewsd quickstart")
-        for follow in (follow_buckets, follow_applications, follow_references, follow_advanced):
+        for follow in (follow_readme, follow_buckets, follow_access, follow_applications, follow_references, follow_disks, follow_undo):
             follow(home)
 
 
@@ -152,6 +175,7 @@ def follow_tutorial(folder, programs):
         write_user_files(home)
         home.start(page.take("mewsd quickstart"))
         home.run(page.take("bucket create photos"))
+        home.run(page.take("mews undo"), expect="1 object is back.")
         join = page.take("mewsd join").replace("TOKEN", create_token(home, page.take("node invite")))
         for machine in (parents, office):
             # On loopback, a connection does not come from the address of its machine.
@@ -213,11 +237,12 @@ def wait_for_change(machine):
 def follow_cluster(folder, programs):
     page = Page("cluster.md")
     invite = page.take("node invite")
-    page.take("disk add")  # manual_installed.py has disks to mount.
+    page.take("openssl rand")  # `start_without_invitations` runs it.
+    page.take("serve --config")  # manual_disasters.py runs it.
     names = ["home", "parents", "office", "cabin", "cellar", "attic"]
     with Network(folder, programs, names) as (home, parents, office, cabin, cellar, attic):
         start_without_invitations([home, parents, office])
-        home.run(Page("advanced.md").take("layout assign home"))
+        home.run(page.take("layout assign home"))
         write_user_files(home)
         home.run(Page("tutorial.md").take("bucket create photos"))
         wait_until("three copies", lambda: "Each object has 3 copies" in home.run("mews status --verbose"))

@@ -18,17 +18,14 @@ def take_steps(*parts):
     return [PAGE.take(part) for part in parts]
 
 
-UNDO, EXPORT = take_steps("mews undo", "mewsd export")
+UNDO, EXPORT = map(Page("undo.md").take, ["mews undo", "mewsd export"])
 FIX, RESTORE_KEPT, LIST_LOST = take_steps("mews fix", "kept list", "mews lost")
 REBUILD = take_steps("mewsd\n", "mewsd --adopt-data", "mewsd join")
 # manual.py runs these, at the end of the life of its cluster.
 take_steps("node ban", "node replace")
+DRILL = take_steps("restore --dir drill", "--dir drill lost")
 PAGE.assert_all_taken()
-ADVANCED = Page("advanced.md")
-REBUILD_WITH_SECRET = ADVANCED.take("serve --config")
-DRILL = [ADVANCED.take("restore --dir drill"), ADVANCED.take("--dir drill lost")]
-ROLES = ADVANCED.take("layout assign home")
-INVITE = Page("cluster.md").take("node invite")
+REBUILD_WITH_SECRET, ROLES, INVITE = map(Page("cluster.md").take, ["serve --config", "layout assign home", "node invite"])
 
 
 def wait_for_health(machine):

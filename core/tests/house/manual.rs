@@ -7,33 +7,33 @@ use std::{
 
 use crate::{list_sources, read_code};
 
-/// The pages and sections that messages and `mewsd config-reference` of 0.2.0 to 0.6.0 name, and the changelogs of 0.5.0 and 0.6.0.
-const LINKS_OF_EARLIER_RELEASES: [&str; 25] = [
-    "architecture/backups.md#access",
-    "docs/advanced.md#erase-something-for-good",
-    "docs/alerts.md#mail",
-    "docs/alerts.md#what-safe-means",
-    "docs/backup-rules.md#access",
-    "docs/backup.md#when-nothing-expires",
+/// The pages and sections that released programs name.
+const LINKS_OF_EARLIER_RELEASES: [&str; 7] = [
+    // Messages of 0.2.0 and 0.3.0.
     "docs/cluster.md#a-node-that-was-cut-off",
-    "docs/cluster.md#change-the-number-of-copies",
     "docs/cluster.md#distant-sites",
-    "docs/cluster.md#options-of-the-store",
-    "docs/cluster.md#remove-a-node",
-    "docs/cluster.md#replace-a-node",
-    "docs/compatibility.md#copies-and-long-requests",
-    "docs/consistency.md#a-crash-and-a-damaged-journal",
-    "docs/disasters.md#a-bucket-was-deleted-by-mistake",
-    "docs/disasters.md#a-damaged-database",
-    "docs/disasters.md#all-metadata-is-lost",
-    "docs/disasters.md#lost-objects",
-    "docs/disk-care.md#size-and-writes-of-the-metadata",
-    "docs/install.md#a-cluster-of-containers",
-    "docs/ports.md#one-public-port",
-    "docs/ports.md#reverse-proxies",
-    "docs/ports.md#when-a-clients-node-is-down",
     "docs/upgrades.md",
-    "docs/upgrades.md#go-back",
+    // `mewsd config-reference` of 0.4.0, 0.5.0 and 0.6.0.
+    "docs/alerts.md#mail",
+    "docs/cluster.md#options-of-the-store",
+    "docs/ports.md#one-public-port",
+    // The systemd unit of each release.
+    "CONFIGURATION.md",
+];
+
+/// Readers search for these, so each is in a heading.
+const SEARCH_TERMS: [&str; 11] = [
+    "bandwidth",
+    "deduplication",
+    "disaster recovery",
+    "downgrade",
+    "failover",
+    "hardware requirements",
+    "migration",
+    "ram",
+    "ransomware",
+    "split brain",
+    "undelete",
 ];
 
 fn list_pages(folder: &str) -> Vec<PathBuf> {
@@ -67,7 +67,7 @@ fn link_exists(page: &Path, link: &str) -> bool {
 #[test]
 fn links_lead_to_existing_pages_and_sections() {
     let mut broken = Vec::new();
-    for page in [".", "docs", "architecture"].map(list_pages).concat() {
+    for page in ["..", "../.github", ".", "docs", "architecture"].map(list_pages).concat() {
         let prose = read_prose(&page);
         let links = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         let links = links.filter(|link| !link.contains("://") && !link_exists(&page, link));
@@ -82,6 +82,61 @@ fn links_that_earlier_releases_print_still_exist() {
     for link in LINKS_OF_EARLIER_RELEASES {
         assert!(link_exists(&page, link), "keep {link}, at least with a link to its new place");
     }
+}
+
+#[test]
+fn contents_list_each_page() {
+    let contents = read_prose(&Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/SUMMARY.md"));
+    for (folder, prefix) in [("docs", ""), ("architecture", "../architecture/")] {
+        for page in list_pages(folder) {
+            let name = page.file_name().expect("a file").to_string_lossy();
+            let is_listed = contents.contains(&format!("]({prefix}{name})"));
+            assert!(is_listed || name == "SUMMARY.md", "SUMMARY.md lacks {folder}/{name}");
+        }
+    }
+}
+
+#[test]
+fn headings_have_the_usual_search_terms() {
+    let prose: String = list_pages("docs").iter().map(|page| read_prose(page)).collect();
+    let headings = prose.lines().filter(|line| line.starts_with('#'));
+    let anchors: Vec<String> = headings.map(|line| format!("-{}-", format_anchor(line))).collect();
+    for term in SEARCH_TERMS {
+        let words = format!("-{}-", format_anchor(term));
+        assert!(anchors.iter().any(|anchor| anchor.contains(&words)), "no heading has {term:?}");
+    }
+}
+
+/// Whether this is the number of a release of Mews, other than the current one.
+fn is_other_release(number: &str) -> bool {
+    let parts: Vec<&str> = number.split('.').collect();
+    matches!(parts[..], ["0", minor, "0"] if minor.len() == 1)
+        && number != env!("CARGO_PKG_VERSION")
+}
+
+fn mentions_other_release(line: &str) -> bool {
+    let line = line.to_lowercase();
+    let mut numbers = line.split(|it: char| !it.is_ascii_digit() && it != '.');
+    numbers.any(|number| is_other_release(number.trim_matches('.')))
+        || ["earlier release", "older release"].iter().any(|words| line.contains(words))
+}
+
+#[test]
+fn only_the_upgrade_page_mentions_other_releases() {
+    assert!(mentions_other_release("It needs 0.3.0."));
+    assert!(!mentions_other_release("Listen on 0.0.0.0:3900, with restic 0.14.0."));
+
+    let core = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut pages = list_pages("docs");
+    pages.retain(|page| !page.ends_with("upgrades.md"));
+    pages.extend(["../README.md", "CONFIGURATION.md", "METRICS.md"].map(|name| core.join(name)));
+    let mut remarks = Vec::new();
+    for page in pages {
+        let prose = read_prose(&page);
+        let lines = prose.lines().filter(|line| mentions_other_release(line));
+        remarks.extend(lines.map(|line| format!("{}: {line}", page.display())));
+    }
+    assert!(remarks.is_empty(), "move these to docs/upgrades.md: {remarks:#?}");
 }
 
 /// A reworded message must also change on the page on which users search for it.

@@ -1,4 +1,4 @@
-//! Backups as plain files. `core/docs/backup-rules.md` describes the format of the folder.
+//! Backups as plain files. `core/architecture/backups.md` describes the format of the folder.
 //!
 //! A [run](run_backup) is one execution of `mews backup` or `mewsd export`. It compares the listing
 //! of a [`Source`] with the [`Catalog`], which is the backup's index of all versions. It fetches

@@ -126,7 +126,7 @@ fn a_snapshot_restores_a_single_node_without_its_metadata_directory(binary: &Pat
 
 /// The arguments of the documented command that restores a snapshot.
 fn documented_restore_args(dir: &str, snapshot: &str) -> Vec<String> {
-    let page = include_str!("../../../../core/docs/advanced.md");
+    let page = include_str!("../../../../core/docs/undo.md");
     let line = page.lines().find(|line| line.starts_with("mewsd restore --from "));
     let (command, _comment) = line.and_then(|line| line.split_once('#')).expect("the command");
     let words = command.split_whitespace().skip(1).map(|word| word.replace("SNAPSHOT", snapshot));
