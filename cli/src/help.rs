@@ -15,12 +15,13 @@ const TOP_COMMANDS: Commands = &[
     ("undo", "Bring deleted objects back"),
     ("alert", "Get a message when something fails"),
     ("history", "Show who deleted or changed what"),
+    ("trace", "Show recent requests, and why they were refused"),
     ("settings", "List or change copies, rates and hours"),
     ("import", "Move from Garage, MinIO or S3"),
 ];
 
 const NODE_COMMANDS: Commands = &[
-    ("invite", "Print the line with which a new machine joins"),
+    ("invite", "Print the command with which a new machine joins"),
     ("replace", "Replace a node, running or destroyed, by a new machine"),
     ("remove", "Remove a node, running or destroyed"),
     ("set", "Change the zone or the capacity of a node"),

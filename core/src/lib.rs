@@ -64,6 +64,9 @@
 //!         };
 //!         let mut task = self.node.admit(Api::Admin, self.now, head);
 //!         let response = self.run_task(&mut task, body);
+//!         if let Some(entry) = task.take_trace_entry() {
+//!             self.node.record_request(entry);
+//!         }
 //!         self.node.end_request(self.now, task.origin());
 //!         response.expect("each request gets a response")
 //!     }
@@ -199,7 +202,7 @@ pub use mews_admin as admin;
 pub use mews_admin_api as admin_api;
 pub use mews_cluster::{
     acme, alert, effect, flow, history, lease, node, options, placement, problem, quorum, rpc,
-    task, trust, view,
+    task, trace, trust, view,
 };
 pub use mews_daemon as daemon;
 pub use mews_domain as domain;

@@ -19,10 +19,10 @@ use mews_cluster::placement::explain::BinarySize;
 use super::{
     Client, Failure, Json, LIST_PAGE_SIZE, Output,
     bucket::{format_grant, format_quotas, update_quotas},
-    endpoints, expire, find, saved_key,
+    endpoints, expire, find, saved_key, trace,
     value::{
-        format_count, format_expiry, format_time, join_or_dash, labelled_row, or_dash,
-        parse_duration, shorten_id,
+        format_count, format_expiry, format_time, join_or_dash, labelled_row, object_fields,
+        or_dash, parse_duration, shorten_id,
     },
 };
 use crate::{page::Page, terminal};
@@ -223,7 +223,11 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             let json = client.call(call::GetKeyInfo, &query)?;
             // After a rotation with an unknown outcome, or at another node.
             saved_key::update_secret(client, &json.parse()?);
-            Output::parse(json, show_key)
+            let (traffic, traffic_rows) = trace::fetch_key_traffic(client, &id);
+            let page = show_key(json.parse()?, traffic_rows);
+            let mut fields = object_fields(json.raw());
+            fields.insert("traffic".to_owned(), traffic);
+            Ok(Output::with_page(fields, page))
         }
         KeyCommand::Create(args) => {
             let expiration = expire::to_expiration(args.expires_in, false)?;
@@ -420,7 +424,7 @@ fn show_keys(keys: Vec<ListKeysResponseItem>) -> Page {
     Page::new().table(["access key", "name", "created", "expires"], rows)
 }
 
-fn show_key(key: GetKeyInfoResponse) -> Page {
+fn show_key(key: GetKeyInfoResponse, traffic_rows: Vec<Vec<String>>) -> Page {
     let mut rows =
         vec![labelled_row("access key", &key.access_key_id), labelled_row("name", &key.name)];
     rows.extend(key.secret_access_key.as_ref().map(|secret| labelled_row("secret key", secret)));
@@ -442,6 +446,7 @@ fn show_key(key: GetKeyInfoResponse) -> Page {
         rows.push(labelled_row("quotas", format_quotas(&key.quotas)));
         rows.push(labelled_row("usage", usage.as_deref().unwrap_or("unknown; see `mews status`")));
     }
+    rows.extend(traffic_rows);
     let page = Page::new().pairs(rows).blank_line();
     if key.buckets.is_empty() {
         return page.line(format!("It has no permissions on buckets. {}", format_grant_hint(&key)));
@@ -501,10 +506,10 @@ may create buckets  yes
 bucket  permissions  local alias  id
 photos  read, write  mine         8e1a23f0c4d5b697
 ";
-        assert_eq!(render_plain(show_key(sample(&answer))), expected);
+        assert_eq!(render_plain(show_key(sample(&answer), Vec::new())), expected);
         answer["secretAccessKey"] = json!("5ec2e7");
         answer["buckets"] = json!([]);
-        let text = render_plain(show_key(sample(&answer)));
+        let text = render_plain(show_key(sample(&answer), Vec::new()));
         assert!(text.contains("secret key          5ec2e7\n"), "{text}");
         assert!(text.contains("mews bucket allow BUCKET --key backup --read"), "{text}");
     }

@@ -38,6 +38,7 @@ mod status;
 mod tests;
 pub mod tls;
 pub mod token;
+pub mod trace;
 mod trust;
 pub mod undo;
 pub mod value;

@@ -44,10 +44,10 @@ fn list_commands(help: &str) -> Vec<&str> {
 }
 
 #[test]
-fn help_shows_thirteen_commands_and_help_all_the_rest() {
+fn help_shows_fourteen_commands_and_help_all_the_rest() {
     let top = TopLevel::get_args_info();
     let pages = list_pages(&top);
-    for (names, count) in [(&[][..], 13), (&["node"][..], 6)] {
+    for (names, count) in [(&[][..], 14), (&["node"][..], 6)] {
         let page = pages.iter().find(|page| page.names == names).expect("it is there");
         let all: Vec<&str> = page.command.commands.iter().map(|it| it.name).collect();
         assert_eq!(list_commands(&read_full_help(names)), all);

@@ -16,7 +16,7 @@ use crate::{
     error::AdminError,
     fork, health, history, inspect, invitation, key, keyring, layout, lost, permission,
     query::AdminQuery,
-    record_pages, recovery, remedy, share, space, ticket, token,
+    record_pages, recovery, remedy, share, space, ticket, token, trace,
     typed_call::{Answer, ServedCall},
     undo, upload,
 };
@@ -110,6 +110,10 @@ pub(super) async fn dispatch_call(
         ClusterCall::ListHistory(call) => {
             call.encode(history::list_entries(cx, call.parse(body)?, body).await?)
         }
+        ClusterCall::ListRequests(call) => {
+            call.encode(trace::list_requests(cx, call.parse(body)?).await?)
+        }
+        ClusterCall::ListKeyTraffic(call) => call.encode(trace::list_traffic(cx).await),
         ClusterCall::ListCertificates(call) => call.encode(certificate::list(cx).await?),
         ClusterCall::RenewCertificate(call) => {
             call.encode(certificate::renew(cx, call.parse(body)?).await?)

@@ -62,6 +62,7 @@ mod space;
 mod tests;
 mod ticket;
 mod token;
+mod trace;
 mod typed_call;
 mod undo;
 mod upload;

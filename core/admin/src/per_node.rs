@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::{
     block, cluster, disk, encryption,
     error::AdminError,
-    history, invitation, join, kept, metrics_series,
+    history, invitation, join, kept, metrics_series, trace,
     typed_call::{NodeAnswer, ServedCall},
     undo, usage, warning, worker,
 };
@@ -135,6 +135,10 @@ pub(super) async fn run_locally(
         NodeCall::ListNodeHistory(call) => {
             call.encode_own(history::list_own_entries(cx, call.parse(body)?).await?)
         }
+        NodeCall::ListNodeRequests(call) => {
+            call.encode_own(trace::list_own_requests(cx, call.parse(body)?).await?)
+        }
+        NodeCall::ListNodeKeyTraffic(call) => call.encode_own(trace::list_own_traffic(cx).await),
         NodeCall::GetNodeStatistics(call) => call.encode_own(usage::get_node_statistics(cx).await?),
         NodeCall::LaunchRepairOperation(call) => {
             call.encode_own(worker::launch_repair(cx, call.parse(body)?).await?)

@@ -31,6 +31,7 @@ use crate::{
     json_body::parse_body,
     metrics, objects, per_node,
     query::AdminQuery,
+    trace,
     typed_call::Answer,
 };
 
@@ -188,6 +189,7 @@ async fn handle_request(
     let call = route_call(&head.method, path)?;
     let principal = authorize_request(cx, tokens, head.get("authorization"), call.name()).await?;
     set_actor(cx, &principal);
+    trace::check_access(call, &principal)?;
     cx.view().check_level(call.level()).map_err(S3Error::from)?;
     let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
     let body = match head.body_len {

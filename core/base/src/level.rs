@@ -94,6 +94,8 @@ pub enum Feature {
     Undo,
     /// The trash, and reads of that of other nodes.
     Trash,
+    /// Calls for the trace of a node. They depend on the level of that node, not of the cluster.
+    Trace,
 }
 
 impl Feature {
@@ -139,7 +141,7 @@ impl Feature {
             | Self::PlannedAbsences
             | Self::DoubtStates
             | Self::Undo => Level(6),
-            Self::Trash => Level(7),
+            Self::Trash | Self::Trace => Level(7),
         }
     }
 }

@@ -21,5 +21,6 @@ pub mod rpc;
 pub mod task;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod trace;
 pub mod trust;
 pub mod view;

@@ -33,6 +33,7 @@ use crate::{
     history::{RequestFacts, WaitCause, WaitTimes},
     node::pace::Operation,
     rpc::Origin,
+    trace::RequestOutcome,
     view::View,
 };
 use meter::{TaskMeter, count_received_bytes};
@@ -68,6 +69,8 @@ struct TaskContext {
     failed: bool,
     progress: ChangeProgress,
     facts: RequestFacts,
+    /// Set at the end of a request that belongs in the trace.
+    outcome: Option<RequestOutcome>,
     wait_times: WaitTimes,
     /// Set for a slow request, until it is reported.
     held_up_by: Option<WaitCause>,
@@ -175,6 +178,7 @@ impl Task {
                 failed: false,
                 progress: ChangeProgress::None,
                 facts: RequestFacts::default(),
+                outcome: None,
                 wait_times: WaitTimes::default(),
                 held_up_by: None,
             })),

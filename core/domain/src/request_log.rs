@@ -1,11 +1,12 @@
-//! A request to one of the APIs: its ID, its log lines, its metrics and its entries in the history.
+//! A request to one of the APIs: its ID, its log lines, its metrics and its entries in the history and the trace.
 
 use std::time::Duration;
 
 use mews_base::{api::Api, time::Instant};
 use mews_cluster::{
-    history::{self, Action, EntryKind},
+    history::{self, Action, ActorKind, EntryKind, RequestFailure},
     task::Cx,
+    trace::RequestOutcome,
 };
 use mews_http::RequestHead;
 
@@ -45,6 +46,23 @@ fn record_slow_request(cx: &Cx, operation: &str, status: u16, elapsed: Duration)
     let failure = &if status >= 400 { format!("status {status}") } else { String::new() };
     let detail = &cx.report_slowness(elapsed);
     cx.record_action(Action { kind: EntryKind::Slow, operation, key, detail, failure });
+}
+
+fn trace_request(cx: &Cx, outcome: RequestOutcome, is_aborted: bool) {
+    let has_access_key = cx.with_facts(|facts| {
+        if is_aborted || outcome.status >= 400 {
+            let code = if is_aborted { "BrokenOff" } else { "Failed" };
+            facts.failure.get_or_insert_with(|| RequestFailure::with_reason(code, ""));
+        } else if outcome.api == Api::Web {
+            // A routing rule or a stale read may have replaced an error.
+            facts.failure = None;
+        }
+        facts.actor == ActorKind::Client && !facts.actor_id.is_empty()
+    });
+    // An access key that signs in to the console is in use, too.
+    if outcome.api != Api::Admin || has_access_key {
+        cx.trace_request(outcome);
+    }
 }
 
 #[derive(Debug)]
@@ -97,9 +115,11 @@ impl RequestLog {
         if history::is_slow(elapsed, moved.received + moved.sent)
             && (api != Api::Admin || bucket.is_some())
             && status != 403
+            && (api != Api::S3 || cx.with_facts(|it| it.is_verified || it.actor_id.is_empty()))
         {
             record_slow_request(cx, operation, status, elapsed);
         }
+        trace_request(cx, RequestOutcome { api, operation, status }, is_aborted);
         let api = match api {
             Api::S3 => &view.metrics.s3,
             Api::Web => &view.metrics.web,

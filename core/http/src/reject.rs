@@ -19,16 +19,21 @@ impl Reject {
         Self { status, reason }
     }
 
-    /// The response, in the form that S3 clients show to their users.
-    pub fn response(self) -> (ResponseHead, Bytes) {
-        let code = match self.status {
+    /// The S3 error code.
+    pub fn code(self) -> &'static str {
+        match self.status {
             408 => "RequestTimeout",
             431 => "RequestHeaderSectionTooLarge",
             500 => "InternalError",
             501 => "NotImplemented",
             503 => "SlowDown",
             _ => "InvalidRequest",
-        };
+        }
+    }
+
+    /// The response, in the form that S3 clients show to their users.
+    pub fn response(self) -> (ResponseHead, Bytes) {
+        let code = self.code();
         let body = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
              <Error><Code>{code}</Code><Message>{}</Message></Error>",

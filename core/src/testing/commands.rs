@@ -53,6 +53,8 @@ impl Host {
             },
             |TakeTurn(_)| Admission::Now,
             |EndTurn(_)| (),
+            |FindRequests(filter)| self.requests.find_requests(&filter),
+            |ReadKeyTraffic| self.requests.traffic.clone(),
             |ReadView| Arc::clone(&self.view),
             |Renew(Origin { request, .. })| {
                 (Arc::clone(&self.view), Origin { request, ..Origin::from_ring(&self.view.ring) })

@@ -79,6 +79,7 @@ pub struct Host {
     /// The data directories that were taken for new disks.
     pub initialized_disks: Vec<String>,
     pub history: Vec<crate::history::Record>,
+    pub requests: crate::trace::Trace,
     /// Both clocks; a millisecond passes with every effect.
     pub now: Now,
     /// The effects performed, a line each.
@@ -167,6 +168,7 @@ impl Host {
             initialized_disks: Vec::new(),
             now: Now { mono: Instant(0), wall: START },
             history: Vec::new(),
+            requests: crate::trace::Trace::new(1, Now::default()),
             trace: Vec::new(),
             rows_read: 0,
             faults: Faults::default(),

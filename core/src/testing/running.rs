@@ -215,6 +215,9 @@ impl RunningTask {
         }
         self.collect_effects();
         host.history.append(&mut self.records);
+        if let Some(entry) = self.task.take_trace_entry() {
+            host.requests.record_request(entry);
+        }
         None
     }
 

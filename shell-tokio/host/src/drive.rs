@@ -129,6 +129,9 @@ pub(crate) async fn drive_task<R: Runtime>(
             DriverEvent::Timeout => task.handle_timeout(host.clock.now()),
         }
     }
+    if let Some(entry) = task.take_trace_entry() {
+        host.with_node(|node| node.record_request(entry));
+    }
     driver.detach_pending().await;
     driver.client
 }

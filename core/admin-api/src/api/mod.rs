@@ -17,6 +17,7 @@ mod node;
 mod record;
 mod remedy;
 mod request;
+mod trace;
 mod trust;
 mod undo;
 mod words;
@@ -27,8 +28,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     alert::*, backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*,
-    key::*, layout::*, lenient::read_answer, node::*, record::*, remedy::*, request::*, trust::*,
-    undo::*, words::*,
+    key::*, layout::*, lenient::read_answer, node::*, record::*, remedy::*, request::*, trace::*,
+    trust::*, undo::*, words::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

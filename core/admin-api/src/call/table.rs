@@ -142,6 +142,15 @@ calls! {
     /// List the newest changes, deletions and slow requests of a node. Not in Garage.
     ListNodeHistory(Option<ListHistoryRequest>) => ListHistoryResponse:
         "Node", Post ("node"), Reads, Level(4);
+    /// List the recent requests of all nodes, with the reasons of refusals. Needs the scope `*`. Not in Garage.
+    ListRequests(Option<ListRequestsRequest>) -> ListRequestsResponse: "Cluster", Post, Reads, ANY;
+    /// List the recent requests of a node. Needs the scope `*`. Not in Garage.
+    ListNodeRequests(Option<ListRequestsRequest>) => ListRequestsResponse:
+        "Node", Post ("node"), Reads, ANY;
+    /// List the requests, bytes and last use of each access key. Needs the scope `*`. Not in Garage.
+    ListKeyTraffic() -> ListKeyTrafficResponse: "Access key", Get, Reads, ANY;
+    /// List the requests, bytes and last use of each access key at a node. Needs the scope `*`. Not in Garage.
+    ListNodeKeyTraffic() => LocalListKeyTrafficResponse: "Node", Get ("node"), Reads, ANY;
     /// List the background workers.
     ListWorkers(Option<WorkerFilter>) => Vec<WorkerInfoResp>: "Worker", Post ("node"), Reads, ANY;
     /// Get a background worker.

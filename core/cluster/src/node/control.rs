@@ -9,7 +9,11 @@ pub use super::{
     flow::commands::*, health::commands::*, jobs::commands::*, layouts::commands::*,
     membership::commands::*,
 };
-use crate::{rpc::Origin, view::View};
+use crate::{
+    rpc::Origin,
+    trace::{KeyTraffic, TraceFilter, TraceMatches},
+    view::View,
+};
 
 /// A request to the node, with the type of its answer. A task sends it with [`Cx::ask`](crate::task::Cx::ask), and a
 /// host executes it with [`Node::control`].
@@ -44,6 +48,29 @@ impl Command for Renew {
         let renewed = node.cluster.layouts.renew_origin(self.0);
         node.acknowledge_if_caught_up(now, was_stale);
         (Arc::clone(node.view()), renewed)
+    }
+}
+
+/// Searches the node's [trace](crate::trace).
+#[derive(Debug)]
+pub struct FindRequests(pub TraceFilter);
+
+impl Command for FindRequests {
+    type Answer = TraceMatches;
+
+    fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
+        node.trace.find_requests(&self.0)
+    }
+}
+
+#[derive(Debug)]
+pub struct ReadKeyTraffic;
+
+impl Command for ReadKeyTraffic {
+    type Answer = KeyTraffic;
+
+    fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
+        node.trace.traffic.clone()
     }
 }
 

@@ -39,6 +39,7 @@ use crate::{
     problem::code,
     rpc::{self, Origin, Reply, Request},
     task::{Reason, Task},
+    trace::Trace,
     trust::KeyringFile,
     view::{Config, PeerClock, View},
 };
@@ -94,6 +95,7 @@ pub struct Node {
     flow: FlowControl,
     health: Health,
     jobs: Jobs,
+    trace: Trace,
     service: Arc<dyn Service>,
 }
 
@@ -144,6 +146,7 @@ impl Node {
             flow: FlowControl::new(now.mono),
             health: Health::new(now.mono),
             jobs,
+            trace: Trace::new(setup.boot, now),
             service,
         };
         this.use_saved_history(now);
@@ -533,6 +536,10 @@ impl Node {
         self.cluster.publish_view(now);
         if list_trash_inputs(self.view()) != trash_inputs {
             self.jobs.schedule.make_due(now.mono, Job::Trash);
+        }
+        if self.view().ring.version() != version {
+            // A node may have left, and with it the only record of a key's use.
+            self.trace.traffic.complete_since = now.mono;
         }
         let has_recovered = was_recovering && !self.view().recovering;
         if self.view().ring.version() != version || has_recovered {

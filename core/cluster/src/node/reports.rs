@@ -1,14 +1,16 @@
 //! The host's reports about requests, disks and certificates. The node passes each to the parts that it concerns.
 
+use core::net::IpAddr;
 use std::time::Duration;
 
 use mews_base::{
     id::{NodeId, Position},
     time::Now,
 };
+use mews_http::reject::Reject;
 
-use super::{Node, gossip::DiskReport, pace::Waits, salvage::DatabaseReport};
-use crate::effect::PeerError;
+use super::{Api, Node, gossip::DiskReport, pace::Waits, salvage::DatabaseReport};
+use crate::{effect::PeerError, trace::TraceEntry};
 
 impl Node {
     /// Reports that another node has failed a task's call. Call this for every such error.
@@ -50,6 +52,18 @@ impl Node {
     pub fn record_waits(&mut self, now: Now, waits: &Waits) {
         self.flow.pacer.record_waits(now.mono, waits);
         self.health.record_waits(now, waits, &mut self.cluster.membership.info);
+    }
+
+    /// Adds a request to the trace: see [`Task::take_trace_entry`](crate::task::Task::take_trace_entry).
+    pub fn record_request(&mut self, entry: TraceEntry) {
+        self.trace.record_request(entry);
+    }
+
+    /// Adds a request or a connection to the trace that the host has refused without a task.
+    pub fn record_reject(&mut self, now: Now, api: Api, peer: IpAddr, reject: Reject) {
+        if api != Api::Admin {
+            self.trace.record_request(TraceEntry::from_reject(now, api, peer, reject));
+        }
     }
 
     /// Records a measurement of the disks. Call this every second.

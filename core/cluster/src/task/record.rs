@@ -1,10 +1,10 @@
-//! A task's part in the [history](crate::history) and in the log.
+//! A task's part in the [history](crate::history), in the [trace](crate::trace) and in the log.
 
 use std::time::Duration;
 
 use mews_base::{id::NodeId, time::Instant};
 
-use super::{CONTEXT, Cx, PendingEffect, TaskContext, Wait, with_context};
+use super::{CONTEXT, Cx, PendingEffect, Task, TaskContext, Wait, with_context};
 use crate::{
     effect::{Completion, Effect, EffectId, LocalEffect},
     history::{
@@ -12,6 +12,7 @@ use crate::{
         search::{Filter, SearchResult},
     },
     node::pace::Operation,
+    trace::{RequestOutcome, TraceEntry},
 };
 
 /// The log fields of the request that this thread is serving now.
@@ -70,6 +71,11 @@ impl Cx {
         self.emit(Effect::Record(record));
     }
 
+    /// See [`Task::take_trace_entry`].
+    pub fn trace_request(&self, outcome: RequestOutcome) {
+        with_context(|a| a.outcome = Some(outcome));
+    }
+
     /// Reports to the node that the request was slow. Returns where it has spent this time.
     pub fn report_slowness(&self, elapsed: Duration) -> String {
         with_context(|a| {
@@ -81,6 +87,21 @@ impl Cx {
     /// See [`LocalEffect::SearchHistory`].
     pub fn search_history(&self, filter: Filter) -> Wait<Result<SearchResult, String>> {
         self.issue(Effect::Local(LocalEffect::SearchHistory(Box::new(filter))))
+    }
+}
+
+impl Task {
+    /// After the end of a client's request: its entry for [`Node::record_request`](crate::node::Node::record_request).
+    pub fn take_trace_entry(&mut self) -> Option<TraceEntry> {
+        let context = self.context_mut();
+        Some(TraceEntry {
+            outcome: context.outcome.take()?,
+            ended: context.now,
+            duration: context.now.mono.since(context.started_at),
+            request: context.request,
+            transferred: context.transferred,
+            facts: std::mem::take(&mut context.facts),
+        })
     }
 }
 

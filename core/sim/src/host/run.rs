@@ -273,7 +273,10 @@ impl Host {
             }
             return;
         }
-        let Some(running) = self.process().tasks.remove(&number) else { return };
+        let Some(mut running) = self.process().tasks.remove(&number) else { return };
+        if let Some(entry) = running.task.take_trace_entry() {
+            self.process().node.record_request(entry);
+        }
         let origin = running.task.origin();
         match running.kind {
             TaskKind::Request(request) => {

@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     future::Future,
     io,
+    net::IpAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -57,6 +58,7 @@ pub struct RequestService<R: Runtime> {
     /// The memory for bodies.
     pub memory: ConnectionMemory,
     pub peer: String,
+    pub peer_ip: IpAddr,
     /// Whether the connection uses TLS.
     pub is_secure: bool,
 }
@@ -79,6 +81,9 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         let ((api, visitor), head, meta) = match checked {
             Ok(checked) => checked,
             Err(reject) => {
+                self.host.with_node_now(|node, now| {
+                    node.record_reject(now, self.api, self.peer_ip, reject)
+                });
                 let response = Err(reject);
                 let busy = Some(busy);
                 return ResponseFuture {

@@ -145,6 +145,7 @@ impl<R: Runtime> Server<R> {
             }
             let Ok(permit) = Arc::clone(&limits.open).try_acquire_owned() else {
                 self.host.with_node(|node| node.record_api_overload(self.api));
+                self.record_reject(peer, messages::TOO_MANY_CONNECTIONS);
                 if let Ok(permit) = Arc::clone(&limits.refusals).try_acquire_owned() {
                     self.host.runtime.spawn(Arc::clone(self).refuse_connection(stream, permit));
                 }
@@ -160,6 +161,10 @@ impl<R: Runtime> Server<R> {
             let connection = Arc::clone(self).serve_connection(stream, peer, slot, stop.clone());
             self.host.runtime.spawn_connection(connection);
         }
+    }
+
+    fn record_reject(&self, peer: SocketAddr, reject: Reject) {
+        self.host.with_node_now(|node, now| node.record_reject(now, self.api, peer.ip(), reject));
     }
 
     async fn refuse_connection(self: Arc<Self>, stream: R::Stream, _permit: OwnedSemaphorePermit) {
@@ -229,6 +234,7 @@ impl<R: Runtime> Server<R> {
             idle: idle.clone(),
             memory,
             peer: peer.to_string(),
+            peer_ip: peer.ip(),
             is_secure: self.tls.is_some(),
         };
         let mut connection = http1::Builder::new()
@@ -268,6 +274,12 @@ impl<R: Runtime> Server<R> {
         };
         if let Err(error) = result {
             log::debug!("{peer}: {error}");
+            // hyper answers these itself.
+            if error.is_parse_too_large() {
+                self.record_reject(peer, messages::HEAD_TOO_LARGE);
+            } else if error.is_parse() {
+                self.record_reject(peer, messages::NOT_HTTP);
+            }
         }
         let parts = connection.into_parts();
         race(Box::pin(parts.io.close_lingering()), close.notified()).await;
@@ -296,6 +308,7 @@ impl<R: Runtime> Server<R> {
             Some(Ok(stream)) => return Some(stream),
             Some(Err(TlsAcceptError::Plain(stream))) => {
                 log::debug!("{peer}: a request without TLS");
+                self.record_reject(peer, messages::NEEDS_TLS);
                 self.send_rejection(stream, messages::NEEDS_TLS).await;
             }
             Some(Err(TlsAcceptError::AcmeChallenge)) => {

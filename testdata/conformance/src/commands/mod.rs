@@ -16,6 +16,7 @@ mod setup;
 mod terminal;
 mod tls;
 mod tokens;
+mod trace;
 mod trust;
 mod undo;
 mod words;
