@@ -427,3 +427,16 @@ fn the_entry_of_a_moved_row_is_no_deletion() {
     case.record.sightings[1].shard = 1;
     assert_eq!(case.find_candidate().sighting, case.record.sightings[1]);
 }
+
+#[test]
+fn a_fallback_is_recognised_after_a_deletion_during_resharding() {
+    let returned = ObjectRow { content: put_at(10).content, ..put_at(70) };
+    let mut case = Case::new(vec![
+        (Snapshot(1), put_at(10)),
+        trash_row(put_at(46), &delete_at(60)),
+        (Replica, returned),
+    ]);
+    case.reshard();
+    case.record.sightings[2].shard = 1;
+    assert!(case.build_rule().choose_versions(&case.record).has_fallen_back);
+}

@@ -150,13 +150,9 @@ impl Rule<'_> {
         !sums.is_empty() && sums.iter().all(|sum| *sum == self.bucket.sum_access_stamps())
     }
 
-    /// Whether the trash shows that the key was deleted since the time.
+    /// Whether the key may have been deleted since the time. During resharding, a client's deletion looks like a move.
     pub(super) fn was_deleted_since(&self, record: &KeyRecord) -> bool {
-        let entries = record
-            .sightings
-            .iter()
-            .filter(|entry| entry.trash().is_some_and(|it| it.place == Place::Current));
-        let mut successors = entries.filter_map(|entry| self.read_successor(record, entry));
+        let mut successors = record.sightings.iter().filter_map(|entry| entry.trash()?.successor);
         successors.any(|successor| successor.is_deletion && successor.at >= self.since)
     }
 }
