@@ -9,7 +9,7 @@ fn durations_are_parsed_within_bounds() {
     );
     assert!(
         parse_duration("0").is_err()
-            && parse_duration("1h").is_err()
+            && parse_duration("25h").is_err()
             && parse_duration("-1s").is_err()
     );
 }

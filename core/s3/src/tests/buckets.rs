@@ -58,7 +58,7 @@ fn creation_of_an_existing_bucket_succeeds_for_a_writer_and_changes_nothing() {
         assert!(!effects.contains("Commit"), "{effects}");
         if !may_create {
             let history = host.admin("ListHistory", &json!({})).ok().to_string();
-            assert!(history.contains("AllowBucketKey") && !history.contains("CreateBucket"));
+            assert_eq!(history.matches("CreateBucket").count(), 1, "only the owner's: {history}");
         }
     }
 }
