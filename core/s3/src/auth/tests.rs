@@ -169,7 +169,7 @@ fn tampering_with_a_signed_request_is_refused() {
         );
         let mut head = parse_vector(text);
         head.headers.iter_mut().find(|(name, _)| name == "host").unwrap().1 =
-            Bytes::from("elsewhere");
+            Bytes::from("elsewhere.s3.amazonaws.com");
         assert_eq!(
             error_code(verify_head(head, S3_SECRET, EXAMPLE_DATE)),
             Code::SignatureDoesNotMatch,
