@@ -308,6 +308,9 @@ def check_package(form, lan):
     machine.mount_disk("/closed/nas", "mews")
     for command in ("mews backup /closed/nas/backup", "mewsd export /closed/nas/rescue --at 0s"):
         machine.run(f"{command}; sudo chown -R mews /closed/nas; {command}")
+    # By closing its own folder, a user must not make root write there.
+    machine.run_as_root("chown mews /closed; chmod 0 /closed")
+    machine.run_refused("mews backup /closed/nas/backup", "Permission denied")
     form.stop(machine)
     machine.run_refused("mkdir linked; cd linked; ln -s /mnt/unmounted mews-data; mewsd salvage", "./mews-data")
     machine.write("/etc/mews/mews.toml", f'rpc_secret_file = "/run/credentials/secret"\n{config}')

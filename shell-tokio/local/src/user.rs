@@ -81,10 +81,14 @@ impl User {
     /// Whether this user cannot reach the mount that has `path`, and so has not written the files that it owns there. sshfs
     /// shows the owners of another machine, and admits only the user who has mounted it. Only root can find out.
     ///
-    /// Folders within the mount do not count: their owner could close one to keep a command with root.
+    /// Only the mount itself and root's folders above it count. Users could close their own to keep a command with root.
     pub fn is_locked_out(self, path: &Path) -> bool {
         let Some(mount) = find_mount_point(path) else { return false };
-        let Ok(mount) = CString::new(mount.as_os_str().as_bytes()) else { return false };
+        let Ok(opened) = fs::File::open(&mount) else { return false };
+        let is_of_user = |folder: &&Path| !Self::find_owner(folder).is_some_and(Self::is_root);
+        // The way to this folder leads only through folders of root.
+        let entrance = mount.ancestors().filter(is_of_user).last().unwrap_or(&mount);
+        let Ok(entrance) = CString::new(entrance.as_os_str().as_bytes()) else { return false };
         let Account { gid, groups, .. } = self.read_account();
         let mut status = 0;
         // A change of identity is final, so a child tries it.
@@ -93,7 +97,8 @@ impl User {
             let child = libc::fork();
             if child == 0 {
                 let is_refused = set_identity(self.uid, gid, &groups).is_ok()
-                    && libc::access(mount.as_ptr(), libc::F_OK) != 0;
+                    && (opened.metadata().is_err()
+                        || libc::access(entrance.as_ptr(), libc::F_OK) != 0);
                 libc::_exit(is_refused.into());
             }
             child > 0 && libc::waitpid(child, &raw mut status, 0) == child
