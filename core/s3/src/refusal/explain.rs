@@ -159,8 +159,8 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
             show_host(&host[bucket.len() + 1..])
         ),
         Refusal::HostTakenAsBucket { .. } => {
-            "If the client uses path style, its endpoint must not \
-             be below root_domain. Otherwise, see `mews bucket list`."
+            "The client's endpoint must not be below root_domain. If the endpoint is right, see \
+             `mews bucket list`."
                 .to_owned()
         }
         Refusal::MayNotCreateBuckets { key_id } => format!(
