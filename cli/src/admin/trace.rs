@@ -203,7 +203,9 @@ fn show_key_traffic(all: &ListKeyTrafficResponse, id: &str) -> Vec<Vec<String>> 
             labelled_row("last known use", format_time(&key.last_used)),
         ],
         None if all.missing_nodes.is_empty() => {
-            let text = format!("none since {complete_since}; earlier use is unknown");
+            let text = format!(
+                "none since {complete_since} with a valid signature; earlier use is unknown"
+            );
             return vec![labelled_row("requests", text)];
         }
         None => vec![labelled_row("requests", "unknown")],

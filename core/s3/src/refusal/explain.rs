@@ -105,7 +105,7 @@ pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
     }
 }
 
-/// Somebody has set a Deny, a lock or an expiry on purpose, so these get no command.
+/// Somebody has set a Deny, a lock or an expiry on purpose, so these get no command that lifts them.
 pub(super) fn give_advice(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Unsigned => "If the client is yours, give it an access key.".to_owned(),
@@ -150,7 +150,7 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
             "If the signature is new, check the clock of the machine that has made it.".to_owned()
         }
         Refusal::KeyExpired { .. } => {
-            "The client needs another key, or a later expiry of this one.".to_owned()
+            "The client needs another key, or a later expiry: see mews key set --help.".to_owned()
         }
         Refusal::BucketInHost => format!("{USE_PATH_STYLE}, or set root_domain in [s3_api]."),
         Refusal::HostBeginsWithBucket { host, bucket } => format!(
@@ -169,8 +169,8 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
         ),
         Refusal::MissingPermission(grant) => suggest_grant(grant),
         Refusal::PolicyDeny { .. } => {
-            "No permission overrides a Deny. The console shows the policy \
-             in the settings of the bucket."
+            "No permission overrides a Deny. Edit the policy in the console, or with an owner's \
+             key and the S3 calls GetBucketPolicy, PutBucketPolicy and DeleteBucketPolicy."
                 .to_owned()
         }
         Refusal::MalformedSignature
@@ -187,7 +187,7 @@ fn describe_missing_grant(grant: &MissingGrant) -> String {
     let MissingGrant { operation, bucket, .. } = grant;
     let limit = match &grant.scope {
         GrantScope::Bucket => String::new(),
-        GrantScope::Prefix(prefix) => format!(" The request is within the key's prefix {prefix}"),
+        GrantScope::Prefix(prefix) => format!(" Its prefix {prefix} covers the request."),
         GrantScope::OutsidePrefixes { first } => {
             format!(" The request reaches outside the key's prefixes, such as {first}")
         }
