@@ -39,6 +39,7 @@ fn count_references(cluster: &Cluster) -> usize {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn copy_writes_references_once_for_each_replica_set() {
     for build in [|| Cluster::replicated(3), spread_cluster] {
         let trips = [4, 40, 400].map(|blocks| {
@@ -57,6 +58,7 @@ fn copy_writes_references_once_for_each_replica_set() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn each_further_page_of_a_copy_adds_one_round_trip() {
     let mut cluster = spread_cluster();
     // As many blocks as the largest copy has. They repeat, so that the upload needs few files.
@@ -66,6 +68,7 @@ fn each_further_page_of_a_copy_adds_one_round_trip() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn copy_reads_the_block_lists_of_all_parts_together() {
     const PART_SIZE: usize = 2500;
     let trips = [6, 60, 600].map(|parts| {

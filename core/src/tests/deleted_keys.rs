@@ -56,6 +56,7 @@ fn list_keys(cluster: &mut Cluster, at: usize, query: &str) -> (Vec<String>, u32
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn all_listings_skip_tombstones_on_the_replicas() {
     for (mut cluster, trips) in [(Cluster::replicated(3), 1), (spread_cluster(), 2)] {
         add_tombstones(&mut cluster, 0..3500);
@@ -68,6 +69,7 @@ fn all_listings_skip_tombstones_on_the_replicas() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn bucket_deletion_takes_no_longer_after_more_deleted_keys() {
     for build in [|| Cluster::replicated(3), spread_cluster] {
         let [few, many] = [250, 2500].map(|count| {
@@ -81,6 +83,7 @@ fn bucket_deletion_takes_no_longer_after_more_deleted_keys() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn one_call_decides_on_all_missed_writes_and_deletions_among_tombstones() {
     for (mut cluster, trips) in [(Cluster::replicated(3), 4), (spread_cluster(), 3)] {
         add_tombstones(&mut cluster, 0..3000);

@@ -48,6 +48,7 @@ fn writes_during_layout_change_are_readable_in_both_layouts() {
 
 /// The client reads so slowly that all data has moved before it gets the second page of the block list.
 #[test]
+#[ignore = "left to .ci/run"]
 fn long_download_continues_after_layout_change() {
     let mut cluster = cluster_in_transition(1);
     put_object(&mut cluster, 0, "k", test_bytes(300_000));

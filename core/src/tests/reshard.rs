@@ -188,6 +188,7 @@ fn listings_are_unchanged_during_reshard() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn object_records_are_unchanged_during_reshard() {
     let mut cluster = filled_cluster();
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";

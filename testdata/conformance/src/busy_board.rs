@@ -27,6 +27,7 @@ const STEP: Duration = Duration::from_millis(250);
 
 test_both_daemons! {
     slow_uploads_stay_open_while_boto3_waits_with_heartbeats,
+    #[ignore = "left to .ci/run"]
     slow_downloads_stay_open_beyond_the_limit_of_pauses,
 }
 
@@ -126,6 +127,7 @@ fn slow_downloads_stay_open_beyond_the_limit_of_pauses(binary: &Path) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn memory_returns_to_the_system_after_a_burst() {
     const UPLOADS: usize = 96;
     let daemon = &Daemon::start_with(crate::programs::mewsd(), &[("MEWS_MEMORY_LIMIT", "16GiB")]);

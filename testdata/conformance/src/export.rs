@@ -39,6 +39,7 @@ test_both_daemons! {
     missing_and_damaged_blocks_are_named,
     damaged_page_is_named_and_other_objects_are_exported,
     encrypted_objects_need_consent_and_their_key,
+    #[ignore = "left to .ci/run"]
     stores_of_earlier_releases_are_exported,
     unsafe_sources_and_targets_are_refused,
 }

@@ -27,7 +27,9 @@ const PART_SIZE_MIN: usize = 5 << 20;
 test_both_daemons! {
     import_preview_changes_nothing,
     an_interrupted_import_continues,
+    #[ignore = "left to .ci/run"]
     a_repeated_import_copies_only_differences,
+    #[ignore = "left to .ci/run"]
     a_repeated_import_keeps_newer_objects,
 }
 

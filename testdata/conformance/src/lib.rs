@@ -6,12 +6,31 @@
 
 /// Makes two tests of each function `fn(binary: &Path)`: `tokio::NAME` with `mewsd`, and `smol::NAME` with `mewsd-smol`.
 macro_rules! test_both_daemons {
-    ($($(#[$attribute:meta])* $case:ident,)+) => {
+    ($($(#[cfg($condition:meta)])? $(#[ignore = $reason:tt])? $case:ident,)+) => {
         mod tokio {
-            $(#[test] $(#[$attribute])* fn $case() { super::$case(&crate::programs::mewsd()) })+
+            $(
+                $(#[cfg($condition)])?
+                #[test]
+                $(#[ignore = $reason])?
+                fn $case() { super::$case(&crate::programs::mewsd()) }
+            )+
         }
         mod smol {
-            $(#[test] $(#[$attribute])* fn $case() { super::$case(&crate::programs::mewsd_smol()) })+
+            $($(#[cfg($condition)])? test_smol_daemon!($case $(, $reason)?);)+
+        }
+    };
+}
+
+/// The daemons share nearly all code, so the test of the second daemon is always ignored: by default, for `.ci/run`.
+macro_rules! test_smol_daemon {
+    ($case:ident) => {
+        test_smol_daemon!($case, "left to .ci/run");
+    };
+    ($case:ident, $reason:tt) => {
+        #[test]
+        #[ignore = $reason]
+        fn $case() {
+            super::$case(&crate::programs::mewsd_smol())
         }
     };
 }

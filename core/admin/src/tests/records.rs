@@ -305,6 +305,7 @@ fn records_have_the_present_tags_and_lock_of_each_version() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_page_needs_no_read_for_each_object_and_stays_small() {
     let mut host = Host::new();
     for number in 0..120 {

@@ -216,6 +216,7 @@ fn deleted_objects_of_each_kind_come_back_and_a_new_one_is_named() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_undo_of_many_keys_takes_several_pages_and_keeps_to_its_prefix() {
     let mut store = Store::new(1);
     let keys: Vec<String> =

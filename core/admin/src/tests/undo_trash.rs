@@ -322,6 +322,7 @@ fn a_young_object_gets_no_readers_from_a_later_change_that_a_slow_clock_has_date
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_trash_with_many_entries_takes_several_pages() {
     let mut store = Store::with_trash(1);
     store.mark_time();
@@ -375,6 +376,7 @@ fn a_mixed_cluster_undoes_from_snapshots_and_reads_no_trash() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_plan_lists_each_key_once_around_the_end_of_one_and_two_pages() {
     let mut store = Store::with_trash(1);
     let keys: Vec<String> = (0..=2001).map(|number| format!("{number:04}")).collect();

@@ -114,6 +114,7 @@ fn interrupted_cleanup_of_completed_upload_keeps_used_parts() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn upload_cleanups_are_idempotent_in_any_order() {
     for order in [[true, false, true], [false, true, false], [false, true, true]] {
         let mut host = bare_host(3);

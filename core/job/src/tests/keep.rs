@@ -227,6 +227,7 @@ fn a_site_is_reported_as_behind_only_after_two_waiting_runs() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_site_that_keeps_up_frees_its_space_after_twenty_minutes() {
     let mut cluster = two_sites();
     ["a", "b"].iter().zip(1..).for_each(|(key, old)| cluster.put_at_primary(key, blocks(old)));
@@ -274,6 +275,7 @@ fn nodes_that_cannot_lag_behind_one_zone_keep_nothing() {
 
 /// A backup program writes a new pack, and then deletes the old one.
 #[test]
+#[ignore = "left to .ci/run"]
 fn deleted_objects_are_offered_and_come_back_only_on_request() {
     for is_versioned in [false, true] {
         let mut cluster = two_sites();
@@ -320,6 +322,7 @@ fn a_discard_frees_the_space_of_a_site_that_cannot_catch_up() {
 
 /// The blocks of each version are dropped before they arrive, so the site does catch up again and again.
 #[test]
+#[ignore = "left to .ci/run"]
 fn the_last_complete_version_of_a_hot_key_survives_and_nothing_else_piles_up() {
     let mut cluster = two_sites();
     (1..3).for_each(|number| cluster.put_at_primary("hot", blocks(number)));
@@ -352,6 +355,7 @@ fn first_block(body: &[u8]) -> Hash {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn old_data_is_released_although_the_queue_of_blocks_never_becomes_empty() {
     let mut cluster = two_sites();
     // With one block in flight, each node fetches three in a step.
@@ -384,6 +388,7 @@ fn old_data_is_released_although_the_queue_of_blocks_never_becomes_empty() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn nothing_is_released_during_a_cut_or_while_a_node_of_the_site_is_down() {
     for down in [&PRIMARY[..], &SITE[1..]] {
         let mut cluster = two_sites();
@@ -429,6 +434,7 @@ fn an_object_survives_if_only_the_drop_of_its_data_has_arrived() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn multipart_objects_and_versions_are_restored() {
     for is_versioned in [false, true] {
         let mut cluster = two_sites();
@@ -450,6 +456,7 @@ fn multipart_objects_and_versions_are_restored() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn the_newer_contents_win_again_if_the_primary_zone_returns() {
     let mut cluster = two_sites();
     ["a", "rewritten", "pack"]

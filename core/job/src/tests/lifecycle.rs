@@ -181,6 +181,7 @@ fn many_locked_versions_of_one_object_do_not_stall_the_pass() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn lifecycle_run_finishes_object_with_many_versions() {
     let mut cluster = slow_cluster_with_versions(2 * PAGE_ROWS + 10, false);
     for at in 0..3 {

@@ -81,6 +81,7 @@ fn evenly_spread_blocks(per_partition: usize) -> Vec<Payload> {
 const SIMULATED_BLOCK_SIZE: u64 = 20 << 20;
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn rebalance_moves_exactly_the_planned_bytes() {
     let blocks = evenly_spread_blocks(4);
     let stored = blocks.len() as u64 * SIMULATED_BLOCK_SIZE;

@@ -61,6 +61,7 @@ fn a_replaced_node_that_comes_back_drops_no_live_data() {
 
 /// A snapshot of node 2 was made while data was being written, and is put back days later.
 #[test]
+#[ignore = "left to .ci/run"]
 fn restored_snapshot_drops_no_live_data() {
     let whole = |named: Vec<Op>| [vec![done_intent()], named].concat();
     let of_part = merge_op(key::part(shard_position(), test_id(3), 1), &two_byte_part(5));

@@ -33,6 +33,7 @@ fn dropping_data_deletes_only_unshared_blocks() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn interrupted_data_drop_is_finished_by_next_run() {
     let blocks: Vec<Payload> = (0..300).map(test_block).collect();
     for after in 0.. {

@@ -196,6 +196,7 @@ fn hash_slowly(cluster: &mut Cluster, each: Duration) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn large_position_syncs_within_rpc_timeout() {
     for recovering in [false, true] {
         let mut cluster = large_slow_cluster();

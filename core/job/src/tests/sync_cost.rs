@@ -126,6 +126,7 @@ fn slow_down_line(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn scattered_changes_take_one_round_trip_for_500_rows() {
     for (shards, objects) in [(1, 16_000), (16, 40_000)] {
         let mut cluster = miss_scattered_deletions(shards, objects);

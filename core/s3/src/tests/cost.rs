@@ -67,6 +67,7 @@ fn a_stored_policy_is_parsed_once_for_many_decisions() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn deleting_the_newest_version_does_not_scan_all_tombstones() {
     let mut host = Host::new();
     let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";

@@ -139,6 +139,7 @@ fn completing_an_unknown_upload_does_not_read_the_body() {
 
 /// Includes lists as long as clients send them, and as long as attackers send them.
 #[test]
+#[ignore = "left to .ci/run"]
 fn very_long_part_lists_are_parsed_and_validated() {
     let mut host = setup_host();
     let upload = create_upload(&mut host, "/bucket/k");

@@ -21,12 +21,14 @@ fn same_seed_gives_the_same_trace() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn different_seeds_give_different_traces() {
     let scenario = SingleNodeScenario { ops: 20, ..SingleNodeScenario::default() };
     assert_ne!(workload::run(1, &scenario).trace_hash, workload::run(2, &scenario).trace_hash);
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn same_seed_gives_an_identical_database() {
     let run_once = || {
         let mut sim = SingleNodeSim::new(7, HostOptions::default()).expect("it starts");

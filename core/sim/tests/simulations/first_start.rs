@@ -39,6 +39,7 @@ fn node_boots_after_a_crash_at_any_step_of_its_first_start() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn node_is_consistent_after_a_crash_during_a_restart() {
     for seed in 0..search::size(1, 6) {
         for step in (0..60).step_by(search::size(6, 2)) {

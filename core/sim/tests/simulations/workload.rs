@@ -25,6 +25,7 @@ fn random_single_node_workloads_survive_crashes() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn single_node_becomes_healthy_by_its_remedies_after_a_salvage() {
     let disk_faults = DiskFaultChoice::Listed(vec![DiskFault::ZeroedPage]);
     let scenario = SingleNodeScenario { ops: 60, disk_faults, ..SingleNodeScenario::default() };

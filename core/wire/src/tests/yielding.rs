@@ -177,6 +177,7 @@ fn jitter_is_no_queue() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_full_return_path_and_drifting_clocks_change_nothing() {
     for (drift_ppm, return_queue_millis) in [(100, 400), (-100, 400), (2000, 0)] {
         let mut line = Line { drift_ppm, ..Line::new(1.0, 30) }.connect(4);

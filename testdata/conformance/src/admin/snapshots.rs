@@ -22,6 +22,7 @@ use crate::{
 const OBJECTS: usize = 24;
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     a_snapshot_under_load_restores_a_lost_database,
     a_snapshot_restores_a_single_node_without_its_metadata_directory,
     automatic_snapshots_follow_the_configuration,

@@ -14,6 +14,7 @@ fn copy_sample(site: &Site, release: &str) -> String {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn backup_of_0_4_0_is_restored_searched_and_continued() {
     let site = Site::start();
     let backup = copy_sample(&site, "0.4.0");
@@ -27,6 +28,7 @@ fn backup_of_0_4_0_is_restored_searched_and_continued() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn backup_of_0_5_0_is_restored_searched_and_continued_with_its_open_question() {
     check_sample_with_open_question("0.5.0");
 }
@@ -117,6 +119,7 @@ fn emptied_bucket_expires_only_after_the_answer_in_mews_fix() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restore_of_a_run_that_stays_for_a_question_names_the_expired_buckets() {
     let site = Site::start();
     let backup = site.path("backup");

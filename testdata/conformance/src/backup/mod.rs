@@ -146,6 +146,7 @@ fn a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything(
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn changed_tags_acls_and_locks_are_noticed_without_a_transfer() {
     let site = Site::start();
     let target = Site::start();

@@ -295,6 +295,7 @@ fn read_chosen_seeds() -> Option<Range<u64>> {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn random_store_is_restored_exactly_from_its_backup_and_its_export() {
     check_seed(1, tempfile::tempdir().expect("a folder").path());
 }

@@ -55,6 +55,7 @@ fn restore_publishes_nothing_unless_told_and_names_it_then() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn new_store_gets_its_default_bucket_and_only_current_secrets() {
     let site = Site::start();
     let target = Site::start();
@@ -82,6 +83,7 @@ fn new_store_gets_its_default_bucket_and_only_current_secrets() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restore_heals_lost_versions_in_place_and_writes_encrypted_objects_again() {
     let mut site = Site::start();
     let backup = site.path("backup");
@@ -144,6 +146,7 @@ fn damaged_documents_cost_only_the_settings() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn earlier_run_and_repeated_restore_revive_no_withdrawn_access() {
     let site = Site::start();
     let backup = site.path("backup");
@@ -201,6 +204,7 @@ fn upload_compares_contents_also_with_parts() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restore_of_only_objects_replaces_contents_and_gives_no_access() {
     let site = Site::start();
     let backup = site.path("backup");
@@ -236,6 +240,7 @@ fn restore_of_only_objects_replaces_contents_and_gives_no_access() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restore_of_only_objects_resets_the_acls_of_a_thief_and_reports_the_settings() {
     let site = Site::start();
     let backup = site.path("backup");
@@ -264,6 +269,7 @@ fn restore_of_only_objects_resets_the_acls_of_a_thief_and_reports_the_settings()
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restore_of_a_prefix_fails_if_the_catalog_has_lost_its_lines() {
     let site = Site::start();
     let backup = site.path("backup");

@@ -108,6 +108,7 @@ fn find_fork(node: &crate::node::Node) -> Option<crate::placement::lineage::Fork
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn either_side_continues_by_a_command_on_either_side() {
     for (at, chosen, members) in [(0, 1, &[0, 1][..]), (2, 0, &[0, 1]), (1, 2, &[2]), (2, 2, &[2])]
     {
@@ -150,6 +151,7 @@ fn a_node_that_yields_keeps_its_copies_until_the_cluster_has_as_many_as_before()
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_lost_node_that_returns_alone_adopts_the_recovery_and_is_not_drained() {
     let mut net = start_cluster(3, 4);
     // It has had a quorum without the node that remains.
@@ -217,6 +219,7 @@ fn a_node_that_kept_a_quorum_refuses_the_recovery_while_its_partner_is_down() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn layouts_that_the_majority_applied_meanwhile_stay_on_its_side() {
     let cases = [(1, 2, &[2][..]), (3, 0, &[0, 1, 3]), (3, 2, &[2]), (8, 0, &[0, 1, 3])];
     for (layouts, chosen, members) in cases.into_iter().take(search::size(2, cases.len())) {
@@ -252,6 +255,7 @@ fn three_nodes_that_each_recovered_alone_are_joined_by_one_command() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn opposite_decisions_leave_a_fork_that_the_next_one_ends() {
     for (chosen_at_0, chosen_at_2) in [(0, 2), (2, 0)] {
         let mut net = start_fork();
@@ -265,6 +269,7 @@ fn opposite_decisions_leave_a_fork_that_the_next_one_ends() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_node_that_sees_both_sides_does_not_spread_the_recovery() {
     let mut net = start_cluster(3, 4);
     net.machines.extend(Net::new(5).machines.pop());
@@ -283,6 +288,7 @@ fn a_node_that_sees_both_sides_does_not_spread_the_recovery() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_member_that_the_recovery_does_not_name_stays_with_its_quorum() {
     for (chosen, members) in [(2, &[0, 1, 2][..]), (4, &[3, 4])] {
         let mut net = start_cluster(5, 5);
@@ -321,6 +327,7 @@ fn a_recovery_at_a_node_without_a_role_is_adopted_although_another_member_is_dow
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_quorum_waits_before_it_adopts_the_recovery_of_a_member_that_was_cut_off() {
     let mut net = start_cluster(4, 5);
     net.stop(3);

@@ -44,6 +44,7 @@ fn a_dead_node_keeps_its_name_after_restarts_and_on_new_nodes() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn two_machines_with_one_id_are_refused_and_named_until_one_stops() {
     // The copy has counted fewer starts than the original, as many, or more.
     for (restarts, copy_restarts) in [(1, 0), (0, 0), (0, 1)] {

@@ -41,6 +41,7 @@ fn read_first_info(net: &Net, host: usize) -> NodeInfo {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn idle_gossip_beside_busy_disks_stays_within_its_budget() {
     // Only gossip: pings, anti-entropy and the headers of TCP/IP come on top.
     for (count, megabytes_max) in [(3, 200), (12, 1000)] {
@@ -72,6 +73,7 @@ fn large_change_of_space_and_a_full_disk_are_known_at_once() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn lines_outlast_brief_messages_and_follow_changes() {
     let mut net = start_idle_cluster(3);
     let count_lines = |net: &Net| read_first_info(net, 1).network.lines.len();

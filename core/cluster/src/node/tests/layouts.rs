@@ -9,7 +9,7 @@ use mews_base::{
 use mews_golden::search;
 use mews_http::RequestHead;
 
-use super::net::{Net, host_id};
+use super::net::{Net, TestMachine, host_id};
 use crate::{
     node::{
         Node, NodeEffect, NodeEvent, SavedState, StateFile,
@@ -138,11 +138,7 @@ pub(super) fn use_only_version(net: &Net, hosts: &[usize], version: u64) -> bool
 }
 
 fn assert_invariants(net: &Net) {
-    let decode = |bytes: &Vec<u8>| Lineage::decode(bytes).unwrap();
-    let machines = net.machines.iter();
-    let saved: Vec<Lineage> = machines
-        .map(|machine| machine.saved.layout.as_ref().map_or(Lineage::default(), decode))
-        .collect();
+    let saved: Vec<Lineage> = net.machines.iter().map(TestMachine::read_saved_layout).collect();
     let running = || (0..net.machines.len()).filter(|host| net.machines[*host].node.is_some());
     for host in running() {
         let node = net.node(host);
@@ -485,6 +481,7 @@ fn jobs_with_an_older_layout_are_cancelled() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn layout_changes_complete_despite_random_crashes() {
     for seed in 0..search::size(1, 3) {
         let mut rng = Seed::new([seed; 32]);

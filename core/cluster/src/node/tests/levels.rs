@@ -224,6 +224,7 @@ fn removed_node_blocks_the_level_upgrade_until_drained() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn removed_down_node_blocks_the_level_upgrade_until_forgotten() {
     let mut net = remove_old_node();
     net.stop(2);

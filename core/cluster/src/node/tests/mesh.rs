@@ -15,6 +15,7 @@ fn list_hosts(net: &Net) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn one_address_is_enough_for_a_full_mesh() {
     let mut net = Net::running(12);
     let hosts = list_hosts(&net);
@@ -142,6 +143,7 @@ fn new_connection_replaces_the_stale_one_after_a_power_loss() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn nodes_without_a_role_are_forgotten_an_hour_after_they_were_last_seen() {
     let mut net = Net::running(3);
     net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
@@ -157,6 +159,7 @@ fn nodes_without_a_role_are_forgotten_an_hour_after_they_were_last_seen() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn bootstrap_peer_is_dialled_however_long_it_is_down() {
     let mut net = Net::new(2);
     net.machines[0].bootstrap =

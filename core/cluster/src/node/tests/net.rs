@@ -1,6 +1,7 @@
 //! A network of nodes in virtual time: connections, state files, clocks; no store behind them.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -21,6 +22,7 @@ use crate::{
         Contact, LinkId, Node, NodeEffect, NodeEvent, PeerResponse, SavedState, Setup, StateFile,
         Ticket,
     },
+    placement::lineage::Lineage,
     task::Task,
     view::{Config, Consistency},
 };
@@ -80,6 +82,26 @@ pub(super) struct TestMachine {
     /// The layout version that it is syncing.
     syncing: Option<u64>,
     pub(super) node: Option<Node>,
+    /// The node's timeout after its last input. Asking every node at each step would be slow.
+    timeout: Option<Instant>,
+    /// The layout file that was decoded last, and its contents.
+    decoded_layout: RefCell<(Vec<u8>, Lineage)>,
+}
+
+impl TestMachine {
+    /// Decodes the layout file only after a change, because invariants are checked every few milliseconds.
+    pub(super) fn read_saved_layout(&self) -> Lineage {
+        let Some(bytes) = &self.saved.layout else { return Lineage::default() };
+        let mut decoded = self.decoded_layout.borrow_mut();
+        if decoded.0 != *bytes {
+            *decoded = (bytes.clone(), Lineage::decode(bytes).unwrap());
+        }
+        decoded.1.clone()
+    }
+
+    fn update_timeout(&mut self) {
+        self.timeout = self.node.as_ref().and_then(Node::poll_timeout).map(|(at, _)| at);
+    }
 }
 
 /// See the [module](self).
@@ -140,6 +162,8 @@ impl Net {
                 boot: 0,
                 syncing: None,
                 node: None,
+                timeout: None,
+                decoded_layout: RefCell::default(),
             }
         };
         Self {
@@ -200,6 +224,7 @@ impl Net {
             node.cluster.membership.info.version = "0.1.0".to_owned();
         }
         machine.node = Some(node);
+        machine.update_timeout();
         machine.syncing = None;
     }
 
@@ -269,7 +294,7 @@ impl Net {
             assert!(steps < 3_000_000, "it does not come to rest");
             let event = self.events.first_key_value().map(|((at, _), _)| *at);
             let nodes = self.machines.iter().enumerate().filter_map(|(host, machine)| {
-                let (at, _) = machine.node.as_ref()?.poll_timeout()?;
+                let at = machine.node.as_ref().and(machine.timeout)?;
                 Some((at.max(self.now), host))
             });
             let due = nodes.min();
@@ -377,6 +402,7 @@ impl Net {
             }
         }
         let machine = &mut self.machines[host];
+        machine.update_timeout();
         let wanted = machine.node.as_ref().and_then(|node| node.cluster.layouts.version_to_sync());
         if wanted.is_some() && machine.syncing != wanted && !machine.sync_hangs {
             machine.syncing = wanted;

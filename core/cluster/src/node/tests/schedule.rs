@@ -116,6 +116,7 @@ const FREQUENT_JOBS: [&str; 10] = [
 ];
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn hourly_and_daily_jobs_run_on_schedule() {
     let mut trace = JobTrace::new(false);
     let hours = search::size(2, 25);
@@ -167,6 +168,7 @@ fn jobs_start_on_schedule_in_the_first_minutes() {
 
 /// Before the first sync, the rows of the node may be out of date.
 #[test]
+#[ignore = "left to .ci/run"]
 fn nothing_is_deleted_before_the_first_sync() {
     let mut trace = JobTrace::new(true);
     let counts = trace.run(HOUR * search::size(2, 3 * 24), &[]);
@@ -187,6 +189,7 @@ fn nothing_is_deleted_before_the_first_sync() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn failed_job_is_retried_with_exponential_backoff() {
     let mut trace = JobTrace::new(true);
     trace.node.jobs.has_synced = true;

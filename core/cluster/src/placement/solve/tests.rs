@@ -142,6 +142,7 @@ fn count_moved(old: &Layout, new: &Layout) -> usize {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn large_layout_uses_nearly_all_capacity_and_moves_the_minimum() {
     let parameters = Parameters {
         replication: 3,
