@@ -272,7 +272,7 @@ impl Daemon {
         (child.status.success(), String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// The present and the maximum resident memory, in bytes.
+    /// The present and the maximum resident memory, in bytes, without the mapped program. Its size varies with the build.
     pub fn memory_usage(&self) -> (u64, u64) {
         let status = format!("/proc/{}/status", self.child.id());
         let status = std::fs::read_to_string(status).expect("the process is alive");
@@ -281,7 +281,8 @@ impl Daemon {
             let kib = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
             kib.expect("a number of KiB") * 1024
         };
-        (field("VmRSS:"), field("VmHWM:"))
+        let program = field("RssFile:");
+        (field("VmRSS:") - program, field("VmHWM:") - program)
     }
 
     fn pid(&self) -> Pid {

@@ -17,8 +17,8 @@ use crate::{
 
 const MIB: usize = 1 << 20;
 
-/// The maximum memory of a daemon during sequential large transfers. The code of a debug build takes about 41 MiB of it.
-const MEMORY_MAX: u64 = 70 << 20;
+/// The maximum memory of a daemon during sequential large transfers.
+const MEMORY_MAX: u64 = 29 << 20;
 
 test_both_daemons! {
     large_objects_round_trip,
@@ -192,7 +192,7 @@ fn stalled_transfers_delay_no_other_client(binary: &Path) {
     let (_, most) = daemon.memory_usage();
     // A stalled writer holds the block that it has begun, a reader two or three. Some buffers come on top.
     let allowed = 6 * (MIB + 4 * MIB) as u64 + (8 << 20);
-    assert!(most < before.max(MEMORY_MAX / 2) + allowed, "{} MiB of memory", most >> 20);
+    assert!(most < before + allowed, "{} MiB of memory", most >> 20);
     drop((writers, readers));
 }
 

@@ -17,7 +17,7 @@ static CASES: LazyLock<Vec<HttpCase>> =
 static DAEMONS: SharedFixture<Daemon> = SharedFixture::new();
 
 /// The maximum memory of the daemon. It must not include the 64 MiB that two of the cases send.
-const MEMORY_MAX: u64 = 62 << 20;
+const MEMORY_MAX: u64 = 29 << 20;
 
 include!(concat!(env!("OUT_DIR"), "/http_cases.rs"));
 
