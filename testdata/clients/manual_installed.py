@@ -339,7 +339,8 @@ def check_package_with_data_disk(form, lan):
     machine = lan.add_machine("board")
     form.install(machine)
     machine.mount_disk("/mnt/disk1", "root")
-    create, option, drop_in, restart = re.findall(r"^\d\. .*`((?:sudo|data_dir|ReadWritePaths).*?)`", TEXT.split("### Data on a large disk")[1], re.M)[:4]
+    section = TEXT.split("### Data on a large disk")[1]
+    create, option, drop_in, restart = re.findall(r"^\d\. .*`((?:sudo|data_dir|ReadWritePaths).*?)`", section, re.M)[:4]
     machine.write("/etc/mews/mews.toml", re.sub(r"(?m)^data_dir.*", option, machine.read("/etc/mews/mews.toml")))
     machine.run_as_root("mkdir -p /etc/systemd/system/mewsd.service.d")
     machine.write("/etc/systemd/system/mewsd.service.d/override.conf", f"[Service]\n{drop_in}\n")
