@@ -293,11 +293,16 @@ impl Rule<'_> {
         self.bucket.reshard.as_ref().is_some_and(|reshard| sighting.shard >= reshard.first_shard)
     }
 
-    /// Resharding cleans the old shards with ordinary tombstones.
+    /// Resharding cleans the old shards with ordinary tombstones. One from before the move is a client's, unless the row that
+    /// it has deleted has moved: a slow clock may have dated the cleanup.
     pub(super) fn is_cleanup(&self, record: &KeyRecord, sighting: &Sighting) -> bool {
-        !sighting.has_contents()
-            && !self.is_in_new_shard(sighting)
-            && record.sightings.iter().any(|other| self.is_in_new_shard(other))
+        let Some(reshard) = &self.bucket.reshard else { return false };
+        if sighting.has_contents() || self.is_in_new_shard(sighting) {
+            return false;
+        }
+        let is_during_move = sighting.row.stamp() >= reshard.since;
+        let mut moved = record.sightings.iter().filter(|it| self.is_in_new_shard(it));
+        moved.any(|it| is_during_move || self.rank(&it.row) <= self.rank(&sighting.row))
     }
 
     /// The sightings that tell a state of the key.

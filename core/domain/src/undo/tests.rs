@@ -440,3 +440,16 @@ fn a_fallback_is_recognised_after_a_deletion_during_resharding() {
     case.record.sightings[2].shard = 1;
     assert!(case.build_rule().choose_versions(&case.record).has_fallen_back);
 }
+
+#[test]
+fn a_deletion_before_resharding_counts_although_the_key_is_written_again() {
+    let mut case = Case::new(vec![
+        (Snapshot(1), put_at(10)),
+        (Snapshot(2), delete_at(42)),
+        (Replica, put_at(70)),
+    ]);
+    case.reshard();
+    case.bucket.reshard.as_mut().unwrap().since = put_at(60).stamp();
+    case.record.sightings[2].shard = 1;
+    assert_eq!(case.describe_verdict(), "written");
+}
