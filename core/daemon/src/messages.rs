@@ -219,7 +219,7 @@ pub const TOO_MANY_CONNECTIONS: Reject = Reject::new(503, "Too many connections.
 /// The response to plain HTTP on a TLS port.
 pub const NEEDS_TLS: Reject =
     Reject::new(400, "This port requires TLS. Use a URL that begins with https://");
-/// The response when the task of a request has panicked.
+
 pub const HEAD_TOO_LARGE: Reject = Reject::new(431, "The URL or the header fields are too large.");
 
 pub const NOT_HTTP: Reject = Reject::new(
@@ -227,6 +227,7 @@ pub const NOT_HTTP: Reject = Reject::new(
     "The request is not valid HTTP/1.1. The client may use https:// on a port without TLS.",
 );
 
+/// The response when the task of a request has panicked.
 pub const INTERNAL_ERROR: Reject = Reject::new(500, "Internal error. See the server log.");
 
 /// The advice that ends the log line when the writer of the database has panicked.

@@ -3,7 +3,7 @@
 //! No hold covers a block that was written and deleted between two snapshots. Such a block waits in the *trashed* range of
 //! the queue, from which the module `parked` deletes it.
 //!
-//! **Invariant:** before a block is evicted, the [`TrashLedger`] records the time of its deletion.
+//! **Invariant:** before a block is evicted, the `TrashLedger` records the time of its deletion.
 
 use std::{collections::BTreeMap, time::Duration};
 
