@@ -28,6 +28,9 @@ sed -i -E -e 's#\]\((core/|\.\./)?README\.md#](crates.md#' -e 's#/fuzz/README\.m
   "$work/src/README.md" "$work/src/ARCHITECTURE.md" "$work/src/SUMMARY.md" "$work/src/CONTRIBUTING.md"
 # The list of pages is the sidebar here, and no page.
 sed -i '/SUMMARY\.md/d' "$work/src/README.md"
+sed -i -E 's#\[([^]]*)\]\(docs/SUMMARY\.md\)#\1#' "$work/src/ARCHITECTURE.md"
+cp testdata/terraform/main.tf "$work/src/main.tf.txt"
+sed -i 's#\.\./\.\./testdata/terraform/main\.tf#main.tf.txt#' "$work/src/compatibility.md"
 for licence in LICENSE-*; do cp "$licence" "$work/src/$licence.txt"; done
 # All pages of the site are in one folder, so relative links lose theirs.
 sed -i -E -e 's#(\]\(([A-Za-z.-]+/)*architecture)/#\1-#g' \
