@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::*;
-use crate::journal::{JOURNAL_BYTES, SyncPolicy, empty_journal, parse_journal};
+use crate::journal::{
+    FIRST_RECORD_OFFSET, JOURNAL_BYTES, SyncPolicy, empty_journal, encode_record, parse_journal,
+};
 
 /// A file that counts the bytes written to it.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +63,25 @@ fn a_small_database_needs_no_journal_after_ten_idle_seconds() {
     assert_eq!(count_bytes_of_seconds(5000), 0);
     let copy = TestDisk(Arc::new(Mutex::new(file.disk.lock_state().clone())));
     assert_eq!(read_text(&open_db(&copy), "second").as_deref(), Some("second 1"));
+}
+
+#[test]
+fn the_repair_of_a_row_is_replayed_although_the_row_reads_as_sound_again() {
+    let (db, file, journal) = open_with_journal();
+    let table = Table::Meta;
+    let key = b"garbled".to_vec();
+    db.set_meta(&key, b"sound").unwrap();
+    let guard = crate::Guard::Unchanged { table, key: key.clone(), value: crate::Stored::Damaged };
+    let repair =
+        Batch::new(Timestamp(1), vec![Op::Remove { table, key: key.clone() }]).with_guard(guard);
+    let record = encode_record(&[1; 16], 1, &[(&repair, None)], &[]);
+    journal.write(FIRST_RECORD_OFFSET, &record).unwrap();
+
+    let crashed = open_db(&TestDisk(Arc::new(Mutex::new(file.disk.lock_state().clone()))));
+    let bytes = journal.disk.lock_state().0.clone();
+    let replay = crashed.replay(Some(parse_journal(&bytes, "").unwrap()));
+    assert_eq!(replay, Ok(JournalReplay::Records { count: 1, is_complete: true }));
+    assert_eq!(crashed.snapshot().unwrap().get(table, &key), Ok(None));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use mews_base::id::Hash;
 
 use super::{Db, Format, engine_error, salvage::SalvageLoss};
 use crate::{
-    Batch, JOURNAL_KEY, Op, Snapshot, StoreError, Table,
+    Batch, Guard, JOURNAL_KEY, Op, Snapshot, StoreError, Stored, Table,
     block::deferred::{DeferredBlock, DeferredFile},
     journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
@@ -127,6 +127,11 @@ pub(super) fn undecodable_record_error(number: u64, error: &std::io::Error) -> S
         "record {number} was written by another version of Mews, which is needed once more \
          ({error})"
     ))
+}
+
+/// Whether a guard can hold for a damaged row, and fail for the sound one.
+fn may_rely_on_damage(guard: &Guard) -> bool {
+    matches!(guard, Guard::Unchanged { value: Stored::Damaged, .. } | Guard::Newest { .. })
 }
 
 /// The result of a replay.
@@ -279,6 +284,11 @@ impl Db {
                 batches
                     .iter_mut()
                     .for_each(|batch| batch.ops.retain(|op| !matches!(op, Op::Correct(_))));
+            } else {
+                // The guards have held once. A row that a bad cable has garbled may be sound at this start.
+                for batch in &mut batches {
+                    batch.guards.retain(|guard| !may_rely_on_damage(guard));
+                }
             }
             let outcomes = self.apply_and_commit(&batches, true, |transaction, _| {
                 write_position(transaction, self, JournalPosition { number, ..position })?;
