@@ -6,7 +6,7 @@ use mews_admin_api::api::{ObjectCount, OmissionReason, QuotaRoom, UndoGapKind, U
 use mews_base::level::Level;
 use mews_cluster::job::Job;
 use mews_core::testing::{Req, cluster::Delivery};
-use mews_store::Table;
+use mews_store::{Table, Writer as _};
 
 use super::{
     undo::{HOUR, Store, build_body, omit_one},
@@ -319,6 +319,60 @@ fn a_young_object_gets_no_readers_from_a_later_change_that_a_slow_clock_has_date
     let public = json!({ "publicRead": { "enabled": true } });
     store.cluster.admin(1, &format!("UpdateBucket?id={}", store.id), &public).ok();
     assert_eq!(store.undo(json!({})), (0, omit_one("key", OmissionReason::Exposed)));
+}
+
+#[test]
+fn an_object_loses_no_tag_that_has_hidden_it_from_the_public() {
+    let allow = json!({
+        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::bucket/*",
+    });
+    let mut deny = allow.clone();
+    deny["Effect"] = json!("Deny");
+    deny["Condition"] = json!({ "StringEquals": { "s3:ExistingObjectTag/class": "secret" } });
+    let policy = json!({ "Version": "2012-10-17", "Statement": [allow, deny] }).to_string();
+    let tags =
+        "<Tagging><TagSet><Tag><Key>class</Key><Value>secret</Value></Tag></TagSet></Tagging>";
+    for is_policy_later in [false, true] {
+        let mut store = Store::with_trash(1);
+        if !is_policy_later {
+            store.send_ok(Req::put("/bucket?policy", policy.clone()));
+        }
+        store.mark_time();
+        store.put("plain", "text");
+        store.put("tagged", "secret");
+        store.cluster.elapse(SECOND);
+        store.send_ok(Req::put("/bucket/tagged?tagging", tags));
+        if is_policy_later {
+            store.send_ok(Req::put("/bucket?policy", policy.clone()));
+            store.pass_hours(2);
+        }
+        ["plain", "tagged"].into_iter().for_each(|key| store.delete(key));
+        assert_eq!(store.undo(json!({})), (1, omit_one("tagged", OmissionReason::Exposed)));
+        assert_eq!(store.undo(json!({ "allowAccess": true })), (1, Vec::new()));
+        assert_eq!(read_unsigned(&mut store, "/bucket/tagged"), 200);
+    }
+}
+
+#[test]
+#[ignore = "left to .ci/run"]
+fn an_undo_passes_a_whole_page_of_expired_entries() {
+    let mut store = Store::with_trash(1);
+    store.mark_time();
+    for number in 0..1100 {
+        store.put(&number.to_string(), "draft");
+        store.delete(&number.to_string());
+    }
+    // A snapshot may have had the tombstones, so that their collection has left no entries.
+    let host = &mut store.cluster.hosts[0];
+    let row_keys: Vec<_> = host.store.rows(Table::Object).map(|row| row.0.to_vec()).collect();
+    for row_key in row_keys {
+        host.store.delete(Table::Object, &row_key).unwrap();
+    }
+    store.cluster.elapse(97 * HOUR);
+    store.put("young", "text");
+    store.delete("young");
+    assert_eq!(store.undo(json!({})), (1, Vec::new()));
 }
 
 #[test]

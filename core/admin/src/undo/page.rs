@@ -104,6 +104,8 @@ pub(super) async fn undo_keys(
     let after = match done.checked_sub(1) {
         _ if done == records.len() && last_key.is_none() => return Ok(None),
         Some(last_done) => Some(records[last_done].key.clone()),
+        // The page had only expired entries of the trash.
+        None if records.is_empty() => last_key,
         None => undo.cursor.after.clone(),
     };
     Ok(Some(Cursor { after, upload: unfinished, ..undo.cursor.clone() }))

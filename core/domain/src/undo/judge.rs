@@ -13,6 +13,7 @@ use crate::{
     bucket::public::effective_acl,
     encryption::cluster_decryptor,
     lifecycle::{ItemKind, LifecycleItem, find_due_rule},
+    policy::{self, BucketPolicy},
 };
 
 /// The circumstances in which a version would come back.
@@ -77,6 +78,11 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
         if arrival.is_foreign {
             openings
                 .push("the access keys of the other bucket can read all its objects".to_owned());
+        }
+        if candidate.has_outdated_tags
+            && policy::has_property(target, BucketPolicy::depends_on_object_tags)
+        {
+            openings.push("the policy depends on tags, and earlier tags would return".to_owned());
         }
         if !openings.is_empty() {
             return Judgement::Exposed(openings);

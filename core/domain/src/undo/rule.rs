@@ -77,6 +77,8 @@ pub struct Candidate {
     /// Its best copy, with the tags and the ACL from before [`Rule::since`].
     pub sighting: Sighting,
     pub audience: Audience,
+    /// Other tags had replaced the chosen ones by the time of the audience. A policy may have relied on the later tags.
+    pub has_outdated_tags: bool,
 }
 
 /// The row of the bucket that tells who could read a version.
@@ -391,7 +393,14 @@ impl Rule<'_> {
             None if self.had_present_readers(record, &chosen.row) => Audience::Present,
             None => Audience::Unknown,
         };
-        Box::new(Candidate { sighting, audience })
+        let seen_by_audience = copies().filter(|copy| match audience {
+            Audience::Snapshot(index) => copy.origin == Origin::Snapshot(index),
+            Audience::Present | Audience::Unknown => true,
+        });
+        let last_tags = seen_by_audience.map(|copy| &copy.row.marks.tags).max_by_key(|it| it.at);
+        let has_outdated_tags =
+            last_tags.is_some_and(|last| last.at > marks.tags.at && last.value != marks.tags.value);
+        Box::new(Candidate { sighting, audience, has_outdated_tags })
     }
 
     /// The last value from before the time, or else the first. Tags and ACL are dated separately, perhaps by different clocks.
