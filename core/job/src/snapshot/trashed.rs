@@ -180,7 +180,7 @@ pub(super) async fn correct_gap(cx: &Cx) -> Result<(), PeerError> {
     LEDGER_ROW.save(cx, &ledger).await
 }
 
-/// Whether the trash keeps nothing, because the metadata disk is at its reserve.
+/// Whether the trash keeps nothing, because the metadata disk is close to its reserve.
 pub(super) async fn is_metadata_disk_full(cx: &Cx) -> Result<bool, PeerError> {
     Ok(meta::TRASH_SWITCH.read_sound(cx).await?.is_some_and(|switch| switch.budget == 0))
 }

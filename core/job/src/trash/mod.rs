@@ -175,7 +175,7 @@ async fn update_switch(cx: &Cx, lifetime: Duration) -> Result<(TrashSwitch, u64)
     Ok((switch, 0))
 }
 
-/// At most a quarter of the room above the reserve. It is a power of two, so that few measurements change the switch.
+/// At most a quarter of the room. It is a power of two, so that few measurements change the switch.
 fn choose_budget(room: u64) -> u64 {
     (room / 4).checked_ilog2().map_or(0, |bits| 1 << bits)
 }

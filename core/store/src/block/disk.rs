@@ -101,6 +101,12 @@ impl Space {
     pub fn metadata_room(self) -> u64 {
         self.usable_bytes(None).saturating_sub(METADATA_SLACK)
     }
+
+    /// The bytes of a metadata disk that the trash may count on. They end a quarter of the reserve before writes are refused,
+    /// because the rows of trashed blocks keep growing until the next measurement.
+    pub fn trash_room(self) -> u64 {
+        self.usable_bytes(None).saturating_sub(self.reserved_bytes(None) / 4)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

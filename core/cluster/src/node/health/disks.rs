@@ -58,7 +58,7 @@ impl Disks {
     pub(super) fn measure_metadata_room(&self) -> Option<u64> {
         let disk = self.observed.iter().find(|disk| disk.is_metadata && disk.total > 0)?;
         let space = mews_store::block::disk::Space { total: disk.total, available: disk.available };
-        Some(space.usable_bytes(None))
+        Some(space.trash_room())
     }
 
     pub(super) fn record_states(
@@ -226,5 +226,23 @@ impl NodeStatus {
         }
         let disks = || self.disks.iter().filter(|disk| disk.is_metadata == is_metadata);
         disks().any(|it| it.state == DiskState::Full) || !disks().any(|it| it.state.is_faulty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::create_disk;
+
+    #[test]
+    fn trash_runs_out_of_room_before_writes_do() {
+        // The reserve is 1024 MiB.
+        for (available_mib, room_mib) in [(1024, 0), (1280, 0), (1290, 10)] {
+            let available = available_mib << 20;
+            let disk =
+                DiskStatus { is_metadata: true, total: 64 << 30, available, ..create_disk("meta") };
+            let disks = Disks { observed: vec![disk], ..Disks::default() };
+            assert_eq!(disks.measure_metadata_room(), Some(room_mib << 20));
+        }
     }
 }
