@@ -156,12 +156,16 @@ fn refine_operation(
             Operation::Unsupported { name: "ListObjectAnnotations" }
         }
         // The client would take the list of buckets for an empty bucket, and a sync would delete its files.
-        (Operation::ListBuckets, _) if LISTING_PARAMETERS.iter().any(|name| query.has(name)) => {
-            return Err(missing_bucket());
-        }
+        (Operation::ListBuckets, _) if is_listing_of_objects(query) => return Err(missing_bucket()),
         (Operation::ListObjects, _) => select_list_version(query)?,
         (operation, _) => operation,
     })
+}
+
+fn is_listing_of_objects(query: &QueryParams) -> bool {
+    // WinSCP tests each login with this ListBuckets.
+    let is_login_test = query.get("max-keys") == Some("1") && query.iter().count() == 1;
+    !is_login_test && LISTING_PARAMETERS.iter().any(|name| query.has(name))
 }
 
 /// The version of the listing. A parameter of the other version would list the first page again and again.

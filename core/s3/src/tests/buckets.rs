@@ -93,12 +93,14 @@ fn creation_of_an_existing_bucket_fails_if_it_lacks_a_requested_setting() {
 #[test]
 fn listing_of_objects_without_a_bucket_is_refused() {
     let mut host = Host::new();
-    for query in ["list-type=2&prefix=", "delimiter=%2F&max-keys=1000", "versions", "uploads"] {
+    for query in
+        ["list-type=2&prefix=", "delimiter=%2F&max-keys=1", "max-keys=1000", "versions", "uploads"]
+    {
         let reply = host.send(Req::get(&format!("/?{query}")));
         assert_eq!(reply.outcome(), "400 InvalidRequest", "{query}");
         assert!(reply.text().contains("path style") && reply.text().contains("root_domain"));
     }
-    for query in ["prefix=b", "delimiter=%2F", "max-buckets=5"] {
+    for query in ["prefix=b", "delimiter=%2F", "max-buckets=5", "max-keys=1"] {
         assert_eq!(host.send(Req::get(&format!("/?{query}"))).elements("Name"), ["bucket"]);
     }
 }
