@@ -15,6 +15,10 @@ const SHOWN_DIGITS: usize = 8;
 const TOKEN_ID_LEN: usize = 24;
 const TOKEN_SECRET_LEN: usize = 43;
 
+/// The endings of the names of fields that authenticate a request.
+const SIGNATURE_FIELDS: [&str; 5] =
+    ["x-amz-algorithm", "x-amz-security-token", "awsaccesskeyid", "credential", "signature"];
+
 fn is_base64(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "+/-_".contains(letter)
 }
@@ -72,9 +76,33 @@ pub fn hide_secrets(text: &str, is_known_id: impl Fn(&str) -> bool) -> String {
     replace_runs(&text, is_base64, hide_base64)
 }
 
+/// Cuts a text at the value of the first field of a signature.
+pub fn hide_signature(text: &str) -> String {
+    for (at, _) in text.match_indices(['=', '%']) {
+        let (before, rest) = text.split_at(at);
+        let is_assignment = ["=", "%3D", "%3d", "%25"].iter().any(|sign| rest.starts_with(sign));
+        let is_field = |name: &&str| {
+            let start = before.len().saturating_sub(name.len());
+            before.as_bytes()[start..].eq_ignore_ascii_case(name.as_bytes())
+        };
+        if is_assignment && SIGNATURE_FIELDS.iter().any(is_field) {
+            return format!("{before}={HIDDEN}");
+        }
+    }
+    text.to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn signature_is_hidden_in_each_encoding() {
+        for sign in ["=", "%3D", "%253D"] {
+            assert_eq!(hide_signature(&format!("/é?Signature{sign}abc")), "/é?Signature=(hidden)");
+        }
+        assert_eq!(hide_signature("/day=1/signature%20a.png"), "/day=1/signature%20a.png");
+    }
 
     #[test]
     fn secrets_are_hidden_by_their_form_and_names_stay() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_base::{api::Api, time::Instant};
+use mews_base::{api::Api, secret::hide_signature, time::Instant};
 use mews_cluster::{
     history::{self, Action, ActorKind, EntryKind, RequestFailure},
     task::Cx,
@@ -136,7 +136,7 @@ impl RequestLog {
             received = moved.received,
             sent = moved.sent,
             peer = self.peer.as_str();
-            "{} {}{} {status}{}", self.method, self.host, self.path,
+            "{} {}{} {status}{}", self.method, self.host, hide_signature(&self.path),
             if is_aborted { ", broken off" } else { "" }
         );
     }

@@ -357,6 +357,11 @@ fn list_queries(dashboard: &Value) -> Vec<String> {
 
 fn the_access_log_has_each_request_and_no_secret(binary: &Path) {
     let daemon = &start_with_json_log(binary);
+    let encoded_link = "/key%3FAWSAccessKeyId=id&Signature=usable-signature";
+    assert_eq!(
+        websites::request_page(daemon, "GET", "none.web.localhost", encoded_link, "").status,
+        404
+    );
     let request = &run_workload(daemon);
     let began = Instant::now();
     let line = loop {
@@ -384,7 +389,8 @@ fn the_access_log_has_each_request_and_no_secret(binary: &Path) {
     // All requests of these tests are presigned.
     let output = daemon.output();
     let log: String = output.lines().filter(|line| line.starts_with('{')).collect();
-    for secret in ["X-Amz-Signature", "X-Amz-Credential", SECRET_KEY] {
+    assert!(log.contains("AWSAccessKeyId=(hidden) 404"), "{log}");
+    for secret in ["X-Amz-Signature", "X-Amz-Credential", "usable-signature", SECRET_KEY] {
         assert!(!log.contains(secret), "the log gives {secret} away:\n{log}");
     }
 }

@@ -6,10 +6,10 @@ pub(crate) mod diagnose;
 mod explain;
 mod redact;
 
-use mews_base::time::Timestamp;
+use mews_base::{secret::hide_signature, time::Timestamp};
 use mews_cluster::{history::RequestFailure, task::Cx};
 use mews_domain::request_log::REFUSED_LOG;
-pub(crate) use redact::{hide_signature, shorten_key_id};
+pub(crate) use redact::shorten_key_id;
 
 use crate::{
     access::grant::MissingGrant,

@@ -1,6 +1,6 @@
 //! Removes secrets and signatures from texts that repeat a client's input.
 
-use mews_base::secret::hide_secrets;
+use mews_base::secret::{hide_secrets, hide_signature};
 
 /// Longer than any reason without a client's input.
 const REASON_BYTES_MAX: usize = 600;
@@ -8,31 +8,11 @@ const REASON_BYTES_MAX: usize = 600;
 /// Enough to compare with a list of keys.
 const SHOWN_ID_CHARS: usize = 6;
 
-/// The endings of the names of fields that authenticate a request.
-const SIGNATURE_FIELDS: [&str; 5] =
-    ["x-amz-algorithm", "x-amz-security-token", "awsaccesskeyid", "credential", "signature"];
-
 /// An unknown ID may be a secret in the wrong place. Shows at most a quarter, because imported secrets can be short.
 pub(crate) fn shorten_key_id(id: &str) -> String {
     let shown = id.chars().take(SHOWN_ID_CHARS.min(id.chars().count() / 4));
     let shown: String = shown.map(|c| if c.is_ascii_alphanumeric() { c } else { '?' }).collect();
     format!("{shown}...")
-}
-
-/// Cuts a text at the value of the first field of a signature.
-pub(crate) fn hide_signature(text: &str) -> String {
-    for (at, _) in text.match_indices(['=', '%']) {
-        let (before, rest) = text.split_at(at);
-        let is_assignment = ["=", "%3D", "%3d", "%25"].iter().any(|sign| rest.starts_with(sign));
-        let is_field = |name: &&str| {
-            let start = before.len().saturating_sub(name.len());
-            before.as_bytes()[start..].eq_ignore_ascii_case(name.as_bytes())
-        };
-        if is_assignment && SIGNATURE_FIELDS.iter().any(is_field) {
-            return format!("{before}=(hidden)");
-        }
-    }
-    text.to_owned()
 }
 
 /// Whether a character shows as itself. Backticks mark commands, so no client may send its own.
@@ -75,14 +55,6 @@ mod tests {
         assert_eq!(shorten_key_id("password"), "pa...");
         assert_eq!(shorten_key_id(&"ab".repeat(32)), "ababab...");
         assert_eq!(shorten_key_id("\né345678"), "??...");
-    }
-
-    #[test]
-    fn signature_is_hidden_in_each_encoding() {
-        for sign in ["=", "%3D", "%253D"] {
-            assert_eq!(hide_signature(&format!("/é?Signature{sign}abc")), "/é?Signature=(hidden)");
-        }
-        assert_eq!(hide_signature("/day=1/signature%20a.png"), "/day=1/signature%20a.png");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Sends responses and errors, and logs the errors.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_base::api::Api;
+use mews_base::{api::Api, secret::hide_signature};
 use mews_cluster::{effect::ResponseBody, task::Cx, trace::REFUSED_LABEL, view::View};
 use mews_domain::request_log::{self, RequestLog};
 use mews_http::{RequestHead, ResponseHead};
@@ -61,7 +61,7 @@ pub(crate) fn log_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
     if error.code == Code::NotModified {
         return;
     }
-    let request = format!("{} {}", visit.method, refusal::hide_signature(&visit.path));
+    let request = format!("{} {}", visit.method, hide_signature(&visit.path));
     let failure = refusal::describe_failure(error);
     if error.code.is_server_fault() {
         cx.record_failure();
