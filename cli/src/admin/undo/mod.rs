@@ -56,6 +56,7 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
     let mut work = None;
     let mut total = 0;
     if !args.dry_run {
+        ask_about_access(client, &mut request, &plan, printer)?;
         total = prepare_work(&mut request, &plan);
         if total == 0 {
             printer.print(&Page::new().line(plan::describe_no_work(&plan)))?;
@@ -126,12 +127,27 @@ fn add_export_advice(failure: Failure, bucket: &str, since: &str) -> Failure {
     failure.map_reason(|reason| format!("{reason}\n{advice}"))
 }
 
+/// `--yes` does not answer this question.
+fn ask_about_access(
+    client: &Client,
+    request: &mut UndoRequest,
+    plan: &Sums,
+    printer: Printer,
+) -> Result<(), Failure> {
+    if plan.exposed + plan.public_acls == 0 || request.allow_access || !can_ask() {
+        return Ok(());
+    }
+    request.allow_access = ask_yes_or_no(&plan::format_access_question(plan));
+    if request.allow_access && plan.exposed > 0 && plan.quota_room.is_some() {
+        // The first plan has not counted the exposed objects towards the quota.
+        let larger_plan = make_plan(client, request, false, printer)?;
+        printer.print(&Page::new().lines(plan::describe_quota(&larger_plan)))?;
+    }
+    Ok(())
+}
+
 /// Turns the request of the plan into that of the work. Returns the number of objects to bring back.
 fn prepare_work(request: &mut UndoRequest, plan: &Sums) -> u64 {
-    // `--yes` does not answer this question.
-    if plan.exposed + plan.public_acls > 0 && !request.allow_access && can_ask() {
-        request.allow_access = ask_yes_or_no(&plan::format_access_question(plan));
-    }
     let exposed = if request.allow_access { plan.exposed } else { 0 };
     let overwritten = if request.overwrite { plan.overwritten.objects } else { 0 };
     // A request with `overwrite` costs each node a snapshot. Exposed objects may be overwritten ones.

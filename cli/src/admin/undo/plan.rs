@@ -40,6 +40,8 @@ pub(super) fn format_returning(object: &ReturningObject) -> String {
 pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
     if plan.rewritten > 0 {
         "Nothing comes back with this --since. For the overwritten objects, see the command above."
+    } else if plan.overwritten.objects + plan.exposed > 0 {
+        "Nothing comes back without the flags that are named above."
     } else {
         "There is nothing to bring back."
     }
@@ -150,7 +152,7 @@ fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     ]
 }
 
-fn describe_quota(plan: &Sums) -> Option<String> {
+pub(super) fn describe_quota(plan: &Sums) -> Option<String> {
     let room = plan.quota_room?;
     let mut lacking = Vec::new();
     if let Some(objects) = room.objects.filter(|objects| *objects < plan.growth.objects) {

@@ -219,11 +219,14 @@ fn new_readers_need_a_confirmation_that_yes_does_not_give(binary: &Path) {
     cli.expect_err(&["undo", BUCKET], 2, "add --since");
     cli.expect_err(&["undo", BUCKET, "--since", "1h", "--yes"], 1, "3 objects are left out");
 
-    for (answer, expected_code, status) in [("n", 1, 404), ("y", 0, 200)] {
+    for (answer, quota, expected_code, status) in
+        [("n", "9MiB", 1, 404), ("y", "1KiB", 1, 404), ("y", "9MiB", 0, 200)]
+    {
+        cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-size", quota]);
         let reply = |shown: &str| {
             if shown.ends_with("with all later ones? ") {
                 Some("1".to_owned())
-            } else if shown.ends_with("3 objects for new readers? [y/N] ") {
+            } else if shown.ends_with(" objects for new readers? [y/N] ") {
                 Some(answer.to_owned())
             } else {
                 None
@@ -231,6 +234,7 @@ fn new_readers_need_a_confirmation_that_yes_does_not_give(binary: &Path) {
         };
         let (code, shown) = converse(cli, &["undo", BUCKET, "--yes"], reply);
         assert_eq!(code, Some(expected_code), "{answer}: {shown}");
+        assert_eq!(shown.contains("A quota is too small"), quota == "1KiB", "{shown}");
         assert_eq!(signed::get(&cli.daemon, "cat.jpg").status, status, "{answer}: {shown}");
     }
     assert_photos_are_back(cli);
