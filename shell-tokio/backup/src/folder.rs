@@ -329,7 +329,7 @@ fn check_lock(root: &Root, result: Result<(), TryLockError>) -> Result<(), Backu
 fn create_folder(dir: &Path) -> Result<(), BackupError> {
     let absolute =
         std::path::absolute(dir).map_err(|error| BackupError::inaccessible(dir, error))?;
-    if let Some(mount_point) = fstab::find_missing_mount(&absolute) {
+    if let Some(mount_point) = fstab::find_missing_mount(&absolute)? {
         return Err(BackupError::NotMounted { dir: dir.to_owned(), mount_point });
     }
     let examine = || dir.metadata().map_err(|error| BackupError::inaccessible(dir, error));

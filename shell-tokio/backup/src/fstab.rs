@@ -3,15 +3,28 @@
 //! If `/mnt/usb` is in `/etc/fstab` but not mounted, it is an ordinary folder. A backup below it
 //! would fill the system's disk, and nobody would notice.
 
-use std::{fs, path::Path};
+use std::{fs, io::ErrorKind, path::Path};
+
+use crate::BackupError;
 
 /// The mount point above `path` that is in `/etc/fstab`, but not mounted. Returns `None` if there
-/// is none, or if the system lacks these tables.
-pub fn find_missing_mount(path: &Path) -> Option<String> {
-    let existing = path.ancestors().find_map(|folder| folder.canonicalize().ok())?;
-    let fstab = fs::read_to_string("/etc/fstab").ok()?;
-    let mounts = fs::read_to_string("/proc/self/mounts").ok()?;
-    find_in_tables(&existing, &fstab, &mounts)
+/// is none, or if the system lacks or hides these tables.
+pub fn find_missing_mount(path: &Path) -> Result<Option<String>, BackupError> {
+    let Some(fstab) = read_table(Path::new("/etc/fstab"))? else { return Ok(None) };
+    let Some(mounts) = read_table(Path::new("/proc/self/mounts"))? else { return Ok(None) };
+    let existing = path.ancestors().find_map(|folder| folder.canonicalize().ok());
+    Ok(existing.and_then(|existing| find_in_tables(&existing, &fstab, &mounts)))
+}
+
+fn read_table(file: &Path) -> Result<Option<String>, BackupError> {
+    match fs::read(file) {
+        // A comment may have any encoding.
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        // Some systems hide their tables from users, who must still be able to make a backup.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
+        Err(error) => Err(BackupError::inaccessible(file, error)),
+    }
 }
 
 /// Like [`find_missing_mount`], with the texts of `/etc/fstab` and `/proc/self/mounts`.
@@ -31,6 +44,16 @@ fn list_points(table: &str) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn io_error_or_latin_1_does_not_make_a_table_absent() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("fstab");
+        assert_eq!(read_table(&file).unwrap(), None);
+        fs::write(&file, b"# caf\xe9\n/dev/sdb /mnt xfs").unwrap();
+        assert!(list_points(&read_table(&file).unwrap().unwrap()).eq(["/mnt"]));
+        assert!(read_table(folder.path()).is_err());
+    }
 
     #[test]
     fn only_a_listed_disk_above_the_path_can_be_missing() {
