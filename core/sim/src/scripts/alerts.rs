@@ -35,20 +35,33 @@ fn add_target(stress: &mut Stress, format: &str) -> Result<(), String> {
     stress.call_admin(0, Call::AddAlertTarget, "", &body).map(drop)
 }
 
-/// Demands the beginnings of the titles since the last call, in alphabetical order.
-fn expect_titles(stress: &mut Stress, expected: &[&str]) -> Result<(), String> {
-    let titles = stress.cluster.world.alerts.drain(..).filter_map(|delivery| {
-        let Delivery::Http { body: Some(body), .. } = delivery else { return None };
+/// The event of an alert, and the code and the host of its first problem.
+fn summarise_alert(stress: &Stress, message: &Value) -> String {
+    let event = message["event"].as_str().unwrap_or_default();
+    let problem = ["new", "resolved", "open"].iter().find_map(|group| message[group].get(0));
+    let problem = problem.unwrap_or(&Value::Null);
+    let code = problem["code"].as_str().unwrap_or_default();
+    let mut hosts = stress.cluster.hosts.iter();
+    match hosts.position(|host| problem["subject"]["node"] == host.node.to_string()) {
+        Some(host) => format!("{event}: {code} on host-{host}"),
+        None => format!("{event}: {code}"),
+    }
+}
+
+/// Demands the beginnings of the summaries of all alerts since the last call, in alphabetical order.
+fn expect_alerts(stress: &mut Stress, expected: &[&str]) -> Result<(), String> {
+    let mut alerts = Vec::new();
+    for delivery in std::mem::take(&mut stress.cluster.world.alerts) {
+        let Delivery::Http { body: Some(body), .. } = delivery else { continue };
         let message: Value = serde_json::from_str(&body).expect("JSON");
-        Some(format!("{} {}", message["title"].as_str()?.strip_prefix("Mews ")?, message["text"]))
-    });
-    let mut titles: Vec<String> = titles.collect();
-    titles.sort();
-    let is_equal = titles.len() == expected.len()
-        && titles.iter().zip(expected).all(|(title, start)| title.starts_with(start));
+        alerts.push((summarise_alert(stress, &message), message["text"].to_string()));
+    }
+    alerts.sort();
+    let is_equal = alerts.len() == expected.len()
+        && alerts.iter().zip(expected).all(|((summary, _), start)| summary.starts_with(start));
     is_equal
         .then_some(())
-        .ok_or_else(|| format!("expected the alerts {expected:?}, not {titles:#?}"))
+        .ok_or_else(|| format!("expected the alerts {expected:?}, not {alerts:#?}"))
 }
 
 /// Writes an object of one block after each pause.
@@ -142,10 +155,10 @@ fn play_fault(stress: &mut Stress, host: usize, fault: Fault, code: &str) -> Res
     let named = if matches!(fault, Fault::CutPair) && is_greater { others[0] } else { host };
     let begun = format!("problem: {code} on host-{named}");
     expected.push(&begun);
-    expect_titles(stress, &expected)?;
+    expect_alerts(stress, &expected)?;
     end_fault(stress, host, fault)?;
     write_for(stress, others[0], 6 * MINUTE, 20 * SECOND)?;
-    expect_titles(stress, &[&format!("resolved: {code} on host-{named}")])
+    expect_alerts(stress, &[&format!("resolved: {code} on host-{named}")])
 }
 
 fn alert_despite_obstacles(stress: &mut Stress) -> Result<(), String> {
@@ -154,7 +167,8 @@ fn alert_despite_obstacles(stress: &mut Stress) -> Result<(), String> {
     stress.stop_host(2, Crash::Kill);
     wait(stress, 5 * MINUTE)?;
     let status = stress.call_admin(0, Call::GetClusterStatus, "", &Value::Null)?;
-    if !status["problems"].to_string().contains("alert-failing") {
+    let mut problems = status["problems"].as_array().into_iter().flatten();
+    if !problems.any(|problem| problem["code"] == "alert-failing") {
         return Err("the status hides that alerts fail".to_owned());
     }
     // The only host that reaches the receiver cannot write to its own disk.
@@ -163,7 +177,7 @@ fn alert_despite_obstacles(stress: &mut Stress) -> Result<(), String> {
         |effect, own| matches!(effect, Effect::At(at, PeerEffect::Commit(_)) if *at == own),
     ));
     wait(stress, 6 * MINUTE)?;
-    expect_titles(stress, &["problem: node-down on host-2"])?;
+    expect_alerts(stress, &["problem: node-down on host-2"])?;
     release_effects(stress);
     stress.cluster.world.offline_hosts.clear();
     // A restart of all nodes repeats nothing, and keeps the end.
@@ -174,7 +188,7 @@ fn alert_despite_obstacles(stress: &mut Stress) -> Result<(), String> {
     wait(stress, 5 * MINUTE)?;
     stress.boot(2)?;
     wait(stress, 5 * MINUTE)?;
-    expect_titles(stress, &["resolved: node-down on host-2"])?;
+    expect_alerts(stress, &["resolved: node-down on host-2"])?;
     add_target(stress, "heartbeat")?;
     for (host, expected) in [(0, 2..=5), (1, 0..=0)] {
         stress.stop_host(host, Crash::Kill);
@@ -201,7 +215,7 @@ fn alert_nothing(stress: &mut Stress) -> Result<(), String> {
         write_for(stress, (host + 1) % 3, MINUTE, 2 * SECOND)?;
     }
     wait(stress, 5 * MINUTE)?;
-    expect_titles(stress, &[])
+    expect_alerts(stress, &[])
 }
 
 fn split_in_every_way(stress: &mut Stress) -> Result<(), String> {
