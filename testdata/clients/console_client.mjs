@@ -141,7 +141,7 @@ equal(await page.locator(".map .bad[role=button]").count(), 4);
 await page.locator(".map .disk.bad").click();
 await dialog.getByText("It is <b>missing</b>.").waitFor();
 await close();
-await button("Line between home and parents: down").press("Enter");
+await button("Connection between home and parents: down").press("Enter");
 await dialog.getByText("check the routers").waitFor();
 await close();
 step("the map marks trouble, and gives the remedy");

@@ -101,7 +101,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.id }} needs {{ $value | humanizeDuration }} to catch up"
-          description: "Until then, some data has fewer replicas. `mews status` shows its lag and the rates of the lines; `mews worker get` shows a limit of background traffic."
+          description: "Until then, some data has fewer replicas. `mews status` shows its lag and the rates of the connections; `mews worker get` shows a limit of background traffic."
 
       - alert: MewsLineCongested
         expr: max by (from_zone, to_zone) (mews_line_round_trip_seconds) > 2
@@ -109,7 +109,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A round trip from zone {{ $labels.from_zone }} to {{ $labels.to_zone }} takes {{ $value | humanizeDuration }}"
-          description: "Requests need several round trips, and time out after 10 s. Check the line and the queue of its router; `mews status` shows its rate."
+          description: "Requests need several round trips, and time out after 10 s. Check the connection and the queue of its router; `mews status` shows its rate."
 
       - alert: MewsBlocksMissing
         expr: block_resync_errored_blocks > 0

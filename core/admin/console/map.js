@@ -49,7 +49,7 @@ function describeLine(a, b, { lines, relayed, nameOf }) {
   // This node may be the one that is cut off.
   if (absent.length === 2) return { kind: "plain", words: ["unknown"], remedies: [] };
   if (absent.length === 1) {
-    const seen = `This node does not reach ${absent[0].name}. A cut line and a machine that is off look the same from here.`;
+    const seen = `This node does not reach ${absent[0].name}. A broken connection and a machine that is off look the same from here.`;
     const advice = "Run `mews status` there. If it answers, check the routers at both ends, and the port for nodes (3901 by default). Nodes reconnect by themselves.";
     return { kind: "bad", words: ["down"], remedies: [{ seen, advice }] };
   }
@@ -117,7 +117,7 @@ export function drawMap(zones, network) {
   const hasRoom = zones.length <= (width < 500 ? 3 : 4);
   const drawLine = (pair) => {
     const ends = { x1: pair.a.x, y1: pair.a.y, x2: pair.b.x, y2: pair.b.y };
-    return drawPart(`Line between ${pair.a.name} and ${pair.b.name}`, pair.words.join(", "), pair,
+    return drawPart(`Connection between ${pair.a.name} and ${pair.b.name}`, pair.words.join(", "), pair,
       svg("line", { class: "target", ...ends }), svg("line", ends), hasRoom && drawLabel(pair));
   };
   const picture = svg("svg", { viewBox: `0 0 ${width} ${height + (hasRoom && pairs.some(isTight) ? 24 : 0)}`, width, role: "group", "aria-label": "Map of the cluster" },

@@ -121,7 +121,7 @@ impl Slowness {
             WaitCause::Peer(id) => {
                 match describe_slow_line(view.peers.get(&id).filter(|peer| peer.up)?) {
                     Some(line) => {
-                        (Subject::Node, format!("the line to {} ({line})", format_id(id)))
+                        (Subject::Node, format!("the connection to {} ({line})", format_id(id)))
                     }
                     None => (Subject::Node, format_id(id)),
                 }
