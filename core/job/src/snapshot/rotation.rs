@@ -1,7 +1,7 @@
 //! Decides which snapshot files are removed: those beyond the configured number, and daily ones whose room a disk needs.
 //!
 //! A snapshot may be the last copy of some rows. So the newest daily snapshot stays even on a full disk, and so do the
-//! snapshots from before a salvage or from before damage.
+//! snapshots from before a salvage, and the oldest one from before damage.
 
 use mews_base::{date, time::Timestamp};
 use mews_cluster::{
@@ -18,6 +18,10 @@ use super::{
 };
 use crate::{Job, repair, watch::salvage::read_salvage};
 
+/// The daily snapshots that stay for damage: those that a node has by default when it finds the damage, and two of undos. The
+/// bound keeps lasting damage from filling the disk.
+const DAILY_SPARED_FOR_DAMAGE: usize = 7;
+
 /// The reasons to keep snapshots of one kind.
 #[derive(Clone, Debug)]
 struct Retention {
@@ -28,8 +32,8 @@ struct Retention {
     holding: Vec<Timestamp>,
     /// The times of the snapshots from before a salvage, which the operator may still restore.
     before_salvage: Vec<Timestamp>,
-    /// The database has damaged rows.
-    has_damage: bool,
+    /// The number of further snapshots that stay because the database has damaged rows.
+    spared_for_damage: usize,
 }
 
 impl Retention {
@@ -41,7 +45,13 @@ impl Retention {
             Err(PeerError::Store(StoreError::Damaged { .. })) => true,
             Err(error) => return Err(error),
         };
-        Ok(Self { kind, kept: kind.count_kept(tuning), holding, before_salvage, has_damage })
+        let kept = kind.count_kept(tuning);
+        let spared_for_damage = match kind {
+            _ if !has_damage => 0,
+            SnapshotKind::Explicit => kept,
+            SnapshotKind::Daily => DAILY_SPARED_FOR_DAMAGE,
+        };
+        Ok(Self { kind, kept, holding, before_salvage, spared_for_damage })
     }
 }
 
@@ -60,11 +70,8 @@ fn select_surplus(own: &[OwnSnapshot], retention: &Retention) -> Vec<SnapshotId>
         }
     }
     surplus.retain(|id| !retention.before_salvage.contains(&id.at));
-    if retention.has_damage && !surplus.is_empty() {
-        // The later snapshots have copied the damage. The oldest may have the last sound copy of the damaged rows.
-        surplus.remove(0);
-    }
-    surplus
+    // The later snapshots have copied the damage, and the oldest one may be older than a damaged row.
+    surplus.into_iter().skip(retention.spared_for_damage).collect()
 }
 
 /// Like [`select_surplus`], but counts only the snapshots that have a file.
@@ -130,6 +137,7 @@ pub(super) async fn find_oldest_removable(cx: &Cx) -> Result<Option<SnapshotId>,
     let own = list_own(cx, SnapshotKind::Daily).await?;
     let mut retention = Retention::load(cx, cx.view().config.tuning, SnapshotKind::Daily).await?;
     retention.holding.clear();
+    retention.spared_for_damage = retention.spared_for_damage.min(1);
     Ok(find_surplus_files(cx, own, &retention).await?.first().copied())
 }
 
@@ -188,17 +196,18 @@ mod tests {
             kept: 1,
             holding: Vec::new(),
             before_salvage: Vec::new(),
-            has_damage: false,
+            spared_for_damage: 0,
         };
         let first = || vec![Timestamp(1)];
         for (retention, expected) in [
             (daily(), vec![1, 2]),
             (Retention { holding: vec![Timestamp(2)], ..daily() }, vec![1]),
             (Retention { before_salvage: first(), ..daily() }, vec![2]),
-            (Retention { has_damage: true, ..daily() }, vec![2]),
+            (Retention { spared_for_damage: 1, ..daily() }, vec![2]),
+            (Retention { spared_for_damage: 7, ..daily() }, vec![]),
             (Retention { kind: SnapshotKind::Explicit, kept: 3, ..daily() }, vec![1]),
             (
-                Retention { kept: 0, holding: first(), has_damage: true, ..daily() },
+                Retention { kept: 0, holding: first(), spared_for_damage: 1, ..daily() },
                 vec![1, 2, 3, 4],
             ),
         ] {
