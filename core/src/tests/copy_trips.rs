@@ -82,6 +82,7 @@ fn copy_reads_the_block_lists_of_all_parts_together() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn parts_that_begin_with_a_cut_block_add_one_round_trip() {
     const PART_SIZE: usize = 3000;
     let mut cluster = spread_cluster();
@@ -97,6 +98,7 @@ fn parts_that_begin_with_a_cut_block_add_one_round_trip() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn one_block_that_a_replica_lacks_is_found_without_a_round_trip_for_each() {
     let mut cluster = Cluster::replicated(3);
     let body = test_bytes(200 * BLOCK_SIZE);

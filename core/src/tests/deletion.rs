@@ -89,6 +89,7 @@ fn put_and_bucket_deletion_have_one_winner_on_three_nodes() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn write_and_bucket_deletion_have_one_winner_in_random_orders() {
     let mut made = 0;
     for seed in 0..search::size(15, 150_u64) {

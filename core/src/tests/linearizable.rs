@@ -146,12 +146,14 @@ fn run_in_random_order(
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn concurrent_requests_are_linearizable() {
     check_random_orders(|_, _| {});
 }
 
 /// Nodes may disagree on that, so both kinds of writes meet.
 #[test]
+#[ignore = "left to .ci/run"]
 fn concurrent_requests_are_linearizable_if_a_replica_seems_late() {
     check_random_orders(|cluster, chance| {
         for host in &mut cluster.hosts {

@@ -228,6 +228,7 @@ fn listing_asks_each_node_once() {
 
 /// Each node has few of the shards. Only directories that all of them have need a second round.
 #[test]
+#[ignore = "left to .ci/run"]
 fn nodes_with_few_shards_send_their_share_of_a_page() {
     let layout = build_layout(1, 18, |p| (0..3).map(|copy| p % 6 * 3 + copy).collect());
     let mut cluster = Cluster::without_bucket(18, &layout);

@@ -52,6 +52,7 @@ fn put_retention(cluster: &Cluster, id: &str, period: Duration) -> Req {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn legal_hold_and_concurrent_deletion_have_one_winner() {
     let mut won = [0, 0];
     for seed in 0..search::size(12, 200) {

@@ -74,6 +74,7 @@ fn abort_succeeds_if_its_cleanup_arrives_first() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn multipart_upload_works_through_any_node() {
     for (cluster, nodes) in [(Cluster::replicated(3), 3), (spread_cluster(), 7)] {
         let mut cluster = with_large_blocks(cluster);

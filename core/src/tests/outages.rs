@@ -136,6 +136,7 @@ fn reads_are_hedged_around_silent_replica() {
 
 /// The block list continues on another page, which is slow, too. Meanwhile, blocks are requested from other replicas.
 #[test]
+#[ignore = "left to .ci/run"]
 fn block_loads_are_hedged_while_list_page_is_pending() {
     let mut cluster = Cluster::new(4, &build_layout(1, 4, |_| vec![0, 1, 2]));
     let body = test_bytes(300 * 1024);

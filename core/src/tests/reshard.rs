@@ -122,6 +122,7 @@ fn prepare_upload(cluster: &mut Cluster, key: &str) -> (String, Req) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn reshard_keeps_versions_locks_tags_uploads_and_deletes_old_rows() {
     let mut cluster = filled_cluster();
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -170,6 +171,7 @@ fn reshard_keeps_versions_locks_tags_uploads_and_deletes_old_rows() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn listings_are_unchanged_during_reshard() {
     let listings = |cluster: &mut Cluster| {
         let queries = ["", "&delimiter=/", "&delimiter=/&prefix=d/", "&start-after=b/1"];
@@ -298,6 +300,7 @@ fn deputy_finishes_frozen_slice_of_failed_node_and_stops() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn emptied_bucket_can_be_deleted_during_reshard() {
     let mut cluster = filled_cluster();
     let has_moved = |row: &BucketRow| row.shard_of(b"b/2") >= Position::FIRST_EVEN_SHARD;
@@ -325,6 +328,7 @@ fn emptied_bucket_can_be_deleted_during_reshard() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn long_request_notices_completed_reshard() {
     let keys = "<Delete><Object><Key>a</Key><ETag>other</ETag></Object></Delete>";
     let deletion = Req::new("POST", "/bucket?delete").body(keys).with_md5();
@@ -437,6 +441,7 @@ fn assert_newest_version_is_current(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn reshard_keeps_current_version_consistent_after_failed_run() {
     for replica in 0..3 {
         let (mut cluster, holder) = cluster_with_failed_write(replica);

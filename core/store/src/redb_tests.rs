@@ -432,6 +432,7 @@ fn databases_and_snapshots_are_shared_by_threads() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn compaction_releases_the_pages_of_deleted_rows() {
     const ROWS: u64 = 3000;
     let disk = TestDisk::default();

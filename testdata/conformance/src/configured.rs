@@ -13,6 +13,7 @@ use crate::{
 
 test_both_daemons! {
     serve_opens_a_store_created_by_quickstart,
+    #[ignore = "left to .ci/run"]
     a_killed_process_loses_no_change,
     hangup_reloads_the_configuration,
     config_reference_matches_the_documentation,

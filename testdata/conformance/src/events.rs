@@ -35,6 +35,7 @@ const WEBHOOK_RESPONSES: [&str; 3] = [
 type WebhookRequest = (String, Value);
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     webhooks_over_http_and_https_get_events_after_retries,
 }
 

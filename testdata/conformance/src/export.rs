@@ -32,12 +32,15 @@ use crate::{
 };
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     killed_node_is_exported_without_a_change_of_its_files,
+    #[ignore = "left to .ci/run"]
     read_only_source_is_exported,
     snapshot_is_exported_with_a_data_directory,
     deleted_object_is_exported_from_the_daily_snapshot_of_a_running_node,
     missing_and_damaged_blocks_are_named,
     damaged_page_is_named_and_other_objects_are_exported,
+    #[ignore = "left to .ci/run"]
     encrypted_objects_need_consent_and_their_key,
     #[ignore = "left to .ci/run"]
     stores_of_earlier_releases_are_exported,

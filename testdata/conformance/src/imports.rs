@@ -25,7 +25,9 @@ const OBJECTS: usize = 100;
 const PART_SIZE_MIN: usize = 5 << 20;
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     import_preview_changes_nothing,
+    #[ignore = "left to .ci/run"]
     an_interrupted_import_continues,
     #[ignore = "left to .ci/run"]
     a_repeated_import_copies_only_differences,

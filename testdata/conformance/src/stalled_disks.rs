@@ -12,6 +12,7 @@ use std::{
 use crate::{daemon::Daemon, signed};
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     hung_disk_leaves_the_other_one_in_service,
     requests_wait_for_a_disk_that_spins_up,
 }

@@ -26,6 +26,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 test_both_daemons! {
     mews_connects_only_with_a_trusted_certificate,
+    #[ignore = "left to .ci/run"]
     a_replaced_certificate_is_used_without_a_restart,
     shutdown_flushes_buffered_tls_responses,
     websites_and_the_s3_api_have_a_shared_port,

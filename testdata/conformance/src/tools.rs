@@ -26,7 +26,9 @@ const REFUSED_FEATURES: [&str; 9] = [
 ];
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     doctor_finds_no_silently_ignored_feature,
+    #[ignore = "left to .ci/run"]
     bench_compares_two_endpoints,
 }
 

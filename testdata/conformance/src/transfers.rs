@@ -22,9 +22,12 @@ const MEMORY_MAX: u64 = 29 << 20;
 
 test_both_daemons! {
     large_objects_round_trip,
+    #[ignore = "left to .ci/run"]
     ranges_across_blocks_are_exact,
     chunked_bodies_of_many_blocks_are_joined,
+    #[ignore = "left to .ci/run"]
     aborted_transfers_change_nothing,
+    #[ignore = "left to .ci/run"]
     stalled_transfers_delay_no_other_client,
     acknowledged_objects_survive_a_kill,
 }

@@ -48,6 +48,7 @@ fn deletions_name_the_access_key_and_the_real_client() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn pages_continue_within_a_batch_of_long_keys() {
     let host = &mut Host::new();
     let keys: Vec<_> = (0..600).map(|number| format!("{number:01000}")).collect();

@@ -33,6 +33,7 @@ fn names_of_keys_and_tokens_are_limited() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn aliases_of_a_bucket_are_limited() {
     let mut host = Host::new();
     let id = get_bucket_id(&mut host, "bucket");
@@ -69,6 +70,7 @@ fn key_over_the_prefix_limit_can_only_lose_prefixes() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn buckets_of_a_key_are_limited_and_deleted_ones_do_not_count() {
     let mut host = Host::new();
     let ids: Vec<_> = (1..BUCKETS_PER_KEY_MAX as u128).map(|n| BucketId(n.to_be_bytes())).collect();

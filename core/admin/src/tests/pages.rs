@@ -63,6 +63,7 @@ fn copy_rows(host: &Host, table: Table) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn held_objects_are_listed_once() {
     check_page_edges(Host::new(), PAGE_ROWS, put_empty, |host| {
         for (row_key, value) in copy_rows(host, Table::Object) {
@@ -73,6 +74,7 @@ fn held_objects_are_listed_once() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn kept_objects_are_listed_once() {
     check_page_edges(Host::new(), crate::kept::OBJECTS_PER_PAGE, put_empty, |host| {
         for (row_key, value) in copy_rows(host, Table::Object) {
@@ -95,6 +97,7 @@ fn kept_objects_are_listed_once() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn lost_objects_are_listed_once() {
     let add = |host: &mut Host, name: &str| {
         assert_eq!(host.send(Req::put(&format!("/bucket/{name}"), vec![7; 1000])).status, 200);
@@ -106,6 +109,7 @@ fn lost_objects_are_listed_once() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn objects_with_an_old_key_are_listed_once() {
     let add = |host: &mut Host, name: &str| {
         host.view_mut().config.encryption_keys = vec![EncryptionKey::new([1; 32])];
@@ -119,6 +123,7 @@ fn objects_with_an_old_key_are_listed_once() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn bucket_records_are_listed_once() {
     let mut host = Host::new();
     let (_, row) = copy_rows(&host, Table::Bucket).remove(0);

@@ -44,6 +44,7 @@ fn accept(cluster: &mut Cluster, problem: &str) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_quota_warns_at_85_percent_and_after_an_acceptance_at_95() {
     for quotas in [json!({ "maxSize": 10_000 }), json!({ "maxObjects": 100 })] {
         let (mut cluster, _) = build_cluster(&quotas);

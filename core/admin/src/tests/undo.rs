@@ -163,6 +163,7 @@ pub(super) fn omit_one(key: &str, reason: OmissionReason) -> Vec<(String, Omissi
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn deleted_objects_of_each_kind_come_back_and_a_new_one_is_named() {
     for nodes in [1, 3] {
         let mut store = Store::new(nodes);

@@ -342,7 +342,7 @@ fn an_object_loses_no_tag_that_has_hidden_it_from_the_public() {
         store.put("plain", "text");
         store.put("tagged", "secret");
         store.cluster.elapse(SECOND);
-        store.send_ok(Req::put("/bucket/tagged?tagging", tags));
+        store.send_ok(Req::put("/bucket/tagged?tagging", tags).with_md5());
         if is_policy_later {
             store.send_ok(Req::put("/bucket?policy", policy.clone()));
             store.pass_hours(2);

@@ -90,6 +90,7 @@ fn interrupted_cleanup_of_aborted_upload_leaves_no_garbage() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn interrupted_cleanup_of_completed_upload_keeps_used_parts() {
     for after in 0.. {
         let mut host = bare_host(2);
@@ -205,6 +206,7 @@ fn only_uploads_of_deleted_buckets_are_aborted() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn only_orphaned_blocks_are_quarantined() {
     let mut host = bare_host(7);
     let blocks: Vec<Payload> = (0..1000).map(test_block).collect();
@@ -231,6 +233,7 @@ fn only_orphaned_blocks_are_quarantined() {
 
 /// With an empty database, or that of another store, every block looks orphaned.
 #[test]
+#[ignore = "left to .ci/run"]
 fn wrong_database_does_not_delete_blocks() {
     for (blocks, verdict) in [(100, JobOutcome::Done), (1100, JobOutcome::Failed)] {
         let mut host = bare_host(9);

@@ -59,6 +59,7 @@ fn lost_and_damaged_blocks_are_refetched() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn synced_references_trigger_block_fetches() {
     let blocks: Vec<Payload> = (0..300).map(test_block).collect();
     let mut cluster = cluster_with_blocks(&blocks);

@@ -91,6 +91,7 @@ impl HandingOver for Cluster {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
     let mut cluster = Cluster::with_old_layout();
     let data = version_now(&cluster, 1);
@@ -164,6 +165,7 @@ fn an_old_object_without_its_data_does_not_replace_an_earlier_one() {
 
 /// The holders have forgotten the data of the later completion, or are about to.
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_unacknowledged_completion_does_not_replace_an_acknowledged_one() {
     for age in [Duration::from_secs(60), 2 * DAY] {
         let mut cluster = Cluster::with_old_layout();
@@ -390,6 +392,7 @@ fn hand_over_holds_an_only_copy_back_in_dangerous_mode() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn hand_over_does_not_revive_deleted_object() {
     let mut cluster = Cluster::with_old_layout();
     cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);

@@ -176,6 +176,7 @@ impl TwoSites for Cluster {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn overwritten_objects_get_their_old_contents_back_after_the_loss_of_the_primary_zone() {
     let mut cluster = two_sites();
     let old = [("a", blocks(1)), ("b", blocks(2)), ("inline", contents(3, 50))];
@@ -243,6 +244,7 @@ fn a_site_that_keeps_up_frees_its_space_after_twenty_minutes() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_failed_block_that_has_moved_to_another_node_does_not_delay_the_release() {
     let mut cluster = two_sites();
     let is_held = |block: &Payload| {
@@ -308,6 +310,7 @@ fn deleted_objects_are_offered_and_come_back_only_on_request() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_discard_frees_the_space_of_a_site_that_cannot_catch_up() {
     let mut cluster = two_sites();
     cluster.put_at_primary("a", blocks(1));
@@ -410,6 +413,7 @@ fn nothing_is_released_during_a_cut_or_while_a_node_of_the_site_is_down() {
 
 /// After a cut, anti-entropy brings the drop of the old data, and the line fails before any object row.
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_object_survives_if_only_the_drop_of_its_data_has_arrived() {
     for tables in [&[Table::BlockRef][..], &[Table::Intent], &[Table::Intent, Table::BlockRef]] {
         let mut cluster = two_sites();
@@ -486,6 +490,7 @@ fn the_newer_contents_win_again_if_the_primary_zone_returns() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_restoration_while_the_primary_zone_works_changes_and_releases_nothing() {
     let mut cluster = two_sites();
     cluster.put_at_primary("a", blocks(1));

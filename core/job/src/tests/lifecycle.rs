@@ -173,6 +173,7 @@ fn slow_cluster_with_versions(count: usize, is_locked: bool) -> Cluster {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn many_locked_versions_of_one_object_do_not_stall_the_pass() {
     let mut cluster = slow_cluster_with_versions(PAGE_ROWS + 10, true);
     for at in 0..3 {

@@ -52,6 +52,7 @@ fn a_version_is_lost_only_if_no_reachable_node_has_its_blocks() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn objects_without_a_block_list_are_listed_once_over_several_pages() {
     let mut cluster = Cluster::replicated(1);
     for number in 0..300 {

@@ -340,6 +340,7 @@ fn any_actions() -> impl Strategy<Value = Vec<ClusterAction>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(search::size(4, 48)))]
     #[test]
+    #[ignore = "left to .ci/run"]
     fn offload_never_removes_last_copy_of_block(from in 0_usize..5, by in 1_usize..5, moves in any_actions()) {
         let old = build_layout(1, 5, |p| vec![(p + from) % 5, (p + from + 1) % 5]);
         let new = build_layout(2, 5, |p| vec![(p + from + by) % 5, (p + from + by + 1) % 5]);

@@ -61,6 +61,7 @@ fn restore_into_new_cluster(has_origin: bool) -> Cluster {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn objects_of_a_snapshot_with_no_or_another_cluster_are_held_with_their_blocks() {
     for has_origin in [false, true] {
         let mut cluster = restore_into_new_cluster(has_origin);

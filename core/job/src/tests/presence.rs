@@ -69,6 +69,7 @@ fn plain_restart_gets_only_a_quick_check() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn loss_of_any_folder_leads_to_a_full_check() {
     let mut host = start_checked_host();
     // Only the first blocks of each folder are to reveal the loss.
@@ -99,6 +100,7 @@ fn older_state_of_a_directory_is_noticed_by_its_newest_blocks() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn copied_directory_is_checked_in_full_despite_a_restart() {
     let mut host = start_checked_host();
     let lost = find_skipped_block(&host);

@@ -36,6 +36,7 @@ fn done_intent() -> Op {
 
 /// Node 2 was replaced by node 3 while data was being written, and is switched on again days later.
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_replaced_node_that_comes_back_drops_no_live_data() {
     for named_by in [None, object_referrer()] {
         let old = layout_held_by(1, &[0, 1, 2]);

@@ -214,6 +214,7 @@ fn undecodable_queue_item_is_kept_without_blocking_others() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn queue_processes_several_pages_in_one_run() {
     let mut host = bare_host(8);
     for n in 0..700 {

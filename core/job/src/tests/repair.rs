@@ -46,6 +46,7 @@ fn live_reference(data: VersionId, block: &Payload) -> Op {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn block_repair_finds_and_fetches_missing_files() {
     let blocks: Vec<Payload> = (0..600).map(test_block).collect();
     let mut cluster = fully_replicated(2);
@@ -65,6 +66,7 @@ fn block_repair_finds_and_fetches_missing_files() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn replaced_data_disk_is_detected_and_refilled() {
     let blocks: Vec<Payload> = (0..400).map(test_block).collect();
     let mut cluster = fully_replicated(3);
@@ -344,6 +346,7 @@ fn a_manifest_without_an_object_is_dropped() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn repair_resumes_after_restart_and_can_be_cancelled() {
     let mut cluster = fully_replicated(1);
     finish_repairs(&mut cluster, 0);

@@ -175,6 +175,7 @@ fn crash_during_overwriting_copy_leaves_no_garbage() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn crash_during_part_replacement_leaves_no_garbage() {
     crash_at_every_effect(
         |host| {
@@ -200,6 +201,7 @@ fn crash_during_completion_with_unused_parts_leaves_no_garbage() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn crash_during_multipart_abort_or_overwrite_leaves_no_garbage() {
     crash_at_every_effect(
         |host| {
@@ -246,6 +248,7 @@ fn put_three_versions(host: &mut Host) -> [String; 3] {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn crash_during_version_deletion_leaves_no_garbage() {
     // All hosts draw the same ids.
     let ids = put_three_versions(&mut Host::new());

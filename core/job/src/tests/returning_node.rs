@@ -54,6 +54,7 @@ fn publish_held_row(cluster: &mut Cluster, at: usize) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_object_that_was_deleted_while_a_node_was_replaced_stays_deleted() {
     let mut cluster = cluster_with_old_object();
     for at in [0, 1] {
@@ -67,6 +68,7 @@ fn an_object_that_was_deleted_while_a_node_was_replaced_stays_deleted() {
 
 /// A write has reached only node 2, and was never acknowledged. The others have dropped its data.
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_unacknowledged_write_does_not_replace_an_acknowledged_one() {
     let mut cluster = cluster_with_old_object();
     let acknowledged = cluster.replicated_rows(0);
@@ -80,6 +82,7 @@ fn an_unacknowledged_write_does_not_replace_an_acknowledged_one() {
 
 /// The same for two completions of one upload. Their rows are in two tables.
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_unacknowledged_completion_does_not_replace_an_acknowledged_one() {
     let mut cluster = cluster_with_old_object();
     let upload = test_id(7);
@@ -102,6 +105,7 @@ fn lending_layouts() -> [Layout; 2] {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_object_that_was_deleted_while_its_partition_was_elsewhere_stays_deleted() {
     // After many changes, nobody knows the layout by which node 2 was a holder.
     for is_forgotten in [false, true] {
@@ -145,6 +149,7 @@ fn recovery_keeps_single_copy_in_dangerous_mode() {
 
 /// Node 2 comes back with other partitions, and gets this one before it has offloaded its old rows.
 #[test]
+#[ignore = "left to .ci/run"]
 fn deleted_object_stays_deleted_when_returned_node_gains_partitions() {
     let mut cluster = cluster_with_old_object();
     for at in [0, 1] {
@@ -170,6 +175,7 @@ fn deleted_object_stays_deleted_when_returned_node_gains_partitions() {
 
 /// The write has reached only node 2, which has not offloaded it when it gets the partition back.
 #[test]
+#[ignore = "left to .ci/run"]
 fn data_stays_while_a_former_holder_refers_to_it() {
     let mut cluster = cluster_with_old_object();
     let [lent, back] = lending_layouts();
@@ -194,6 +200,7 @@ fn data_stays_while_a_former_holder_refers_to_it() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restoring_snapshot_does_not_revive_deleted_object() {
     let mut cluster = cluster_with_old_object();
     let snapshot = cluster.hosts[2].store.clone();
@@ -207,6 +214,7 @@ fn restoring_snapshot_does_not_revive_deleted_object() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn recovery_waits_until_peers_report_deletions() {
     let mut cluster = cluster_with_old_object();
     let snapshot = cluster.hosts[2].store.clone();
@@ -225,6 +233,7 @@ fn recovery_waits_until_peers_report_deletions() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restoring_snapshot_does_not_revive_aborted_upload() {
     let mut cluster = cluster_with_old_object();
     let upload = key::upload(BUCKET, 0, b"key", test_id(7));
@@ -254,6 +263,7 @@ fn restoring_snapshot_does_not_revive_aborted_upload() {
 
 /// Nodes 1 and 2 were cut off, and have acknowledged a write.
 #[test]
+#[ignore = "left to .ci/run"]
 fn object_written_by_skipped_nodes_is_held_back() {
     let mut cluster = cluster_with_old_object();
     let version = VersionId::new(Stamp::from_wall(cluster.now.wall), [7; 8]);
@@ -312,6 +322,7 @@ fn return_with_the_only_copy() -> Cluster {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn the_only_copy_is_held_back_with_its_data() {
     let mut cluster = return_with_the_only_copy();
     (0..3).for_each(|at| super::repair::run_repair(&mut cluster, at, Repair::Versions));
@@ -323,6 +334,7 @@ fn the_only_copy_is_held_back_with_its_data() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn discarding_held_back_row_drops_its_data() {
     let mut cluster = return_with_the_only_copy();
     let discarded = cluster.run_flow(2, |cx| async move { doubtful_rows::discard_rows(&cx).await });
@@ -334,6 +346,7 @@ fn discarding_held_back_row_drops_its_data() {
 
 /// The others have not fetched it when its node is cut off and replaced again.
 #[test]
+#[ignore = "left to .ci/run"]
 fn the_only_copy_stays_if_its_node_is_replaced_again() {
     for have_fetched in [false, true] {
         let mut cluster = cluster_with_old_object();
@@ -373,6 +386,7 @@ fn the_only_copy_stays_if_its_node_is_replaced_again() {
 
 /// The others may have lost rows that only their former replicas had.
 #[test]
+#[ignore = "left to .ci/run"]
 fn object_from_before_forced_layout_is_held_back() {
     for split in [false, true] {
         let mut cluster = cluster_with_old_object();
@@ -416,6 +430,7 @@ fn object_lost_by_other_replicas_is_held_back() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn sync_does_not_pull_from_recovering_node() {
     let mut cluster = cluster_with_old_object();
     for at in [0, 1] {
@@ -429,6 +444,7 @@ fn sync_does_not_pull_from_recovering_node() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn recovery_removes_no_rows_while_too_few_holders_respond() {
     let mut cluster = cluster_with_old_object();
     for at in [0, 1] {
@@ -533,6 +549,7 @@ fn a_replica_that_has_offloaded_an_object_does_not_prove_its_deletion() {
 
 /// One of four nodes leaves, and the three others take over its share: an ordinary change, in which each of them gets new rows.
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_layout_change_ends_if_every_node_gains_partitions() {
     let old = build_layout(1, 4, |partition| (0..3).map(|at| (partition + at) % 4).collect());
     let new = build_layout(2, 3, |_| vec![0, 1, 2]);

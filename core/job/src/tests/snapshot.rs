@@ -273,13 +273,17 @@ fn missing_disk_stops_no_rotation_and_loses_its_old_snapshot_when_it_returns() {
 }
 
 #[test]
-fn last_snapshot_from_before_damaged_rows_is_kept() {
-    let mut host = host_without_holds(11);
-    let sound = run_job_after(&mut host, Duration::ZERO);
+fn snapshots_from_before_damaged_rows_are_kept_up_to_a_bound() {
+    let mut host = super::bare_host(11);
+    for _ in 0..4 {
+        run_job_after(&mut host, DAY);
+    }
+    let sound = run_job_after(&mut host, DAY);
+    assert_eq!(sound.len(), 5);
     host.store.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&1_u64)).unwrap();
-    for _ in 0..3 {
+    for _ in 0..12 {
         let daily = run_job_after(&mut host, DAY);
-        assert_eq!((daily.len(), daily[0]), (2, sound[0]));
+        assert!(daily.starts_with(&sound) && daily.len() <= 13, "{daily:?}");
     }
 }
 

@@ -94,6 +94,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(search::size(4, 32)))]
 
     #[test]
+    #[ignore = "left to .ci/run"]
     fn sync_makes_random_replicas_equal(
         ops in proptest::collection::vec((any_op(), 1..8_u8), 1..200),
         has_small_limits: bool,
@@ -119,6 +120,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn sync_transfers_only_differing_rows() {
     let mut cluster = three_replicas();
     let ops: Vec<Op> = (0..6000_u64).map(|n| object_op(0, &n.to_be_bytes(), 1, true)).collect();
@@ -215,6 +217,7 @@ fn large_position_syncs_within_rpc_timeout() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn sync_that_skips_slow_peer_is_incomplete() {
     let mut cluster = large_slow_cluster();
     hash_slowly(&mut cluster, Duration::from_secs(1));

@@ -66,6 +66,7 @@ fn missed_writes_are_found_without_reading_the_other_rows() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn missed_writes_are_found_without_recent_changes() {
     let obstacles: [fn(&mut Cluster); 3] = [
         forget_changes,
@@ -138,6 +139,7 @@ fn scattered_changes_take_one_round_trip_for_500_rows() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn long_missing_range_takes_one_round_trip_for_500_rows() {
     let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);
     cluster.hosts[0].apply_ops(scattered_objects(8000));
@@ -214,6 +216,7 @@ fn count_payload_pages(objects: u64, level: Level) -> usize {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn new_node_reads_each_page_of_payloads_once() {
     let pages = count_payload_pages(OBJECTS, Level::CURRENT);
     // The first 256 rows come with their payloads.

@@ -75,6 +75,7 @@ fn demand_percent(host: &mut Host, percent: u64) -> HoldSummary {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn tight_disk_takes_whole_objects_of_the_oldest_deletions() {
     let mut host = host_with_deletions(50);
     let snapshot_at = host.snapshots[0].at;
@@ -88,6 +89,7 @@ fn tight_disk_takes_whole_objects_of_the_oldest_deletions() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn tight_disk_takes_whole_objects_of_deletions_in_the_same_millisecond() {
     let mut host = host_with_objects(50);
     let mut drops = Vec::new();
@@ -105,6 +107,7 @@ fn tight_disk_takes_whole_objects_of_deletions_in_the_same_millisecond() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn overwrite_that_nearly_fills_the_disk_costs_only_the_missing_bytes() {
     let mut host = host_with_deletions(50);
     let summary = demand_percent(&mut host, 3);
@@ -187,6 +190,7 @@ fn parked_block_that_is_deleted_again_keeps_its_delay_when_its_hold_ends() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn status_admits_a_yield_whichever_commit_fails() {
     let error = PeerError::TimedOut;
     for fault in [CommitFault::NotApplied(error.clone()), CommitFault::Applied(error)] {

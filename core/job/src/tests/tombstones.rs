@@ -70,6 +70,7 @@ fn dropped_data_is_removed_although_the_queue_has_lost_its_job() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn returning_replica_does_not_revive_deleted_object() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([data_ops(5), vec![object_op(1, blocks_content(5))]].concat());
@@ -183,6 +184,7 @@ fn a_tombstone_that_one_replica_lacks_is_kept() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn tombstone_collection_backs_off_while_replica_is_down() {
     for away in [1, 10, 1_000] {
         let mut cluster = three_replicas();
@@ -215,6 +217,7 @@ fn tombstone_collection_backs_off_while_replica_is_down() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn late_queued_drop_creates_no_new_tombstone() {
     let unless = Some(key::object(BUCKET, 0, b"key"));
     let position = shard_position();
@@ -385,6 +388,7 @@ fn unused_parts_are_dropped_when_partition_returns() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn completed_upload_keeps_only_used_parts_on_every_replica() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas(part_ops());

@@ -135,6 +135,7 @@ fn eviction_from_the_trash_leaves_a_gap_whichever_commit_fails() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn trashed_block_that_is_deleted_again_counts_once_and_stays_four_more_days() {
     let mut host = host_with_trash(2);
     // After the next snapshot, a hold would cover the block.

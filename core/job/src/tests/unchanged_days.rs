@@ -82,6 +82,7 @@ fn requested_and_configured_snapshots_need_no_change() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn unchanged_days_shorten_no_hold() {
     // The next snapshot follows the deletion after a day, or at once.
     for is_early in [false, true] {

@@ -28,6 +28,7 @@ fn assert_retry_frees_all(host: &mut Host) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn blocks_deleted_beside_a_missing_disk_go_when_it_returns() {
     // More than the search for orphans accepts.
     let mut host = drop_blocks(1200);
@@ -65,6 +66,7 @@ fn blocks_deleted_beside_a_hung_disk_go_when_it_answers() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn files_that_resist_their_unlink_are_retried_and_are_no_orphans() {
     let mut host = drop_blocks(1200);
     host.disk.fail_at_step(host.disk.steps(), true);

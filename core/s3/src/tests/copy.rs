@@ -95,6 +95,7 @@ fn self_copy_must_change_metadata_and_moves_no_data() {
 
 /// For any storage of the source, and for any time of the concurrent request during the copy.
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_copy_onto_itself_never_undoes_a_concurrent_write() {
     let replace =
         || copy_req("/bucket/k", "bucket/k").header("x-amz-metadata-directive", "REPLACE");

@@ -247,6 +247,7 @@ fn assert_stays_within_grant(principal: Principal) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn principals_without_a_grant_learn_and_change_nothing() {
     for is_anonymous in [false, true] {
         assert_stays_within_grant(Principal { is_anonymous, ..Principal::default() });
@@ -254,6 +255,7 @@ fn principals_without_a_grant_learn_and_change_nothing() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn read_only_key_cannot_change_anything() {
     for prefix in ["", "mine/"] {
         assert_stays_within_grant(Principal { read_prefix: Some(prefix), ..Principal::default() });
@@ -261,6 +263,7 @@ fn read_only_key_cannot_change_anything() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn write_only_key_cannot_learn_object_contents() {
     for (prefix, has_tag_policy) in [("", false), ("", true), ("mine/", false)] {
         assert_stays_within_grant(Principal {
@@ -272,6 +275,7 @@ fn write_only_key_cannot_learn_object_contents() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn writes_leak_nothing_outside_the_readable_prefix() {
     for write_prefix in ["", "mine/"] {
         let read_prefix = Some("mine/");
@@ -281,6 +285,7 @@ fn writes_leak_nothing_outside_the_readable_prefix() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn public_prefixes_and_bucket_acls_give_no_access_to_versions() {
     for is_anonymous in [false, true] {
         let nobody = Principal { is_anonymous, ..Principal::default() };

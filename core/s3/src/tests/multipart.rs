@@ -414,6 +414,7 @@ fn complete_checksummed(algorithm: &str, kind: &str, headers: &[(&str, &str)]) -
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn full_object_checksum_covers_all_parts() {
     let whole = [&test_data(PART_LEN)[..], b"end"].concat();
     for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme] {
@@ -479,6 +480,7 @@ fn a_completion_can_be_conditional() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn completing_10000_parts_takes_one_commit() {
     let mut host = Host::new();
     let upload = create_upload(&mut host, "/bucket/k");

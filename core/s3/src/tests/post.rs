@@ -91,6 +91,7 @@ fn form_fields_become_object_metadata() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn form_file_is_stored_within_content_length_range() {
     let mut host = Host::new();
     let key = [("key", "in/k")];

@@ -245,6 +245,7 @@ fn aws_chunked_body_is_decoded() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn http_chunked_body_needs_no_content_length() {
     let mut host = Host::new();
     for len in [0, 1, 2 << 20] {

@@ -155,11 +155,13 @@ fn fail_data_disk_at(step: u8, is_permanent: bool) -> bool {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn acknowledged_blocks_survive_a_power_failure_at_any_step() {
     assert!((0..u8::MAX).take_while(|step| fail_data_disk_at(*step, true)).count() > 30);
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn acknowledged_blocks_survive_one_error_at_any_step() {
     assert!((0..u8::MAX).take_while(|step| fail_data_disk_at(*step, false)).count() > 30);
 }

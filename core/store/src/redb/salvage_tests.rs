@@ -201,6 +201,7 @@ fn the_salvage_of_a_sound_file_has_all_rows_and_needs_no_recovery() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_salvage_loses_only_the_rows_on_the_damaged_leaf() {
     let sound = fill_disk();
     let tables = [Table::Meta, Table::Object, Table::Inline, Table::BlockList, Table::BlockRef];

@@ -22,8 +22,11 @@ const REQUIREMENTS: &str = include_str!("../../../admin/requirements.txt");
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(480);
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     the_domain_check_hides_private_buckets,
+    #[ignore = "left to .ci/run"]
     admin_calls_require_the_documented_parameters,
+    #[ignore = "left to .ci/run"]
     admin_calls_accept_the_documented_fields,
     #[ignore = "needs Python"]
     client_generated_from_openapi_works,

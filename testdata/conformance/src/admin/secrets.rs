@@ -12,6 +12,7 @@ use super::{call_admin, call_ok, root_token, send_request};
 use crate::daemon::Daemon;
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     no_call_records_a_secret_in_any_argument,
 }
 

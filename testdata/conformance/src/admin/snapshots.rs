@@ -24,9 +24,13 @@ const OBJECTS: usize = 24;
 test_both_daemons! {
     #[ignore = "left to .ci/run"]
     a_snapshot_under_load_restores_a_lost_database,
+    #[ignore = "left to .ci/run"]
     a_snapshot_restores_a_single_node_without_its_metadata_directory,
+    #[ignore = "left to .ci/run"]
     automatic_snapshots_follow_the_configuration,
+    #[ignore = "left to .ci/run"]
     only_the_newest_snapshots_are_kept,
+    #[ignore = "left to .ci/run"]
     a_small_object_is_only_in_snapshots_from_before_its_deletion,
 }
 

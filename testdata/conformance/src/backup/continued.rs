@@ -34,6 +34,7 @@ fn backup_of_0_5_0_is_restored_searched_and_continued_with_its_open_question() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn backup_of_0_6_0_is_restored_searched_and_continued_with_its_open_question() {
     check_sample_with_open_question("0.6.0");
 }

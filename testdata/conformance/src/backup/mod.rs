@@ -26,6 +26,7 @@ use crate::{
 };
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything,
 }
 
@@ -173,6 +174,7 @@ fn changed_tags_acls_and_locks_are_noticed_without_a_transfer() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restore_overwrites_nothing_newer_unless_told() {
     let site = Site::start();
     let bucket = site.bucket(BUCKET);
@@ -325,6 +327,7 @@ fn damaged_older_version_does_not_keep_the_current_one_from_being_restored() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn token_that_only_reads_backs_up_despite_a_policy_and_keys_need_more() {
     let site = Site::start();
     let target = Site::start();
@@ -404,6 +407,7 @@ fn unmounted_foreign_and_busy_targets_are_refused() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn rot_is_found_without_the_cluster_and_never_restored() {
     let mut site = Site::start();
     let target = Site::start();

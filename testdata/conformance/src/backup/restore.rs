@@ -16,6 +16,7 @@ fn is_public(site: &Site, bucket: &str) -> bool {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restore_publishes_nothing_unless_told_and_names_it_then() {
     let site = Site::start();
     let backup = site.path("disk/mews");
@@ -119,6 +120,7 @@ fn restore_heals_lost_versions_in_place_and_writes_encrypted_objects_again() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn damaged_documents_cost_only_the_settings() {
     let site = Site::start();
     let backup = site.path("backup");

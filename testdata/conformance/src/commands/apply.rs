@@ -31,8 +31,10 @@ allow = { camera = ["read", "write"], moved = ["read"] }
 "#;
 
 test_both_daemons! {
+    #[ignore = "left to .ci/run"]
     apply_makes_only_the_missing_changes,
     apply_creates_the_first_layout,
+    #[ignore = "left to .ci/run"]
     apply_of_many_buckets_for_one_key_leaves_no_difference,
     apply_names_all_mistakes_before_it_changes_anything,
 }

@@ -8,6 +8,7 @@ use super::{CliRunner, trust::wait_until};
 use crate::{programs, signed};
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn disk_is_added_by_one_command_which_names_the_further_ones() {
     let mut cli = CliRunner::start(&programs::mewsd());
     let body = [7; 100_000];

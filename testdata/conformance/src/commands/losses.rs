@@ -18,7 +18,9 @@ test_both_daemons! {
     status_reports_data_loss_until_it_is_confirmed,
     disk_errors_survive_restarts_until_they_are_cleared,
     a_single_node_keeps_no_old_data,
+    #[ignore = "left to .ci/run"]
     data_dir_with_the_only_copies_cannot_be_removed_before_rebalance,
+    #[ignore = "left to .ci/run"]
     an_old_encryption_key_is_needed_until_its_objects_are_rewritten,
     a_single_node_deletes_versions_under_object_lock_right_after_a_restart,
 }
@@ -76,6 +78,7 @@ fn status_reports_data_loss_until_it_is_confirmed(binary: &Path) {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn fix_heals_lost_objects_from_a_backup_and_asks_again() {
     let cli = &mut CliRunner::start(&programs::mewsd());
     let backup = tempfile::tempdir().unwrap();

@@ -52,6 +52,7 @@ fn packaged_node_joins_with_one_command() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn packaged_node_stores_objects_after_one_command() {
     let (daemon, mut setup) = start_packaged_node();
     assert!(daemon.output().contains("Metadata directory: "), "{}", daemon.output());

@@ -66,6 +66,7 @@ impl CliRunner {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn two_joins_give_three_copies_and_a_ban_locks_one_out() {
     let home = CliRunner::start(&programs::mewsd());
     home.put_encrypted("first");
@@ -118,6 +119,7 @@ fn two_joins_give_three_copies_and_a_ban_locks_one_out() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_copied_data_directory_fills_a_new_node() {
     let home = CliRunner::start(&programs::mewsd());
     let put = |key: &str| signed::put(&home.daemon, key, key.repeat(100_000).as_bytes()).status;
@@ -175,6 +177,7 @@ fn failed_join_names_its_cause() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn gateway_serves_after_one_join_and_leaves_the_store_to_grow() {
     let home = CliRunner::start(&programs::mewsd());
     home.put_encrypted("first");

@@ -19,9 +19,13 @@ test_both_daemons! {
     first_try_lists_and_brings_back_new_objects,
     generous_time_names_a_time_that_works,
     plan_warns_of_a_small_quota,
+    #[ignore = "left to .ci/run"]
     deleted_bucket_comes_back_by_the_advised_command,
+    #[ignore = "left to .ci/run"]
     history_advises_the_largest_deletion_and_new_objects_are_named,
+    #[ignore = "left to .ci/run"]
     second_undo_reverses_an_overwrite,
+    #[ignore = "left to .ci/run"]
     new_readers_need_a_confirmation_that_yes_does_not_give,
 }
 

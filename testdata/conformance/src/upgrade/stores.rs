@@ -28,10 +28,15 @@ const BUCKET_PREFIX: &str = "old";
 
 test_both_daemons! {
     store_of_the_first_release_upgrades_without_data_loss,
+    #[ignore = "left to .ci/run"]
     store_of_the_second_release_upgrades_without_data_loss,
+    #[ignore = "left to .ci/run"]
     store_of_the_third_release_upgrades_without_data_loss,
+    #[ignore = "left to .ci/run"]
     store_of_the_fourth_release_upgrades_without_data_loss,
+    #[ignore = "left to .ci/run"]
     store_of_the_fifth_release_upgrades_without_data_loss,
+    #[ignore = "left to .ci/run"]
     store_of_the_previous_release_upgrades_without_data_loss,
     migration_does_not_start_if_its_snapshot_fails,
 }

@@ -27,6 +27,7 @@ fn restart_and_measure(net: &mut Net) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn an_absence_outlasts_restarts_and_ends_with_the_return() {
     let mut net = start_cluster();
     net.stop(2);

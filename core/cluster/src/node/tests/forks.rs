@@ -183,6 +183,7 @@ fn a_lost_node_that_returns_alone_adopts_the_recovery_and_is_not_drained() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn lost_nodes_that_start_seconds_apart_fork_and_remember_it() {
     let mut net = start_cluster(3, 3);
     [0, 1].into_iter().for_each(|host| net.stop(host));
@@ -205,6 +206,7 @@ fn lost_nodes_that_start_seconds_apart_fork_and_remember_it() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_node_that_kept_a_quorum_refuses_the_recovery_while_its_partner_is_down() {
     let mut net = start_cluster(3, 3);
     recover_during_cut(&mut net);
@@ -242,6 +244,7 @@ fn layouts_that_the_majority_applied_meanwhile_stay_on_its_side() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn three_nodes_that_each_recovered_alone_are_joined_by_one_command() {
     let mut net = start_cluster(3, 3);
     net.set_cut(0, 1, true);
@@ -343,6 +346,7 @@ fn a_quorum_waits_before_it_adopts_the_recovery_of_a_member_that_was_cut_off() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn a_fork_ends_in_a_cluster_of_an_earlier_level() {
     let mut net = Net::new(3);
     net.machines[2].level = Level(3);

@@ -59,6 +59,7 @@ fn returning_node_obeys_no_rival_ban_until_the_operator_repeats_one() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn restart_does_not_reopen_rival_bans_that_the_operator_has_settled() {
     let mut net = start_cluster(4, 4);
     set_cut(&mut net, &[0], &[1, 2, 3], true);

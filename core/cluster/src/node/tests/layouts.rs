@@ -444,6 +444,7 @@ fn layout_is_not_acknowledged_until_it_is_saved() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn conflicting_layouts_converge_after_a_network_partition() {
     let mut net = start_quickstart_mesh(4);
     apply_layout(&mut net, 0, &[0, 1, 2, 3], 3);
@@ -524,6 +525,7 @@ fn layout_changes_complete_despite_random_crashes() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn layout_change_on_twenty_nodes_bounds_traffic_and_time() {
     let count = search::size(6, 20);
     let mut net = start_quickstart_mesh(count);

@@ -135,6 +135,7 @@ fn cluster_below_the_level_of_its_release_is_upgraded_node_by_node() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn cluster_of_the_previous_release_is_upgraded_from_each_level() {
     let previous = Level(NEW_LEVEL.0 - 1);
     for level in (OLD_LEVEL.0..=previous.0).map(Level) {

@@ -279,6 +279,7 @@ fn two_clusters_refuse_to_merge() {
 }
 
 #[test]
+#[ignore = "left to .ci/run"]
 fn dials_to_the_own_address_back_off() {
     let mut net = Net::running(1);
     let address = net.machines[0].address.clone();

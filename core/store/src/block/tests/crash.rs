@@ -118,6 +118,7 @@ proptest! {
     /// Repeats one history with a power failure at each of its steps. The history has restarts and power failures of
     /// its own.
     #[test]
+    #[ignore = "left to .ci/run"]
     fn acknowledged_blocks_survive_a_power_failure_at_any_step(
         history in proptest::collection::vec(any_step(), 1..8),
         seed in any::<u8>(),
