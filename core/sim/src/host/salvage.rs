@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use mews_core::{
     node::salvage::DatabaseReport,
     store::{
-        Table, kept,
+        Table,
+        kept::{self, KeptObject},
         redb::{
             OpenError,
             salvage::{SalvageOptions, SalvageReport, salvage_database},
@@ -141,7 +142,7 @@ impl Host {
             let may_be_renewed = row.table == Table::Fetch
                 || (row.table == Table::Meta && row.key.starts_with(kept::BLOCK_PREFIX));
             let is_kept =
-                salvaged.get(name).is_some_and(|it| may_be_renewed || it.stored == row.stored);
+                salvaged.get(name).is_some_and(|it| may_be_renewed || has_same_contents(it, row));
             if is_data && !is_kept && !(has_other_copies && is_half(row)) {
                 return Err(format!(
                     "drops row {} of {}",
@@ -152,6 +153,19 @@ impl Host {
         }
         Ok(())
     }
+}
+
+/// A salvage marks each kept object as not pinned, so that the job writes the pins again.
+fn has_same_contents(salvaged: &LocatedRow, original: &LocatedRow) -> bool {
+    if salvaged.stored == original.stored {
+        return true;
+    }
+    if original.table != Table::Meta || !original.key.starts_with(kept::OBJECT_PREFIX) {
+        return false;
+    }
+    let decode_object = |row: &LocatedRow| decode::<KeptObject>(Table::Meta, row.value()).ok();
+    let unpinned = decode_object(original).map(|object| KeptObject { is_pinned: false, ..object });
+    unpinned.is_some() && unpinned == decode_object(salvaged)
 }
 
 /// The key of the payload for a row of [`Table::Object`]. `None` unless the object is small.
