@@ -276,6 +276,14 @@ impl CarefulOperator<'_> {
         keyrings.any(|other| other.locks_out(node) && own.is_none_or(|own| own.lacks_ban_of(other)))
     }
 
+    /// Rival bans separate two hosts as a cut does, so an answer at one host cannot reach the other.
+    fn have_rival_bans(&self, host: usize, other: usize) -> bool {
+        let hosts = &self.operator.stress.cluster.hosts;
+        let keyrings = hosts[host].keyring().zip(hosts[other].keyring());
+        keyrings
+            .is_some_and(|(ours, theirs)| ours.lacks_ban_of(theirs) && theirs.lacks_ban_of(ours))
+    }
+
     fn fix_first_problem(
         &mut self,
         host: usize,
@@ -311,6 +319,7 @@ impl CarefulOperator<'_> {
         let is_same = |attempt: &&Attempt| {
             problem.remedy.as_ref().is_some_and(|remedy| remedy.problem == attempt.problem)
                 && self.cut_off.contains(&host) == self.cut_off.contains(&attempt.host)
+                && !self.have_rival_bans(host, attempt.host)
         };
         let mut attempts = self.attempts.iter().filter(is_same);
         if attempts.clone().any(|attempt| now.since(attempt.at) < GRACE_TIME) {
