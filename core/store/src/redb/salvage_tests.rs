@@ -291,6 +291,29 @@ fn a_salvage_forgets_the_damage_that_a_running_repair_has_counted() {
 }
 
 #[test]
+fn a_kept_block_whose_row_is_lost_is_kept_and_queued_again() {
+    let disk = fill_disk();
+    let block = block_hash(1);
+    let db = open_db(&disk);
+    let commit = |ops| assert!(db.commit(&[Batch::new(Timestamp(1), ops)]).unwrap()[0].is_ok());
+    commit(vec![
+        merge_op(Table::Meta, kept::SWITCH_KEY.to_vec(), encode(&kept::KeepSwitch::default())),
+        merge_op(Table::BlockRef, key::block_ref(block, data_id(1)), encode(&BlockRefRow::Dropped)),
+        Op::Reap { block },
+    ]);
+    let queued = list_rows(&db, &[Table::Queue]);
+    commit(queued.into_iter().map(|(table, key, _)| Op::Remove { table, key }).collect());
+    drop(db);
+
+    let kept_key = [kept::BLOCK_PREFIX, &block.0].concat();
+    zero_leaves(&disk, &kept_key);
+    let (_, salvaged) = salvage(&disk, true).unwrap();
+    assert!(get_meta(&salvaged, &kept_key).is_some());
+    let queued = list_rows(&salvaged, &[Table::Queue]);
+    assert!(queued.iter().any(|(_, _, item)| contains(item, &block.0)));
+}
+
+#[test]
 fn a_replica_keeps_no_payload_without_its_object() {
     let disk = fill_disk();
     zero_leaves(&disk, &named_key("object 077"));

@@ -196,8 +196,8 @@ impl Target {
         if self.is_damaged(Table::BlockCount) {
             self.change_each(Table::Meta, kept::BLOCK_PREFIX, &mut restore_kept_count)?;
         }
-        if [Table::Queue, Table::Fetch, Table::BlockError].into_iter().any(|it| self.is_damaged(it))
-        {
+        let tables_with_work = [Table::Meta, Table::Queue, Table::Fetch, Table::BlockError];
+        if tables_with_work.into_iter().any(|it| self.is_damaged(it)) {
             self.change_each(Table::BlockCount, &[], &mut |applier, row_key, value| {
                 self.queue_block(applier, row_key, value)
             })?;
@@ -282,7 +282,12 @@ impl Target {
     ) -> Result<(), StoreError> {
         let Some(block) = Hash::from_slice(row_key) else { return Ok(()) };
         let count: BlockCountRow = table::decode(Table::BlockCount, value)?;
-        if count.refs == 0 && self.is_damaged(Table::Queue) {
+        // A kept block waits with a row of `Meta`, and has none in the queue.
+        let may_have_been_kept = self.is_damaged(Table::Meta);
+        if count.refs == 0 && (may_have_been_kept || self.is_damaged(Table::Queue)) {
+            if may_have_been_kept {
+                kept::keep_block(applier.writer, block)?;
+            }
             applier.enqueue(applier.at.after(applier.delays.block), &QueueItem::Reap { block })
         } else if count.refs > 0
             && (self.is_damaged(Table::Fetch) || self.is_damaged(Table::BlockError))
