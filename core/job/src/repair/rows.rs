@@ -14,7 +14,9 @@ use mews_store::{
 };
 
 use super::RepairRun;
-use crate::{commit_local, full_row_read, parse_position, scan_from, snapshot::trashed, trash};
+use crate::{
+    commit_local, full_row_read, parse_position, remove_op, scan_from, snapshot::trashed, trash,
+};
 
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
@@ -25,7 +27,8 @@ const STATE_TABLES: [Table; 2] = [Table::Meta, Table::Ballot];
 
 /// The tables that the repair verifies, one in each pass.
 pub(crate) fn list_verified_tables() -> impl Iterator<Item = Table> {
-    FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES).chain(COUNTER_TABLES).chain(STATE_TABLES)
+    let replicated = FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES);
+    replicated.chain(COUNTER_TABLES).chain(STATE_TABLES).chain([Table::Queue])
 }
 
 impl RepairRun<'_> {
@@ -70,6 +73,11 @@ impl RepairRun<'_> {
     async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> Result<bool, PeerError> {
         let Self { cx, .. } = *self;
         let is_repaired = if COUNTER_TABLES.contains(&table) {
+            true
+        } else if table == Table::Queue {
+            // The job `queue` would drop the entry too, but only when the entry is due, which may take days.
+            log::error!("dropping damaged queue entry {}", hex::encode(row_key));
+            commit_local(cx, vec![remove_op(table, row_key.to_vec())]).await?;
             true
         } else if is_trash_row(table, row_key) {
             trash::remove_damaged_row(cx, row_key).await?;

@@ -66,6 +66,18 @@ fn damaged_rows_are_replaced_by_those_of_other_replicas() {
     assert_damage_is_repaired(false);
 }
 
+#[test]
+fn repair_leaves_no_damaged_entry_in_the_queue() {
+    let (mut cluster, _) = cluster_with_rows(1);
+    let host = &mut cluster.hosts[0];
+    let job = table::queue::QueueItem::Reap { block: test_block(3).hash() };
+    host.apply_ops(vec![Op::Enqueue { due: host.now.wall.after(PAST_ALL_DELAYS), job }]);
+    damage_table(host, Table::Queue);
+    run_repair(&mut cluster, 0, Repair::Tables);
+    assert_eq!(cluster.hosts[0].count(Table::Queue), 0);
+    assert_eq!(read_damage_count(&mut cluster), None);
+}
+
 /// The others have answered before the node learns that its own row is damaged.
 #[test]
 fn damaged_rows_on_a_slow_disk_are_replaced() {
