@@ -16,6 +16,9 @@ use super::{
     recent::RecentChanges,
 };
 
+/// Stands for a payload with a wrong checksum.
+pub const DAMAGED_PAYLOAD: &[u8] = b"\0damaged payload\0";
+
 #[derive(Clone, Debug, Default)]
 pub struct MapStore {
     tables: BTreeMap<Table, BTreeMap<Vec<u8>, Vec<u8>>>,
@@ -54,8 +57,11 @@ impl MapStore {
 
     fn verify<'v>(&self, table: Table, key: &[u8], value: &'v [u8]) -> Stored<&'v [u8]> {
         // A payload may be empty. Its readers compare its length with the object's size.
-        let value =
-            if table == Table::Inline { Stored::Sound(value) } else { Stored::from_wire(value) };
+        let value = match (table, value) {
+            (Table::Inline, DAMAGED_PAYLOAD) => Stored::Damaged,
+            (Table::Inline, _) => Stored::Sound(value),
+            (_, _) => Stored::from_wire(value),
+        };
         if value.is_damaged() {
             self.damaged.add(table, key);
         }

@@ -1,7 +1,7 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::meta;
+use mews_domain::{meta, pager::Pager};
 use mews_store::{
     Answer, Op, Read, StoreError, Stored, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
@@ -28,7 +28,7 @@ const STATE_TABLES: [Table; 2] = [Table::Meta, Table::Ballot];
 /// The tables that the repair verifies, one in each pass.
 pub(crate) fn list_verified_tables() -> impl Iterator<Item = Table> {
     let replicated = FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES);
-    replicated.chain(COUNTER_TABLES).chain(STATE_TABLES).chain([Table::Queue])
+    replicated.chain(COUNTER_TABLES).chain(STATE_TABLES).chain([Table::Queue, Table::Inline])
 }
 
 impl RepairRun<'_> {
@@ -42,7 +42,11 @@ impl RepairRun<'_> {
         self.row.checked += page.rows.len() as u64;
         let failed = self.row.failed;
         for (row_key, _) in page.rows.iter().filter(|(_, value)| value.is_damaged()) {
-            self.repair_row(table, row_key).await?;
+            if table == Table::Inline {
+                self.remove_stranded_payload(row_key).await?;
+            } else {
+                self.repair_row(table, row_key).await?;
+            }
         }
         if table == Table::Object {
             for (row_key, object) in find_lost_payloads(cx, &page.rows).await? {
@@ -66,6 +70,18 @@ impl RepairRun<'_> {
             self.row.pass += 1;
         }
         Ok(true)
+    }
+
+    /// Removes a damaged payload that no object has. A write over a damaged object row leaves the row's payload behind.
+    async fn remove_stranded_payload(&mut self, payload_key: &[u8]) -> Result<(), PeerError> {
+        // The salvage that other damage needs drops the payload too, without a search.
+        if self.row.failed > 0 || may_have_object(self.cx, payload_key).await? {
+            return Ok(());
+        }
+        let forget = Op::Forget { table: Table::Inline, key: payload_key.to_vec() };
+        commit_local(self.cx, vec![forget]).await?;
+        self.row.repaired += 1;
+        Ok(())
     }
 
     /// Returns whether the row could be replaced, and counts that. Fails if a later attempt may succeed, for example
@@ -150,6 +166,22 @@ async fn find_lost_payloads<'r>(
         }
     }
     Ok(lost)
+}
+
+/// Whether an object row on this node refers to a payload, or is damaged and so might.
+async fn may_have_object(cx: &Cx, payload_key: &[u8]) -> Result<bool, PeerError> {
+    let position = parse_position(Table::Inline, payload_key)?;
+    let may_refer = |value: &Stored| match table::decode::<ObjectRow>(Table::Object, value) {
+        Ok(row) => key::inline(position, row.version) == payload_key,
+        Err(_) => true,
+    };
+    let mut pager = Pager::local(cx, Table::Object, key::position_range(position));
+    while let Some(rows) = pager.next_page().await? {
+        if rows.iter().any(|(_, value)| may_refer(value)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// A row of dropped data is not restored: the other replicas have removed theirs, and the job that drops it cannot read this one.

@@ -1,7 +1,9 @@
 //! The repair of tables replaces damaged rows, and reports those that it cannot replace.
 
 use mews_base::id::BucketId;
-use mews_store::{DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, RECOUNT_DUE_KEY, Writer as _};
+use mews_store::{
+    DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, RECOUNT_DUE_KEY, Writer as _, map::DAMAGED_PAYLOAD,
+};
 
 use super::{
     repair::{bucket_rows, finish_repairs, run_repair},
@@ -76,6 +78,19 @@ fn repair_leaves_no_damaged_entry_in_the_queue() {
     run_repair(&mut cluster, 0, Repair::Tables);
     assert_eq!(cluster.hosts[0].count(Table::Queue), 0);
     assert_eq!(read_damage_count(&mut cluster), None);
+}
+
+#[test]
+fn repair_removes_a_damaged_payload_only_if_no_object_has_it() {
+    for (version, reported) in [(test_id(8), None), (test_id(9), Some(1))] {
+        let (mut cluster, bucket) = cluster_with_rows(1);
+        let payload_key = key::inline(Position::of_shard(bucket, 0), version);
+        cluster.hosts[0].store.put(Table::Inline, &payload_key, DAMAGED_PAYLOAD).unwrap();
+        run_repair(&mut cluster, 0, Repair::Tables);
+        finish_repairs(&mut cluster, 0);
+        assert_eq!(cluster.hosts[0].count(Table::Inline), 1, "that of the object");
+        assert_eq!(read_damage_count(&mut cluster), reported);
+    }
 }
 
 /// The others have answered before the node learns that its own row is damaged.
