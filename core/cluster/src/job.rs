@@ -197,7 +197,7 @@ pub struct FetchProgress {
 pub enum BlockCheck {
     #[default]
     Passed,
-    /// It has not begun.
+    /// It has not begun, or this node has yet to pass on references that it has withheld.
     Due,
     /// All blocks are being checked.
     Full { percent: u16 },

@@ -23,7 +23,7 @@ use mews_cluster::{
 };
 use mews_domain::{meta::MetaRow, pager::Pager};
 use mews_store::{
-    Batch, Op, Outcome, Read, Rows, Table,
+    Batch, Op, Outcome, Read, Rows, Stored, Table,
     digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
     table::{
         self,
@@ -223,6 +223,20 @@ pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
     let row = load_progress(cx).await?;
     let has_ended = row.is_current(view) && row.phase().has_judged_all();
     Ok(!has_ended && !has_no_rows(cx, &list_released_ranges(view)).await?)
+}
+
+/// Whether a salvage may have restored withheld references that their holders still lack. These holders cannot know that
+/// they miss a block.
+pub(crate) async fn owes_references(cx: &Cx) -> Result<bool, PeerError> {
+    let row = PROGRESS_ROW.read(cx).await?.map(Stored::sound_or_default).unwrap_or_default();
+    // A layout change must not wait for the hand-over, which may wait for the change.
+    if !row.is_current(cx.view()) || row.oldest != row.version {
+        return Ok(false);
+    }
+    if row.hand_over.damaged > 0 {
+        return Ok(!withheld::is_withholding(cx).await?);
+    }
+    Ok(row.follows_withholding && !row.phase().has_judged_all())
 }
 
 /// What the operator can decide about the `held` rows of this node.

@@ -66,6 +66,9 @@ pub(super) struct OffloadRow {
     /// The beginning of the hand-over whose held rows the operator has discarded; see [`super::hand_over::HandOver::judged_since`].
     #[serde(rename = "j", default)]
     pub judged_since: Option<Timestamp>,
+    /// Whether this hand-over passes on rows that the node has withheld.
+    #[serde(rename = "w", default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_withholding: bool,
 }
 
 mews_store::impl_decode!(OffloadRow);
@@ -135,6 +138,7 @@ impl OffloadRow {
         if are_discarded || is_salvaged {
             self.hand_over = HandOverProgress::default();
         }
+        self.follows_withholding |= is_salvaged;
         if held == 0 {
             self.unrestorable = 0;
         }
@@ -151,6 +155,7 @@ impl OffloadRow {
         self.ended = Some(now);
         self.restore = false;
         self.judged_since = None;
+        self.follows_withholding = false;
         if is_clean && self.oldest == self.version {
             self.clean_version = self.version;
         }
