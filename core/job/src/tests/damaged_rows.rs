@@ -14,13 +14,19 @@ use crate::{
     repair::{Repair, launch, list_running, list_verified_tables},
 };
 
-/// Runs the repair of tables on the first node in ever longer pieces, until it has verified all rows.
+/// Runs the repair of tables on the first node, one pass at a time, until it has verified all rows.
 fn verify_all_rows(cluster: &mut Cluster) {
-    let pass = list_verified_tables().count();
+    for pass in 1..=list_verified_tables().count() {
+        run_until_pass(cluster, pass);
+    }
+}
+
+/// Runs the repair in ever longer pieces, until one of them reaches `pass`.
+fn run_until_pass(cluster: &mut Cluster, pass: usize) {
     for effects in 1.. {
         let repairs = cluster.run_flow(0, |cx| async move { list_running(&cx).await });
         let tables = repairs.unwrap().into_iter().find(|(repair, _)| *repair == Repair::Tables);
-        if tables.is_some_and(|(_, row)| usize::from(row.pass) == pass) {
+        if tables.is_some_and(|(_, row)| usize::from(row.pass) >= pass) {
             return;
         }
         let is_interrupted = cluster.hosts[0].interrupt_job(Job::Repair, effects);
@@ -76,6 +82,7 @@ fn repair_leaves_no_damaged_entry_in_the_queue() {
     host.apply_ops(vec![Op::Enqueue { due: host.now.wall.after(PAST_ALL_DELAYS), job }]);
     damage_table(host, Table::Queue);
     run_repair(&mut cluster, 0, Repair::Tables);
+    finish_repairs(&mut cluster, 0);
     assert_eq!(cluster.hosts[0].count(Table::Queue), 0);
     assert_eq!(read_damage_count(&mut cluster), None);
 }
