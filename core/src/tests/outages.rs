@@ -7,7 +7,7 @@ use crate::{
     effect::PeerError,
     id::Hash,
     seed::Seed,
-    store::Table,
+    store::{Table, Writer as _},
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -306,4 +306,13 @@ fn block_behind_failing_disks_is_not_called_lost() {
         host.faults.load = Some((0, PeerError::Disk("I/O error".to_owned())));
     }
     assert_eq!(get_object(&mut cluster, 0, "key"), Err("503 ServiceUnavailable".to_owned()));
+}
+
+#[test]
+fn write_that_needs_a_replica_with_a_damaged_row_asks_for_a_retry() {
+    let mut cluster = Cluster::replicated(2);
+    let damaged = &mut cluster.hosts[1].store;
+    let row_key = damaged.rows(Table::Bucket).next().expect("the bucket").0.to_vec();
+    damaged.put(Table::Bucket, &row_key, b"").expect("in memory");
+    assert_eq!(cluster.send(0, Req::put("/bucket/key", "body")).status, 503);
 }
