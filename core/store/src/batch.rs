@@ -98,6 +98,8 @@ pub enum Op {
     },
     /// Removes a sharded row whose position this node no longer holds. Unlike [`Op::Remove`], it drops no data, because
     /// the row lives on with its new holders. Only the counts of this node change.
+    ///
+    /// Also removes a payload or an entry of the queue, but only a damaged one.
     Forget {
         table: Table,
         #[serde(with = "serde_bytes")]

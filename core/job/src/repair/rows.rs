@@ -14,9 +14,7 @@ use mews_store::{
 };
 
 use super::RepairRun;
-use crate::{
-    commit_local, full_row_read, parse_position, remove_op, scan_from, snapshot::trashed, trash,
-};
+use crate::{commit_local, full_row_read, parse_position, scan_from, snapshot::trashed, trash};
 
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
@@ -78,8 +76,7 @@ impl RepairRun<'_> {
         if self.row.failed > 0 || may_have_object(self.cx, payload_key).await? {
             return Ok(());
         }
-        let forget = Op::Forget { table: Table::Inline, key: payload_key.to_vec() };
-        commit_local(self.cx, vec![forget]).await?;
+        remove_if_damaged(self.cx, Table::Inline, payload_key).await?;
         self.row.repaired += 1;
         Ok(())
     }
@@ -93,7 +90,7 @@ impl RepairRun<'_> {
         } else if table == Table::Queue {
             // The job `queue` would drop the entry too, but only when the entry is due, which may take days.
             log::error!("dropping damaged queue entry {}", hex::encode(row_key));
-            commit_local(cx, vec![remove_op(table, row_key.to_vec())]).await?;
+            remove_if_damaged(cx, table, row_key).await?;
             true
         } else if is_trash_row(table, row_key) {
             trash::remove_damaged_row(cx, row_key).await?;
@@ -166,6 +163,11 @@ async fn find_lost_payloads<'r>(
         }
     }
     Ok(lost)
+}
+
+/// Removes a row that only this node has, unless a second read finds the row sound.
+async fn remove_if_damaged(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), PeerError> {
+    commit_local(cx, vec![Op::Forget { table, key: row_key.to_vec() }]).await
 }
 
 /// Whether an object row on this node refers to a payload, or is damaged and so might.

@@ -85,6 +85,10 @@ pub(super) fn forget_row(
         applier.request_recount()?;
         return applier.writer.delete(table, row_key);
     }
+    if [Table::Inline, Table::Queue].contains(&table) {
+        // The repair of tables has misread the row.
+        return Ok(());
+    }
     if !SHARDED_TABLES.contains(&table) {
         let reason = "only sharded rows are forgotten".to_owned();
         return Err(StoreError::Damaged { table, reason });
