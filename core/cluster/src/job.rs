@@ -188,6 +188,8 @@ pub struct FetchProgress {
     pub time_left: Option<Duration>,
     /// Damaged rows on this node that no other node could replace.
     pub damaged_rows: u64,
+    /// Whether this node has yet to hand over references that it has withheld. Their holders cannot count those blocks as missing.
+    pub owes_references: bool,
     /// Until it has passed, more blocks may be missing.
     pub check: BlockCheck,
 }
@@ -197,7 +199,7 @@ pub struct FetchProgress {
 pub enum BlockCheck {
     #[default]
     Passed,
-    /// It has not begun, or this node has yet to pass on references that it has withheld.
+    /// It has not begun.
     Due,
     /// All blocks are being checked.
     Full { percent: u16 },

@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
-use mews_cluster::{
-    effect::PeerError, job::BlockCheck, node::control, quorum, task::Cx, view::View,
-};
+use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
     Op, Read, Table,
@@ -188,10 +186,7 @@ pub async fn retry_all(cx: &Cx) -> Result<u64, PeerError> {
 /// The progress of fetching this node's missing blocks, with estimates of the bytes and the time left.
 pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
     // First, so that the counts include all blocks that a passed check has queued.
-    let mut check = super::presence::read_state(cx).await?;
-    if check == BlockCheck::Passed && offload::owes_references(cx).await? {
-        check = BlockCheck::Due;
-    }
+    let check = super::presence::read_state(cx).await?;
     let counts = Read::Count(vec![Table::Fetch, Table::BlockError]);
     let counts = quorum::read_local(cx, counts).await?.into_counts();
     let [queued, errors] = counts[..] else { panic!("two counts were asked for: {counts:?}") };
@@ -215,6 +210,7 @@ pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
         time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
         check,
         damaged_rows: repair::withheld::count_reported_rows(cx).await?,
+        owes_references: offload::owes_references(cx).await?,
     })
 }
 

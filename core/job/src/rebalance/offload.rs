@@ -225,14 +225,9 @@ pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
     Ok(!has_ended && !has_no_rows(cx, &list_released_ranges(view)).await?)
 }
 
-/// Whether a salvage may have restored withheld references that their holders still lack. These holders cannot know that
-/// they miss a block.
+/// Whether a salvage may have restored withheld references that their holders still lack.
 pub(crate) async fn owes_references(cx: &Cx) -> Result<bool, PeerError> {
     let row = PROGRESS_ROW.read(cx).await?.map(Stored::sound_or_default).unwrap_or_default();
-    // A layout change must not wait for the hand-over, which may wait for the change.
-    if !row.is_current(cx.view()) || row.oldest != row.version {
-        return Ok(false);
-    }
     if row.hand_over.damaged > 0 {
         return Ok(!withheld::is_withholding(cx).await?);
     }

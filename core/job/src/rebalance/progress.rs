@@ -110,6 +110,7 @@ impl OffloadRow {
             restore: self.restore && self.version == view.ring.version(),
             clean_version: self.clean_version,
             unrestorable: self.unrestorable,
+            follows_withholding: self.follows_withholding || self.hand_over.damaged > 0,
             ..Self::default()
         };
     }

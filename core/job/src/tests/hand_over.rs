@@ -2,7 +2,6 @@
 //! while the third hands everything to others. What the two have written must not be lost when they are back.
 
 use mews_base::id::BucketId;
-use mews_cluster::job::BlockCheck;
 use mews_cluster::node::gossip::DoubtState;
 use mews_cluster::placement::layout::Layout;
 use mews_store::table::{
@@ -519,8 +518,8 @@ fn damaged_row_of_holder_does_not_count_as_replica() {
     assert_eq!(cluster.row_counts(Table::Object), [2, 2, 1, 1, 1]);
 }
 
-fn claims_all_blocks(cluster: &mut Cluster) -> bool {
-    cluster.run_to_end(0, Job::Fetch).missing.unwrap().check == BlockCheck::Passed
+fn owes_references(cluster: &mut Cluster) -> bool {
+    cluster.run_to_end(0, Job::Fetch).missing.unwrap().owes_references
 }
 
 #[test]
@@ -553,13 +552,13 @@ fn a_damaged_row_that_no_other_node_has_is_reported_and_keeps_its_block() {
         assert!(cluster.hosts[0].is_block_intact(block.hash()));
         cluster.hosts[0].apply_ops(rows);
         run_repair(&mut cluster, 0, Repair::Tables);
-        assert!(!claims_all_blocks(&mut cluster), "the hand-over has not begun");
+        assert!(owes_references(&mut cluster), "the hand-over has not begun");
         cluster.set_down(&[3, 4]);
         assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed);
-        assert!(!claims_all_blocks(&mut cluster), "the hand-over waits");
+        assert!(owes_references(&mut cluster), "the hand-over waits");
         cluster.set_down(&[]);
         cluster.run_jobs_for_hours(2);
-        assert!(claims_all_blocks(&mut cluster));
+        assert!(!owes_references(&mut cluster));
         assert_eq!(count_reported_rows(&mut cluster), 0);
         assert_eq!(cluster.row_counts(table), [0, 0, 1, 1, 1], "{table:?}");
     }

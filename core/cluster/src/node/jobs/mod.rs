@@ -68,6 +68,8 @@ pub(super) struct Jobs {
     pub(super) has_synced: bool,
     pub(super) catch_up: CatchUpState,
     has_unchecked_blocks: bool,
+    /// See [`FetchProgress::owes_references`].
+    owes_references: bool,
     /// See [`commands::Remember`].
     memories: BTreeMap<TypeId, Box<dyn Any + Send>>,
 }
@@ -82,6 +84,7 @@ impl Jobs {
             has_synced: false,
             catch_up: CatchUpState::default(),
             has_unchecked_blocks: false,
+            owes_references: false,
             memories: BTreeMap::new(),
         }
     }
@@ -181,8 +184,9 @@ impl Jobs {
         let is_comparing = self.catch_up != CatchUpState::CaughtUp || cluster.membership.needs_sync;
         let may_lack = is_comparing || storage.iter().any(is_out_of_reach);
         cluster.membership.info.network.is_comparing = is_comparing;
+        let is_incomplete = self.has_unchecked_blocks || (may_lack && members.len() > 1);
         cluster.membership.info.notices.may_lack_writes =
-            (self.has_unchecked_blocks || (may_lack && members.len() > 1)) && storage.contains(&me);
+            (is_incomplete && storage.contains(&me)) || self.owes_references;
     }
 
     /// When the jobs with an outdated view are aborted, if there are any.
@@ -266,6 +270,7 @@ impl Jobs {
             info.filled_version = version;
         }
         info.damaged = missing.damaged_rows;
+        self.owes_references = missing.owes_references;
         info.network.fetch_seconds = time_left.filter(|_| queued > 0).map(|time| time.as_secs());
         self.record_block_check(now, check, cluster, problems);
     }

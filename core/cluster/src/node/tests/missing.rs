@@ -151,6 +151,18 @@ fn single_node_is_complete_only_while_its_block_check_is_current() {
 }
 
 #[test]
+fn node_that_owes_references_leaves_the_copies_unproven_but_counts_as_one() {
+    let mut node = crate::testing::create_single_node(Now::default());
+    node.jobs.require_block_check(Now::default(), &mut node.cluster, &mut node.health.problems);
+    start_fetch(&mut node);
+    for owes_references in [true, false] {
+        let progress = FetchProgress { owes_references, ..FetchProgress::default() };
+        node.control(Now::default(), control::ReportMissing(progress));
+        assert_eq!(describe_claims(&mut node), (owes_references, true, false));
+    }
+}
+
+#[test]
 fn jobs_learn_when_a_data_directory_fails_or_returns() {
     use mews_store::block::status::{DiskState, DiskStatus};
     let mut node = crate::testing::create_single_node(Now::default());
