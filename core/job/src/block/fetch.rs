@@ -317,7 +317,10 @@ impl FetchRun<'_> {
         let reason = if is_purged { &FailureReason::GivenUp } else { reason };
         let now = cx.now().wall;
         let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
-        let wait = retry_delay(errors);
+        let first_failure = before.map_or(now, |row| row.first_failure.min(now));
+        // Reads and returning holders cause early attempts. Those must not turn a short outage into an hour's wait.
+        let outage = Duration::from_millis(now.0 - first_failure.0);
+        let wait = retry_delay(errors).min(BACKOFF.first + outage);
         // The log has one line for a node that is down, and needs none for each of its blocks.
         let level = if !is_purged
             && inspect::is_held(cx.view(), block)
@@ -334,7 +337,7 @@ impl FetchRun<'_> {
         );
         let row = BlockErrorRow {
             errors,
-            first_failure: before.map_or(now, |row| row.first_failure),
+            first_failure,
             last_failure: now,
             next_attempt: now.after(wait),
             reason: reason.to_string(),

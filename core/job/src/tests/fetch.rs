@@ -37,6 +37,20 @@ fn queue_block_repair(cluster: &mut Cluster, index: usize, block: Hash) {
 }
 
 #[test]
+fn early_attempts_do_not_lengthen_the_wait_for_a_block() {
+    let block = test_block(1).hash();
+    let mut cluster = cluster_with_blocks(&[test_block(1)]);
+    cluster.hosts.iter_mut().for_each(|host| host.lose_block(block));
+    for _ in 0..8 {
+        queue_block_repair(&mut cluster, 0, block);
+        cluster.run(0, Job::Fetch);
+    }
+    let (errors, next_attempt, _) = read_fetch_error(&mut cluster, 0, block).unwrap();
+    assert_eq!(errors, 8);
+    assert!(next_attempt < cluster.hosts[0].now.wall.after(2 * BACKOFF.first));
+}
+
+#[test]
 fn lost_and_damaged_blocks_are_refetched() {
     let blocks: Vec<Payload> = (0..5).map(test_block).collect();
     let mut cluster = cluster_with_blocks(&blocks);
