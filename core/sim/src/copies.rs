@@ -133,7 +133,7 @@ pub(crate) fn list_blocks(
     Ok(found)
 }
 
-fn has_file(host: &Host, block: Hash) -> bool {
+pub(crate) fn has_file(host: &Host, block: Hash) -> bool {
     host.stores().is_some_and(|(_, files)| files.has_files(&[block]).is_ok_and(|it| it == [true]))
 }
 

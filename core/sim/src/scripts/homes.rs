@@ -5,7 +5,7 @@ use super::{
     lines::{build_put, check_at_most, time_health, time_request, time_requests, time_until},
     send_request,
 };
-use crate::{client::ClientRequest, host::Crash, net::ZoneLine, stress::Stress};
+use crate::{client::ClientRequest, copies, host::Crash, net::ZoneLine, stress::Stress};
 
 const BLOCK: usize = 1 << 20;
 const BLOCKS: usize = 48;
@@ -19,16 +19,21 @@ const SYNC_SECONDS: f64 = 9.0;
 /// Third copies have yielded to the upload, and the throttle raises their rate with care.
 const RESUME_SECONDS: f64 = 6.0;
 
-fn count_blocks(stress: &Stress, host: usize) -> u64 {
-    stress.cluster.hosts[host].view().map_or(0, |view| view.metrics.fetches.fetched.get())
-}
-
-/// The seconds until a host that has just started has fetched this many blocks, from its first request for rows.
-fn time_heal(stress: &mut Stress, host: usize, blocks: usize) -> Result<f64, String> {
+/// The seconds until a host that has just started has all blocks, from its first request for rows.
+fn time_heal(stress: &mut Stress, host: usize) -> Result<f64, String> {
     const SYNC_DELAY: f64 = 5.0;
+    let blocks = copies::list_blocks(&stress.cluster, &stress.cluster.hosts[0])?;
+    // Files count, not fetches: a late write may still reach the host after its start.
+    let count_missing = |stress: &Stress| {
+        let host = &stress.cluster.hosts[host];
+        blocks.iter().filter(|(_, block)| !copies::has_file(host, *block)).count()
+    };
     stress.boot(host)?;
+    if count_missing(stress) == 0 {
+        return Err(format!("host {host} has nothing to heal"));
+    }
     let took = time_until(stress, "the heal does not end", |stress| {
-        check_at_most("blocks left", blocks as f64 - count_blocks(stress, host) as f64, 0.0)
+        check_at_most("blocks left", count_missing(stress) as f64, 0.0)
     })?;
     time_health(stress).map(|_| took - SYNC_DELAY)
 }
@@ -47,7 +52,7 @@ pub(super) fn use_unequal_lines(stress: &mut Stress) -> Result<(), String> {
     let began = stress.cluster.world.now;
     time_request(stress, 0, build_put(0, BLOCKS * BLOCK))?;
     stress.wait_until("copies are missing", 3600 * SECOND, SECOND / 4, |stress| {
-        crate::copies::check_copies(&stress.cluster, &stress.cluster.hosts[0])
+        copies::check_copies(&stress.cluster, &stress.cluster.hosts[0])
     })?;
     let took = stress.cluster.world.now.since(began).as_secs_f64() - RESUME_SECONDS;
     let copies = check("copies", took, a.up.min(b.down).min(c.down).min((a.up + b.up + c.up) / 2));
@@ -62,7 +67,7 @@ pub(super) fn use_unequal_lines(stress: &mut Stress) -> Result<(), String> {
     let drawn = std::mem::replace(&mut stress.cluster.net.conditions.lines, fast.collect());
     time_request(stress, 0, build_put(1, BLOCKS * BLOCK))?;
     stress.cluster.net.conditions.lines = drawn;
-    let heal = check("heal", time_heal(stress, 2, BLOCKS)? - SYNC_SECONDS, c.down.min(a.up + b.up));
+    let heal = check("heal", time_heal(stress, 2)? - SYNC_SECONDS, c.down.min(a.up + b.up));
     copies.and(download).and(heal)
 }
 
@@ -75,5 +80,5 @@ pub(super) fn heal_small_objects(stress: &mut Stress) -> Result<(), String> {
         time_requests(stress, 20)?;
     }
     time_requests(stress, 0)?;
-    check_at_most("seconds of the heal", time_heal(stress, 2, OBJECTS)?, 15.0)
+    check_at_most("seconds of the heal", time_heal(stress, 2)?, 15.0)
 }
