@@ -26,6 +26,9 @@ const RATE_UNPACED: f64 = 1e15;
 /// Between pings, while blocks are sent.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A sender that leaves its pace unused for longer has paused.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+
 /// At the end of each period, all connections of a node slow down, or their own queue would become part of the base.
 const DRAIN_PERIOD_MILLIS: u64 = 30_000;
 const DRAIN_MILLIS: u64 = 800;
@@ -43,6 +46,8 @@ pub(super) struct Throttle {
     /// For how many reaction times the rate was used without causing a queue.
     calm_rounds: f64,
     next_sample: Instant,
+    /// The end of the last pause.
+    resumed_at: Instant,
     /// All bytes of blocks so far.
     pub sent_bytes: u64,
     /// When other traffic last held the rate down, to the second.
@@ -59,6 +64,7 @@ impl Throttle {
             peak_rate: 0.0,
             calm_rounds: CALM_ROUNDS.1,
             next_sample: Instant::default(),
+            resumed_at: Instant::default(),
             sent_bytes: 0,
             yielded_at: None,
         }
@@ -75,6 +81,9 @@ impl Throttle {
 
     /// Returns whether a ping has to follow these bytes.
     pub fn record_sent(&mut self, now: Instant, bytes: usize) -> bool {
+        if self.is_paused(now) {
+            self.resumed_at = now;
+        }
         self.pacer.record_sent(now, self.compute_pace(now), bytes);
         self.sent_bytes += bytes as u64;
         let is_ping_due = now >= self.next_sample;
@@ -82,6 +91,10 @@ impl Throttle {
             self.next_sample = now.after(SAMPLE_INTERVAL);
         }
         is_ping_due
+    }
+
+    fn is_paused(&self, at: Instant) -> bool {
+        at.since(self.pacer.free_at) > PAUSE_MIN
     }
 
     fn compute_pace(&self, now: Instant) -> u64 {
@@ -112,11 +125,12 @@ impl Throttle {
         if let Some(line) =
             line.filter(|line| !is_draining(line.since) && !is_draining(echo.sent_at))
         {
-            self.adjust_rate(now, &line);
+            let has_pause = line.since < self.resumed_at || self.is_paused(echo.sent_at);
+            self.adjust_rate(now, &line, has_pause);
         }
     }
 
-    fn adjust_rate(&mut self, now: Instant, line: &LineState) {
+    fn adjust_rate(&mut self, now: Instant, line: &LineState, has_pause: bool) {
         let target = self.compute_target();
         let rate_min = self.compute_rate_min();
         if line.last_queue > target || line.queue > target / 2.0 {
@@ -129,7 +143,9 @@ impl Throttle {
         let change = 0.4 * (target - line.queue) - 0.6 * (line.queue - 2.0 * target).max(0.0);
         self.gain = (1.0 + change / line.reaction_time).max(0.5);
         self.peak_rate = self.peak_rate.max(line.delivery_rate);
-        if line.queue <= target / 2.0 {
+        // Samples around a pause understate the line's rate, so only other traffic justifies slowing down.
+        let harmless_queue = if has_pause { 2.0 * target } else { target / 2.0 };
+        if line.queue <= harmless_queue {
             let restart = if self.calm_rounds > CALM_ROUNDS.0 { RATE_INITIAL / 2.0 } else { 0.0 };
             self.rate = self.rate.max(line.delivery_rate).max(restart);
             return;

@@ -27,6 +27,8 @@ struct Line {
     /// Of the receiver's clock.
     drift_ppm: i64,
     block: Message,
+    /// The receiver asks for no further blocks.
+    is_paused: bool,
     flows: Vec<Flow>,
     now: u64,
     free_at: u64,
@@ -96,7 +98,7 @@ impl Line {
                     _ => {}
                 }
             }
-            while side == 0 && flow.open_requests < 32 {
+            while side == 0 && !self.is_paused && flow.open_requests < 32 {
                 end.request(now, Priority::Background, Message::default(), Duration::MAX).unwrap();
                 flow.open_requests += 1;
             }
@@ -158,6 +160,22 @@ fn blocks_of_any_size_yield_to_an_upload_with_peers_of_any_release() {
         line.pass_seconds(4.0);
         line.assert_filled(2.0);
     }
+}
+
+#[test]
+fn blocks_keep_their_rate_after_a_pause_on_a_route_that_has_become_longer() {
+    let mut line = Line::new(20.0, 30).connect(4);
+    line.pass_seconds(3.0);
+    // The added delay looks like a short queue, which rules out a slow start.
+    line.rtt_millis += 26;
+    line.pass_seconds(1.0);
+    line.is_paused = true;
+    line.pass_seconds(5.0);
+    line.is_paused = false;
+    while line.flows[0].open_requests == 0 {
+        line.pass_seconds(0.1);
+    }
+    line.assert_filled(2.0);
 }
 
 #[test]
