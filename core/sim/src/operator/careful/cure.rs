@@ -34,6 +34,9 @@ pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 /// The time for gossip and background work after a step, in which its problem may still be listed.
 const GRACE_TIME: Duration = Duration::from_secs(120);
 
+/// A node renews its notices every five seconds, and gossip then spreads them.
+const STATUS_LAG: Duration = Duration::from_secs(10);
+
 /// The answers that change the layout although no loss forces them.
 const FREE_CHOICES: [ChoiceKind; 4] =
     [ChoiceKind::Grow, ChoiceKind::TakeBack, ChoiceKind::KeepCopies, ChoiceKind::Apply];
@@ -211,6 +214,7 @@ impl CarefulOperator<'_> {
             if !is_usable {
                 return Err(format!("no remedy: {}", describe_problem(host, problem)));
             }
+            self.forget_explained_refusal(problem);
             if losses.iter().any(|loss| loss.name == problem.code) {
                 self.announce_losses();
             }
@@ -220,6 +224,17 @@ impl CarefulOperator<'_> {
             }
         }
         Ok(Some(status))
+    }
+
+    /// A node may refuse a step just before the status says to wait. After that wait, the same step is new advice.
+    fn forget_explained_refusal(&mut self, problem: &ProblemResp) {
+        let wait = problem.remedy.as_ref().filter(|remedy| remedy.kind == RemedyKind::Wait);
+        let Some(wait) = wait else { return };
+        let now = self.now();
+        self.attempts.retain(|attempt| {
+            let is_just_refused = attempt.refusal.is_some() && now.since(attempt.at) < STATUS_LAG;
+            !is_just_refused || attempt.problem != wait.problem
+        });
     }
 
     /// The reason why the cure is not complete, if there is one.
