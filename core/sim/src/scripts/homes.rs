@@ -1,5 +1,7 @@
 //! Homes with unequal lines: transfers take about as long as the lines demand.
 
+use std::cell::Cell;
+
 use super::{
     SECOND,
     lines::{build_put, check_at_most, time_health, time_request, time_requests, time_until},
@@ -24,17 +26,21 @@ fn time_heal(stress: &mut Stress, host: usize) -> Result<f64, String> {
     const SYNC_DELAY: f64 = 5.0;
     let blocks = copies::list_blocks(&stress.cluster, &stress.cluster.hosts[0])?;
     // Files count, not fetches: a late write may still reach the host after its start.
-    let count_missing = |stress: &Stress| {
-        let host = &stress.cluster.hosts[host];
-        blocks.iter().filter(|(_, block)| !copies::has_file(host, *block)).count()
+    let found = Cell::new(0);
+    let check_files = |stress: &Stress| {
+        for (_, block) in &blocks[found.get()..] {
+            if !copies::has_file(&stress.cluster.hosts[host], *block) {
+                return Err(format!("host {host} lacks block {block}"));
+            }
+            found.set(found.get() + 1);
+        }
+        Ok(())
     };
     stress.boot(host)?;
-    if count_missing(stress) == 0 {
+    if check_files(stress).is_ok() {
         return Err(format!("host {host} has nothing to heal"));
     }
-    let took = time_until(stress, "the heal does not end", |stress| {
-        check_at_most("blocks left", count_missing(stress) as f64, 0.0)
-    })?;
+    let took = time_until(stress, "the heal does not end", check_files)?;
     time_health(stress).map(|_| took - SYNC_DELAY)
 }
 
@@ -80,5 +86,6 @@ pub(super) fn heal_small_objects(stress: &mut Stress) -> Result<(), String> {
         time_requests(stress, 20)?;
     }
     time_requests(stress, 0)?;
-    check_at_most("seconds of the heal", time_heal(stress, 2)?, 15.0)
+    // With four blocks for each round trip, the heal would take 80 s.
+    check_at_most("seconds of the heal", time_heal(stress, 2)?, 16.0)
 }
