@@ -11,7 +11,6 @@ use mews_core::{
 };
 
 use crate::{
-    drop_check,
     host::{ClientEvent, Crash, FailedStart, Host, HostOptions, SentRequest},
     net::{Net, NetConditions},
     rng::Rng,
@@ -171,8 +170,8 @@ impl Cluster {
                     self.hosts[host].handle_event(&mut self.world, event);
                     let split = self.world.is_split_brain;
                     for (host, listed) in std::mem::take(&mut self.world.dropped_data) {
-                        let objection = drop_check::find_unsafe_drop(&self.hosts, host, listed);
-                        self.world.errors.extend(objection.filter(|_| !split));
+                        let verdict = self.world.proven_drops.check_drop(&self.hosts, host, listed);
+                        self.world.errors.extend(verdict.err().filter(|_| !split));
                     }
                 }
                 WorldEvent::Net(event) => {

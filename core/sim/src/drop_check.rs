@@ -1,6 +1,8 @@
 //! Checks that data is dropped only on proof that nothing refers to it. After each commit that drops data, no write
 //! quorum may have a row that refers to it.
 
+use std::collections::BTreeSet;
+
 use mews_core::{
     id::{Position, VersionId},
     store::{Batch, Op, Outcome, Snapshot, StoreError, Table},
@@ -25,6 +27,34 @@ impl DataKey {
     fn decode(row_key: &[u8]) -> Option<Self> {
         let position = Position(u16::from_be_bytes(*row_key.first_chunk()?));
         Some(Self { position, id: VersionId::from_slice(row_key.get(2..18)?)? })
+    }
+}
+
+/// The drops that have passed the check.
+///
+/// If all holders of a newer row are lost, an old row elsewhere may name data that was rightly dropped. The nodes that
+/// then copy the drop decide nothing, so they are not checked again.
+#[derive(Default)]
+pub struct ProvenDrops {
+    before_loss: BTreeSet<DataKey>,
+    since_loss: BTreeSet<DataKey>,
+}
+
+impl ProvenDrops {
+    /// The cluster has reported a loss of data.
+    pub fn note_loss(&mut self) {
+        self.before_loss.append(&mut self.since_loss);
+    }
+
+    pub fn check_drop(&mut self, hosts: &[Host], at: usize, data: DataKey) -> Result<(), String> {
+        if self.before_loss.contains(&data) {
+            return Ok(());
+        }
+        if let Some(objection) = find_unsafe_drop(hosts, at, data) {
+            return Err(objection);
+        }
+        self.since_loss.insert(data);
+        Ok(())
     }
 }
 
@@ -60,7 +90,7 @@ fn find_dropped(op: &Op) -> Option<DataKey> {
 
 /// The error in dropping this data on a host, if any. During a layout change, only the replicas that reads use count,
 /// because the others may have old rows.
-pub fn find_unsafe_drop(hosts: &[Host], at: usize, data_key: DataKey) -> Option<String> {
+fn find_unsafe_drop(hosts: &[Host], at: usize, data_key: DataKey) -> Option<String> {
     let view = hosts[at].view()?;
     let replicas = view.ring.replicas(data_key.position);
     let holders = hosts.iter().filter(|host| replicas.nodes.contains(&host.node));

@@ -8,7 +8,7 @@ use std::{
 use mews_core::time::{Instant, Timestamp};
 
 use crate::{
-    drop_check::DataKey,
+    drop_check::{DataKey, ProvenDrops},
     host::{self, ClientEvent},
     net::{self, NetOutput},
     rng::Rng,
@@ -128,6 +128,7 @@ pub struct World {
     pub(crate) offline_hosts: Vec<usize>,
     /// Data dropped since the last check, each with its host.
     pub(crate) dropped_data: Vec<(usize, DataKey)>,
+    pub(crate) proven_drops: ProvenDrops,
     /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know what the other has
     /// replaced.
     pub(crate) is_split_brain: bool,
@@ -157,6 +158,7 @@ impl World {
             alerts: Vec::new(),
             offline_hosts: Vec::new(),
             dropped_data: Vec::new(),
+            proven_drops: ProvenDrops::default(),
             is_split_brain: false,
             has_exact_timing: false,
             thief: None,

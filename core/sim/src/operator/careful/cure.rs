@@ -50,6 +50,8 @@ pub(super) struct Attempt {
     has_deleted_objects: bool,
     /// See [`CarefulOperator::list_failed_blocks`], at the time of the plan.
     failed_blocks: BTreeSet<Vec<u8>>,
+    /// When the deletion was first advised again although its node had no failed block left.
+    outdated_since: Option<Instant>,
     host: usize,
     at: Instant,
     /// `None` if it has reported success.
@@ -325,29 +327,37 @@ impl CarefulOperator<'_> {
 
     /// Whether the operator still waits for the effect of an answer to this problem. Fails if the choice has had its time.
     fn has_just_tried(
-        &self,
+        &mut self,
         host: usize,
         problem: &ProblemResp,
         choice: &ChoiceResp,
     ) -> Result<bool, String> {
         let now = self.operator.stress.cluster.world.now;
-        let is_same = |attempt: &&Attempt| {
+        let is_same = |attempt: &Attempt| {
             problem.remedy.as_ref().is_some_and(|remedy| remedy.problem == attempt.problem)
                 && self.cut_off.contains(&host) == self.cut_off.contains(&attempt.host)
                 && !self.have_rival_bans(host, attempt.host)
         };
-        let mut attempts = self.attempts.iter().filter(is_same);
-        if attempts.clone().any(|attempt| now.since(attempt.at) < GRACE_TIME) {
+        if self.attempts.iter().any(|it| is_same(it) && now.since(it.at) < GRACE_TIME) {
             return Ok(true);
         }
         // A node finds its missing blocks one by one, and a deletion covers only those that it has found.
         let failed_blocks = self.list_failed_blocks(choice)?;
-        let attempt = attempts.find(|it| {
-            it.choice == choice.id
+        let index = self.attempts.iter().position(|it| {
+            is_same(it)
+                && it.choice == choice.id
                 && it.nodes == choice.nodes
                 && failed_blocks.is_subset(&it.failed_blocks)
         });
-        let Some(attempt) = attempt else { return Ok(false) };
+        let Some(index) = index else { return Ok(false) };
+        let attempt = &mut self.attempts[index];
+        // The status may still count blocks that have just lost their last references.
+        if choice.kind == ChoiceKind::DeleteObjects && failed_blocks.is_empty() {
+            let outdated_since = *attempt.outdated_since.get_or_insert(now);
+            if now.since(outdated_since) < STATUS_LAG {
+                return Ok(true);
+            }
+        }
         let outcome = attempt.refusal.as_deref().unwrap_or("success");
         let problem = describe_problem(host, problem);
         Err(format!("{ADVISED_AGAIN}: `{}` has answered {outcome}, and {problem}", choice.id))
@@ -441,6 +451,7 @@ impl CarefulOperator<'_> {
             nodes: choice.nodes.clone(),
             has_deleted_objects,
             failed_blocks,
+            outdated_since: None,
             host,
             at,
             refusal,
@@ -505,6 +516,7 @@ impl CarefulOperator<'_> {
 
     fn announce_losses(&mut self) {
         self.knows_of_loss = true;
+        self.operator.stress.cluster.world.proven_drops.note_loss();
         if self.operator.stress.plan.options.fault != Some(PlantedFault::SilentLoss) {
             self.operator.ledger.announce_losses();
         }
