@@ -128,10 +128,8 @@ fn only_the_upgrade_page_mentions_other_releases() {
 
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pages = list_pages("docs");
-    // A figure names the release that was measured, also in the README.
-    let exempt = ["upgrades.md", "benchmarks.md", "measurements.md"];
-    pages.retain(|page| !exempt.iter().any(|name| page.ends_with(name)));
-    pages.extend(["CONFIGURATION.md", "METRICS.md"].map(|name| core.join(name)));
+    pages.retain(|page| !page.ends_with("upgrades.md"));
+    pages.extend(["../README.md", "CONFIGURATION.md", "METRICS.md"].map(|name| core.join(name)));
     let mut remarks = Vec::new();
     for page in pages {
         let prose = read_prose(&page);
