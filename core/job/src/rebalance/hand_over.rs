@@ -65,7 +65,7 @@ use crate::{
 const PARTITIONS_PER_READ: usize = 64;
 
 /// Rows per batch: at most some 1.3 MiB, with inline payloads or as pages of a manifest.
-const ROWS_PER_BATCH: usize = 32;
+pub(super) const ROWS_PER_BATCH: usize = 32;
 
 /// A node dials again soon after a connection has broken.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
@@ -98,8 +98,11 @@ impl HandOver<'_> {
                     until.is_none_or(|until| until > progress.after)
                 };
                 let left: Vec<PartitionBounds> = chunk.iter().filter(left).copied().collect();
-                for positions in self.find_differing(table, left).await? {
-                    if !self.hand_over_partition(table, positions, progress).await? {
+                let incomplete = self.find_incomplete(table, &left, progress).await?;
+                let differing = BTreeSet::from_iter(self.find_differing(table, left).await?);
+                for positions in differing.union(&incomplete).copied() {
+                    let is_incomplete = incomplete.contains(&positions);
+                    if !self.hand_over_partition(table, positions, is_incomplete, progress).await? {
                         return Ok(false);
                     }
                 }
@@ -160,11 +163,30 @@ impl HandOver<'_> {
         Ok(differing.map(|(_, positions)| *positions).collect())
     }
 
+    /// The partitions in which the holders' rows of this table may [name data](super::named_data) that the pass has not sent.
+    async fn find_incomplete(
+        &self,
+        table: Table,
+        partitions: &[PartitionBounds],
+        progress: &HandOverProgress,
+    ) -> Result<BTreeSet<PartitionBounds>, PeerError> {
+        let mut incomplete = BTreeSet::new();
+        // After a discard, missing rows count as deleted. But another node may have published their object meanwhile.
+        let has_met_doubt = progress.has_kept_rows || self.judged_since.is_some();
+        if has_met_doubt && matches!(table, Table::Part | Table::Object) {
+            for named in [Table::BlockList, Table::Manifest] {
+                incomplete.extend(self.find_differing(named, partitions.to_vec()).await?);
+            }
+        }
+        Ok(incomplete)
+    }
+
     /// Compares the rows of a partition, page by page.
     async fn hand_over_partition(
         &self,
         table: Table,
         positions: PartitionBounds,
+        is_incomplete: bool,
         progress: &mut HandOverProgress,
     ) -> Result<bool, PeerError> {
         let (first, until) = key_range(table, positions);
@@ -173,22 +195,38 @@ impl HandOver<'_> {
             sets.iter().all(|set| !set.nodes.contains(&self.cx.view().node)),
             "the own copy proves nothing"
         );
-        let range = (first.max(progress.after.clone()), until.clone());
-        let mut pager = Pager::local(self.cx, table, range);
+        let mut page_start = first.max(progress.after.clone());
+        let mut pager = Pager::local(self.cx, table, (page_start.clone(), until.clone()));
         while let Some(rows) = pager.next_page().await? {
             let rows = super::left_out::forget_drops(self.cx, table, rows).await?;
-            for chunk in self.find_underreplicated(table, &sets, rows).await.chunks(ROWS_PER_BATCH)
-            {
-                self.hand_over_with_retry(table, &sets, chunk, progress).await?;
+            self.hand_over_page(table, &sets, rows, progress).await?;
+            let page_end = pager.next.clone().or_else(|| until.clone());
+            if is_incomplete {
+                let range = (page_start, page_end.clone());
+                self.complete_owners(table, positions.0, range, progress).await?;
             }
-            let Some(next) = pager.next.clone().or_else(|| until.clone()) else { break };
+            let Some(next) = page_end else { break };
             progress.after.clone_from(&next);
+            page_start = next;
             if self.slice.is_over(self.cx) {
                 return Ok(false);
             }
             rest_after_page(&pager, WorkKind::Maintenance).await;
         }
         Ok(true)
+    }
+
+    pub(super) async fn hand_over_page(
+        &self,
+        table: Table,
+        sets: &[Replicas<'_>],
+        rows: Rows,
+        progress: &mut HandOverProgress,
+    ) -> Result<(), PeerError> {
+        for chunk in self.find_underreplicated(table, sets, rows).await.chunks(ROWS_PER_BATCH) {
+            self.hand_over_with_retry(table, sets, chunk, progress).await?;
+        }
+        Ok(())
     }
 
     /// [`Self::hand_over_rows`]. The first rows of a pass that have to wait get a second try, and then mark its [`ResumePoint`].
@@ -211,11 +249,15 @@ impl HandOver<'_> {
         }
         // Also after an error, because the number of waiting rows is stored then, too.
         if progress.waiting > 0 {
-            let mut point = self.cx.ask(control::Recall::<ResumePoint>::default()).await;
-            point.record_wait(self.cx.view(), before);
-            self.cx.ask(control::Remember(point)).await;
+            self.mark_resume_point(before).await;
         }
         result
+    }
+
+    pub(super) async fn mark_resume_point(&self, before: HandOverProgress) {
+        let mut point = self.cx.ask(control::Recall::<ResumePoint>::default()).await;
+        point.record_wait(self.cx.view(), before);
+        self.cx.ask(control::Remember(point)).await;
     }
 
     /// The rows that are not the same on a write quorum.

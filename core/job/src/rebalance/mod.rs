@@ -2,6 +2,7 @@
 
 pub(super) mod hand_over;
 mod left_out;
+mod named_data;
 pub mod offload;
 mod pending_row;
 mod progress;

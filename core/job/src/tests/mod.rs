@@ -14,6 +14,7 @@ mod keep;
 mod keys;
 mod lifecycle;
 mod lost;
+mod named_data;
 mod objects;
 mod offload;
 mod origin;

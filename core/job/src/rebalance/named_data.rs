@@ -1,0 +1,157 @@
+//! Completes objects and parts that the present holders have without their manifests or lists of blocks.
+//!
+//! A sync may fetch an object before these rows. If its source is lost at that moment and returns later, that source has their
+//! only copies. They are old and in doubt, so the [hand-over](super::hand_over) does not send them in their own tables. But a row
+//! of a holder that names them proves that they were not deleted.
+
+use std::collections::BTreeSet;
+
+use mews_base::id::{Position, VersionId};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, view::Replicas};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Rows, Stored, Table,
+    table::{
+        self,
+        key::{self, RowRange},
+        object::{Content, ObjectRow},
+        upload::{ManifestRow, PartRow},
+    },
+};
+
+use super::{
+    hand_over::{HandOver, ROWS_PER_BATCH},
+    progress::HandOverProgress,
+};
+use crate::{PAGE_ROWS, parse_position, rest_after_page};
+
+/// The key of a page of a manifest, and the completion that an object expects there.
+type NamedPage = (Vec<u8>, Option<VersionId>);
+
+/// The data that some objects or parts name.
+#[derive(Default)]
+struct NamedData {
+    lists: BTreeSet<(Position, VersionId)>,
+    pages: BTreeSet<NamedPage>,
+}
+
+impl NamedData {
+    /// A row that is damaged on a whole quorum names nothing.
+    fn add_owner(&mut self, table: Table, position: Position, value: &Stored) {
+        if table == Table::Part {
+            let part = table::decode::<PartRow>(table, value).ok();
+            self.lists.extend(part.map(|part| (position, part.data)));
+            return;
+        }
+        let Ok(object) = table::decode::<ObjectRow>(table, value) else { return };
+        match object.content {
+            Content::Blocks(_, list) => {
+                self.lists.insert((position, list.data));
+            }
+            Content::Parts(_, parts) => {
+                self.pages.extend(parts.page_keys(position).map(|key| (key, parts.completion)));
+            }
+            Content::Inline(_) | Content::Deleted | Content::Marker => {}
+        }
+    }
+}
+
+impl HandOver<'_> {
+    /// Sends the manifests and lists that the holders' objects or parts in this range of one partition name.
+    ///
+    /// The holders' rows count, not this node's: an overwrite may have moved an object to the key of a version.
+    pub(super) async fn complete_owners(
+        &self,
+        table: Table,
+        position: Position,
+        range: RowRange,
+        progress: &mut HandOverProgress,
+    ) -> Result<(), PeerError> {
+        let sets = self.cx.view().ring.write_sets(position);
+        let mut pager = Pager::quorum(self.cx, position, table, range);
+        loop {
+            match pager.next_page().await {
+                Ok(Some(owners)) => self.send_named_data(table, &sets, &owners, progress).await?,
+                Ok(None) => return Ok(()),
+                Err(error) => {
+                    // The pass goes on, because the holders of other partitions may answer.
+                    log::debug!("cannot read which data the holders name: {error}");
+                    if progress.waiting == 0 {
+                        self.mark_resume_point(progress.clone()).await;
+                    }
+                    progress.waiting += 1;
+                    return Ok(());
+                }
+            }
+            rest_after_page(&pager, WorkKind::Maintenance).await;
+        }
+    }
+
+    async fn send_named_data(
+        &self,
+        table: Table,
+        sets: &[Replicas<'_>],
+        owners: &Rows,
+        progress: &mut HandOverProgress,
+    ) -> Result<(), PeerError> {
+        let mut named = NamedData::default();
+        for (row_key, value) in owners {
+            named.add_owner(table, parse_position(table, row_key)?, value);
+        }
+        // Named rows go to the holders regardless of their age, like those that the operator has restored.
+        let sender = HandOver { restore: true, ..*self };
+        sender.send_lists(sets, named.lists, progress).await?;
+        for pages in Vec::from_iter(named.pages).chunks(ROWS_PER_BATCH) {
+            sender.send_manifest_pages(sets, pages, progress).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends those of the pages that this node has, after the lists of their parts.
+    async fn send_manifest_pages(
+        &self,
+        sets: &[Replicas<'_>],
+        pages: &[NamedPage],
+        progress: &mut HandOverProgress,
+    ) -> Result<(), PeerError> {
+        let table = Table::Manifest;
+        let keys = pages.iter().map(|(page_key, _)| (table, page_key.clone())).collect();
+        let values = quorum::get_local(self.cx, keys).await?;
+        let mut lists = BTreeSet::new();
+        let mut rows = Rows::new();
+        for ((page_key, completion), value) in pages.iter().zip(values) {
+            let Some(value) = value else { continue };
+            // The pass over the manifests has already judged a damaged page.
+            let Ok(page) = table::decode::<ManifestRow>(table, &value) else { continue };
+            let position = parse_position(table, page_key)?;
+            lists.extend(page.parts.iter().map(|part| (position, part.part.data)));
+            // Below level 3, completions share their keys. The page of another completion must not replace the holders' page.
+            if page.completion == *completion {
+                rows.push((page_key.clone(), value));
+            }
+        }
+        self.send_lists(sets, lists, progress).await?;
+        self.hand_over_page(table, sets, rows, progress).await
+    }
+
+    /// Short lists share a page, which saves round trips.
+    async fn send_lists(
+        &self,
+        sets: &[Replicas<'_>],
+        lists: BTreeSet<(Position, VersionId)>,
+        progress: &mut HandOverProgress,
+    ) -> Result<(), PeerError> {
+        let table = Table::BlockList;
+        let mut page = Rows::new();
+        for (position, data) in lists {
+            let mut pager = Pager::local(self.cx, table, key::data_range(position, data));
+            while let Some(row) = pager.next_row().await? {
+                page.push(row);
+                if page.len() == PAGE_ROWS {
+                    self.hand_over_page(table, sets, std::mem::take(&mut page), progress).await?;
+                }
+            }
+        }
+        self.hand_over_page(table, sets, page, progress).await
+    }
+}
