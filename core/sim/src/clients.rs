@@ -83,6 +83,8 @@ pub struct PendingRequest {
     writes: Vec<WriteId>,
     /// The client has sent the same request to another host.
     has_duplicate: bool,
+    /// A request that enables versioning was in flight at the same time.
+    meets_new_rules: bool,
     /// A crash or a disconnect may abort its response.
     pub may_break: bool,
     /// The store may be temporarily unable to serve it.
@@ -299,11 +301,15 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             counter_min,
             writes,
             has_duplicate,
+            meets_new_rules: false,
             may_break: false,
             may_get_503,
             placeholders: BTreeSet::new(),
         };
         self.pending.insert(request, pending);
+        if self.pending.values().any(|pending| pending.s3_op == ClientRequest::EnableVersioning) {
+            self.pending.values_mut().for_each(|pending| pending.meets_new_rules = true);
+        }
     }
 
     /// The write that completes a client's upload.

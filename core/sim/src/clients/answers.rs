@@ -45,9 +45,11 @@ impl Clients {
                     | ClientRequest::SetLegalHold(..)
             ) || (self.workload.legal_holds
                 && matches!(pending.s3_op, ClientRequest::DeleteVersion(..)));
+            // If two replicas disagree about a write, and the third refuses it for its old rules, none can decide.
+            let may_stay_undecided = pending.meets_new_rules || self.workload.duplicate_every > 0;
             let contended = contended
                 || (self.workload.null_versions && response.is_error(ObjectError::RulesChanged))
-                || (self.workload.duplicate_every > 0 && response.is_error(ObjectError::Contended));
+                || (may_stay_undecided && response.is_error(ObjectError::Contended));
             if (status == 503 || failed) && (pending.may_get_503 || contended) {
                 self.unavailable += 1;
                 // The operation may still have taken effect.
@@ -108,6 +110,7 @@ impl Clients {
             counter_min,
             writes,
             has_duplicate: false,
+            meets_new_rules: false,
             may_break,
             may_get_503,
             placeholders: BTreeSet::new(),
