@@ -429,6 +429,12 @@ impl Ring {
         self.distinct_sets(|sets| sets.at(position))
     }
 
+    /// Whether this write set of `position` belongs only to versions that reads do not use yet.
+    pub(crate) fn is_future_set(&self, position: Position, set: Replicas<'_>) -> bool {
+        let mut begun = self.writes.iter().filter(|sets| sets.version <= self.read.version);
+        begun.all(|sets| sets.at(position).replicas(self.mode).nodes != set.nodes)
+    }
+
     /// The nodes that hold all full-copy tables and count for their quorums.
     pub fn full_copy(&self) -> Replicas<'_> {
         self.read.storage.replicas(self.mode)

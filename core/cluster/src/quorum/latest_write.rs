@@ -6,6 +6,10 @@
 //! have cannot tell whether a later one exists.
 //!
 //! A model with three and four replicas, slow clocks, anti-entropy and a layout change was checked exhaustively.
+//!
+//! One exception is outside that model. A set that reads do not use yet lacks rows anyway, and the set that reads use has
+//! each row that stood. So in the future set, it is enough that all members have merged the row, and none has a later one.
+//! Otherwise, no row could stand while its only copy moves to a recovering node.
 
 use mews_base::{
     id::{NodeId, Position},
@@ -112,7 +116,7 @@ pub async fn write_each_as_latest(
     let sets = cx.view().ring.write_sets(position);
     let rows = list_object_indices(&batch.ops);
     let of_each = |answers: &[(NodeId, Applied)]| -> Vec<LatestWrite> {
-        rows.iter().map(|row| decide_outcome(cx.view(), &sets, answers, *row)).collect()
+        rows.iter().map(|row| decide_outcome(cx.view(), position, &sets, answers, *row)).collect()
     };
     let is_decided =
         |answers: &[(NodeId, Applied)]| !of_each(answers).contains(&LatestWrite::Undecided);
@@ -143,13 +147,15 @@ pub async fn write_each_as_latest(
 pub(super) async fn write_back_objects(
     timer: &mut WriteTimer<'_>,
     view: &View,
+    position: Position,
     sets: &[Replicas<'_>],
     ops: &[Op],
     call: impl Fn(NodeId) -> PendingCommit,
 ) -> Result<LatestWrite, PeerError> {
     let rows = list_object_indices(ops);
     let stand = |answers: &[(NodeId, Applied)]| {
-        rows.iter().all(|row| decide_outcome(view, sets, answers, *row) == LatestWrite::Done)
+        rows.iter()
+            .all(|row| decide_outcome(view, position, sets, answers, *row) == LatestWrite::Done)
     };
     let lacks = |(node, applied): &(NodeId, Applied)| {
         let is_unsure =
@@ -173,6 +179,7 @@ fn list_object_indices(ops: &[Op]) -> Vec<usize> {
 /// The outcome of the object row at index `row` of the batch, from the answers so far.
 fn decide_outcome(
     view: &View,
+    position: Position,
     sets: &[Replicas<'_>],
     answers: &[(NodeId, Applied)],
     row: usize,
@@ -185,16 +192,22 @@ fn decide_outcome(
         let mut merged = 0;
         let mut last = 0;
         let mut never = 0;
+        let mut has_later_row = false;
         for (node, applied) in answers.iter().filter(|(node, _)| set.nodes.contains(node)) {
             merged += 1;
-            match applied.find_superseded(row).map(|superseded| superseded.stood) {
+            let superseded = applied.find_superseded(row);
+            has_later_row |= superseded.is_some_and(|superseded| superseded.by > Stamp(0));
+            match superseded.map(|superseded| superseded.stood) {
                 None if lacks(*node) => {}
                 None | Some(Some(true)) => last += 1,
                 Some(Some(false)) => never += 1,
                 Some(None) => {}
             }
         }
-        stands &= merged >= set.write_quorum() && last >= count_overlap(*set);
+        let is_unopposed = merged == set.nodes.len() && !has_later_row;
+        let is_latest = last >= count_overlap(*set)
+            || (is_unopposed && view.ring.is_future_set(position, *set));
+        stands &= merged >= set.write_quorum() && is_latest;
         barred &= never >= set.write_quorum();
         all &= merged == set.nodes.len() && last == 0;
     }

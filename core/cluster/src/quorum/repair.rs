@@ -117,7 +117,7 @@ pub(super) async fn repair_sharded(
     let call = |node| cx.commit(node, guarded(node));
     let timer = &mut WriteTimer::for_commit(cx, &sets);
     let written = if is_object {
-        write_back_objects(timer, cx.view(), &sets, &batch.ops, call).await
+        write_back_objects(timer, cx.view(), position, &sets, &batch.ops, call).await
     } else {
         write_to_sets(timer, &sets, &[], call).await.map(|outcome| match outcome {
             Outcome::Applied(_) => LatestWrite::Done,
