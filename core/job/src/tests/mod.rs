@@ -22,6 +22,7 @@ mod presence;
 mod proof;
 mod queue;
 mod random_crashes;
+mod recovering_holder;
 mod recovery;
 mod repair;
 mod request_crashes;
