@@ -83,7 +83,7 @@ pub struct PendingRequest {
     writes: Vec<WriteId>,
     /// The client has sent the same request to another host.
     has_duplicate: bool,
-    /// A request that enables versioning was in flight at the same time.
+    /// A request that enables or suspends versioning was in flight at the same time.
     meets_new_rules: bool,
     /// A crash or a disconnect may abort its response.
     pub may_break: bool,
@@ -307,7 +307,8 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             placeholders: BTreeSet::new(),
         };
         self.pending.insert(request, pending);
-        if self.pending.values().any(|pending| pending.s3_op == ClientRequest::EnableVersioning) {
+        let changes = [ClientRequest::EnableVersioning, ClientRequest::SUSPEND_VERSIONING];
+        if self.pending.values().any(|pending| changes.contains(&pending.s3_op)) {
             self.pending.values_mut().for_each(|pending| pending.meets_new_rules = true);
         }
     }
