@@ -24,7 +24,7 @@ use super::{
 /// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each commit.
 const CHUNK_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 
-/// redb's page cache for the copy. Rows come in order, so most pages are written once.
+/// redb's page cache for the copy. The cache is smaller than a chunk, which saves memory but writes many pages twice.
 const CACHE_BYTES: usize = 2 << 20;
 
 /// The first row that is not copied yet; `None` after the last table.
