@@ -122,6 +122,8 @@ impl Stress {
             problems.retain(|problem| problem.severity >= Severity::Error);
             let is_failed_fetch =
                 |it: &Problem| it.is_any(&[code::FAILED_BLOCKS, code::MISSING_BLOCKS]);
+            // If all holders fail to fetch a block, none of them is known to be complete.
+            problems.retain(|problem| !problem.is(code::UNREACHABLE_BLOCKS));
             // No host may have the file of an unacknowledged write. Its data is dropped after a day.
             let lacks_only_garbage = !problems.is_empty()
                 && problems.iter().all(is_failed_fetch)

@@ -106,6 +106,7 @@ test_scenarios! {
     replaced_on_one_of_two_copies,
     retention_set_by_a_slow_clock,
     rolled_back_soon_after_a_start,
+    rotten_block_of_a_failed_copy,
     started_with_a_fast_clock,
     status_of_each_fault,
     status_of_each_split,
