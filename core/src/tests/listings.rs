@@ -256,10 +256,14 @@ fn damage_latest_row(earlier: Req, write: Req) -> Cluster {
     cluster.set_down(&[1]);
     assert!(cluster.send(0, write).status < 300);
     cluster.set_down(&[]);
+    damage_first_replica(&mut cluster);
+    cluster
+}
+
+fn damage_first_replica(cluster: &mut Cluster) {
     let damaged = &mut cluster.hosts[0].store;
     let row_key = damaged.rows(Table::Object).next().expect("the row").0.to_vec();
     damaged.put(Table::Object, &row_key, b"").expect("in memory");
-    cluster
 }
 
 fn list_beside_damaged_row(write: Req) -> Vec<String> {
@@ -289,4 +293,19 @@ fn listing_fails_if_only_a_stale_copy_could_replace_a_damaged_row() {
         cluster.set_down(&[]);
         assert_eq!(cluster.send(0, Req::get("/bucket")).elements("Size"), ["5"]);
     }
+}
+
+#[test]
+fn listing_shows_no_empty_object_while_a_connected_replica_may_have_the_row() {
+    let mut cluster = Cluster::replicated(3);
+    cluster.set_down(&[1]);
+    put_object(&mut cluster, 0, "key", "new");
+    damage_first_replica(&mut cluster);
+    cluster.set_network(|call| if call.to == 2 { Delivery::Lost } else { Delivery::Answered });
+    assert_eq!(cluster.send(0, Req::get("/bucket")).status, 503);
+    assert_eq!(cluster.send(0, Req::get("/bucket?prefix=other")).status, 200);
+    cluster.set_down(&[2]);
+    assert_eq!(cluster.send(0, Req::get("/bucket")).elements("Size"), ["0"]);
+    cluster.set_down(&[]);
+    assert_eq!(cluster.send(0, Req::get("/bucket")).elements("Size"), ["3"]);
 }

@@ -5,7 +5,8 @@
 //!
 //! A damaged row may have been the only one in the read quorum that knew the latest write. So for each page with a
 //! placeholder, a further replica is asked, as long as there is one. If that replica fails, too few sound copies cannot
-//! replace the placeholder: the page fails, as a read of the row does.
+//! replace the placeholder: the page fails, as a read of the row does. Without any sound copy, the placeholder stays, unless
+//! that replica is connected and may answer a retry.
 
 use std::collections::BTreeMap;
 
@@ -159,7 +160,8 @@ async fn read_merged_page(
     let answered = reader.read_pages().await?;
     let page = pages::merge_pages(list, answered, |shard| reader.quorum_of(shard));
     let page = page.map_err(PeerError::Store)?;
-    if page.has_unproven_stand_in
+    let may_find_row_soon = page.keeps_placeholder && reader.has_hindered_replica;
+    if (page.has_unproven_stand_in || may_find_row_soon)
         && reader.shards.iter().any(ShardProgress::lacks_sound_quorum)
         && let Some(failure) = reader.failure
     {
@@ -340,6 +342,8 @@ struct ShardReader<'a> {
     pending: PendingCalls<(NodeId, Vec<usize>), PendingPage>,
     /// The most telling error of the replicas that have failed.
     failure: Option<PeerError>,
+    /// Whether a connected replica has failed for a temporary reason.
+    has_hindered_replica: bool,
 }
 
 impl<'a> ShardReader<'a> {
@@ -353,7 +357,15 @@ impl<'a> ShardReader<'a> {
         let shards =
             numbers.map(|number| ShardProgress::new(cx.view(), *number, list.bucket, among));
         let shards = shards.collect::<Result<_, _>>()?;
-        Ok(Self { cx, list, shards, by_share, pending: PendingCalls::new(), failure: None })
+        Ok(Self {
+            cx,
+            list,
+            shards,
+            by_share,
+            pending: PendingCalls::new(),
+            failure: None,
+            has_hindered_replica: false,
+        })
     }
 
     fn quorum_of(&self, number: u16) -> usize {
@@ -388,7 +400,11 @@ impl<'a> ShardReader<'a> {
                     return Err(PeerError::Malformed);
                 }
                 Ok(page) => pages.push(page),
-                Err(error) => self.failure = Some(prefer_temporary(self.failure.take(), error)),
+                Err(error) => {
+                    self.has_hindered_replica |=
+                        error.is_temporary() && error != PeerError::Unreachable;
+                    self.failure = Some(prefer_temporary(self.failure.take(), error));
+                }
             }
             self.ask_replicas(ShardProgress::count_unasked);
         }

@@ -26,6 +26,8 @@ pub(super) struct MergedPage {
     pub next: Option<ListStart>,
     /// Whether fewer sound copies than a read quorum stand in for a damaged row. These copies may all be stale.
     pub has_unproven_stand_in: bool,
+    /// Whether no page has a sound copy of a damaged row.
+    pub keeps_placeholder: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -79,6 +81,7 @@ pub(super) fn merge_pages(
     let count_sound = |entry: &ListEntry| usize::from(!has_value(entry, &placeholder));
     let mut uncertain_rows = 0;
     let mut has_unproven_stand_in = false;
+    let mut keeps_placeholder = false;
     let mut all = all.into_iter().peekable();
     while let Some(mut entry) = all.next() {
         let mut copies = 1;
@@ -89,6 +92,7 @@ pub(super) fn merge_pages(
             entry = merge_entries(list.table, entry, other)?;
         }
         has_unproven_stand_in |= sound_copies < copies && (1..quorum).contains(&sound_copies);
+        keeps_placeholder |= sound_copies == 0;
         let certain = match &mut entry {
             ListEntry::Row { value, .. } if is_listable(list.table, value)? => {
                 uncertain_rows += usize::from(sound_copies < copies_needed);
@@ -116,7 +120,7 @@ pub(super) fn merge_pages(
         Some(upload) => ListStart::AfterUpload(key, upload),
         None => ListStart::After(key),
     });
-    Ok(MergedPage { entries, next, has_unproven_stand_in })
+    Ok(MergedPage { entries, next, has_unproven_stand_in, keeps_placeholder })
 }
 
 /// Merges two entries with the same sort key. A prefix keeps the witnesses of both.
