@@ -216,9 +216,20 @@ impl Stress {
             self.cluster.skip_time(woke.after(DAY - SYNC_TIME).since(self.cluster.world.now));
             // The connections have timed out.
             self.run_until(self.cluster.world.now.after(MINUTE))?;
-            self.converge()?;
+            self.converge_despite_obsolete_jobs()?;
         }
         Ok(())
+    }
+
+    /// If two hosts collect a tombstone at the same moment, the slower host learns only at its next daily retry that its job is done.
+    fn converge_despite_obsolete_jobs(&mut self) -> Result<(), String> {
+        let Err(error) = self.converge() else { return Ok(()) };
+        if !convergence::compare_replicas(&self.cluster).is_empty() {
+            return Err(error);
+        }
+        self.cluster.skip_time(DAY);
+        self.run_until(self.cluster.world.now.after(MINUTE))?;
+        self.converge()
     }
 
     /// From the first loss until all hosts are running again.
