@@ -283,7 +283,7 @@ impl DataRef<'_> {
         // An earlier attempt may have left the data abandoned. The holders then refuse a held or handed-over row that names
         // the data, and the doubt would never end. A done intent lifts that refusal, and leaves the data to the repairs.
         let mut nodes = cx.view().ring.possible_holders(position);
-        nodes.extend(veto::list_leaving_nodes(cx).await);
+        nodes.extend(veto::list_handing_nodes(cx, position).await?);
         let blocks_held_rows = doubt == Doubt::HeldRows && self.is_abandoned_anywhere().await?;
         if !blocks_held_rows && !self.is_used_by_any(&nodes, kind).await? {
             return Err(CleanupError::Vetoed(doubt));

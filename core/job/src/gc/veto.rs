@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 
 use mews_base::id::{NodeId, Position};
-use mews_cluster::{effect::PeerError, flow, node::control, task::Cx};
+use mews_cluster::{effect::PeerError, flow, node::control, quorum, task::Cx};
 use mews_domain::{meta, pager::Pager};
 use mews_store::{
-    StoreError, Table,
+    Read, StoreError, Table,
+    digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
     table::key::{self, RowRange},
 };
 
@@ -19,7 +20,7 @@ use mews_store::{
 pub(crate) enum Doubt {
     /// A node [holds rows back](crate::sync::doubtful_rows), which the operator may publish.
     HeldRows,
-    /// A connected node without a role has rows to hand over. Its references and block lists arrive before its objects.
+    /// A connected node that is no possible holder has rows to hand over. Its references and block lists arrive before its objects.
     HandOver,
     /// A database has damaged rows. No lookup finds a row whose key is damaged.
     Damage,
@@ -39,7 +40,9 @@ impl Doubt {
     pub(crate) const fn describe_wait(self) -> &'static str {
         match self {
             Self::HeldRows => "it keeps unused data until you restore or discard the held objects",
-            Self::HandOver => "it keeps unused data until a removed node has handed over its own",
+            Self::HandOver => {
+                "it keeps unused data until a removed or restored node has handed over its own"
+            }
             Self::Damage => "it drops no data while rows are damaged",
             Self::Salvage => "it keeps unused data until a salvaged node has recovered",
             Self::Loss => "it keeps unused data until you accept the data loss",
@@ -247,7 +250,10 @@ pub(crate) async fn find_veto(
 async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<bool, PeerError> {
     let only = |row_key: &[u8]| (row_key.to_vec(), Some(key::successor(row_key)));
     let records = match (doubt, scope) {
-        (Doubt::HandOver, _) => return Ok(!list_leaving_nodes(cx).await.is_empty()),
+        (Doubt::HandOver, Scope::Node) => return Ok(!list_leaving_nodes(cx).await.is_empty()),
+        (Doubt::HandOver, Scope::Position(at)) => {
+            return Ok(!list_handing_nodes(cx, at).await?.is_empty());
+        }
         (Doubt::HeldRows, Scope::Node) => key::held_range(&[]),
         (Doubt::HeldRows, Scope::Position(at)) => key::held_range(&key::position_range(at).0),
         (Doubt::Damage, _) => only(meta::DAMAGED_COUNT.key()),
@@ -275,8 +281,45 @@ async fn has_record_anywhere(
     Ok(flow::try_join_bounded(reads).await?.contains(&true))
 }
 
-/// The connected nodes without a role that have rows to hand over. They are no possible holders, so no proof asks them.
-pub(crate) async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
+/// The connected nodes that may yet hand over rows of the position. They are no possible holders, so no proof asks them.
+pub(crate) async fn list_handing_nodes(
+    cx: &Cx,
+    position: Position,
+) -> Result<Vec<NodeId>, PeerError> {
+    let view = cx.view();
+    // A restored database has rows by the layouts of its own time and cluster, which the ring may not know.
+    let holders = view.ring.possible_holders(position);
+    let mut others = view.ring.list_storage_nodes();
+    others.retain(|node| view.is_up(*node) && !holders.contains(node));
+    let mut reads = Vec::new();
+    for node in &others {
+        reads.push(has_rows_at(cx, *node, position));
+    }
+    let answers = flow::try_join_bounded(reads).await?;
+    let mut nodes = list_leaving_nodes(cx).await;
+    for (node, has_rows) in others.into_iter().zip(answers) {
+        nodes.extend(has_rows.then_some(node));
+    }
+    Ok(nodes)
+}
+
+/// Whether a node has rows of the position that may name data, in their tables or held back.
+async fn has_rows_at(cx: &Cx, node: NodeId, position: Position) -> Result<bool, PeerError> {
+    let tables = SHARDED_TABLES.into_iter().filter(|table| *table != Table::BlockRef);
+    let question =
+        CompareQuery::Positions(tables.map(|table| (table, position, position)).collect());
+    let answer = quorum::read_holder(cx, node, Read::Compare(question)).await?;
+    let fingerprints = answer.into_compared().into_fingerprints().ok_or(PeerError::Malformed)?;
+    if fingerprints.iter().any(|each| *each != Fingerprint::default()) {
+        return Ok(true);
+    }
+    // Gossip may not have told yet that the node holds rows back.
+    let held = key::held_range(&key::position_range(position).0);
+    Pager::holder(cx, node, Table::Meta, held).has_rows().await
+}
+
+/// The connected nodes without a role that have rows to hand over.
+async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
     let view = cx.view();
     let is_outside = |node: &NodeId| view.is_up(*node) && !view.ring.members().contains(node);
     if !view.peers.keys().any(is_outside) {

@@ -280,3 +280,43 @@ fn abandoned_write_and_hand_over_do_not_wait_for_each_other() {
     let outcome = cluster.hosts[0].apply(&batch.with_guard(wanted));
     assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
 }
+
+/// The node that stores another partition, and has restored a database from an earlier cluster.
+const RESTORED: usize = 3;
+
+/// `rows` have two references, which `work` on node 0 drops. It must wait while the restored node has `stray_row`.
+fn assert_data_waits_for_restored_node(rows: Vec<Op>, stray_row: Op, work: impl Fn(&mut Cluster)) {
+    let layout = build_layout(1, 4, |at| vec![0, 1, if at == 0 { RESTORED } else { 2 }]);
+    let mut cluster = cluster_with_layouts(&[layout]);
+    assert!(!cluster.hosts[0].view.ring.holds(node_id(RESTORED), shard_position()));
+    cluster.hosts[..3].iter_mut().for_each(|host| host.apply_ops(rows.clone()));
+    let Op::Merge { table, key, .. } = stray_row.clone() else { panic!("a row") };
+    cluster.hosts[RESTORED].apply_ops(vec![stray_row]);
+    cluster.restart();
+    work(&mut cluster);
+    assert_eq!(count_live_references(&cluster), 2);
+    cluster.hosts[RESTORED].apply_ops(vec![remove_op(table, key)]);
+    work(&mut cluster);
+    assert_eq!(count_live_references(&cluster), 0);
+}
+
+#[test]
+fn references_stay_while_only_a_restored_node_lists_their_data() {
+    let is_reference = |op: &Op| matches!(op, Op::Merge { table: Table::BlockRef, .. });
+    let (references, mut list): (Vec<Op>, Vec<Op>) =
+        data_ops(5).into_iter().partition(is_reference);
+    assert_data_waits_for_restored_node(references, list.remove(0), |it| {
+        launch_and_clean_up(it, Repair::BlockRefs)
+    });
+}
+
+#[test]
+fn data_stays_while_only_a_restored_node_has_its_object() {
+    let held_key = key::held_row(Table::Object, &key::object(BUCKET, 0, b"held"));
+    let held = meta::HELD_ROWS.at(held_key).set_op(&Default::default());
+    for object in [object_op(1, blocks_content(5)), held] {
+        assert_data_waits_for_restored_node(data_ops(5), object, |it| {
+            launch_and_clean_up(it, Repair::Versions)
+        });
+    }
+}
