@@ -420,6 +420,11 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     launch_restoration(cx, witness.since.max(witness.compared)).await
 }
 
+/// Cancels the repair of references, and begins its interval again.
+pub(crate) fn postpone_reference_repair_ops() -> [Op; 2] {
+    [Repair::BlockRefs.progress_row().remove_op(), Repair::BlockRefs.ended_row().remove_op()]
+}
+
 /// Launches the pass that restores references, once for each loss: files without a reference are kept for only a week. The
 /// other pass drops data, which a snapshot may still bring back.
 async fn launch_restoration(cx: &Cx, lost_at: Timestamp) -> Result<(), PeerError> {

@@ -8,7 +8,7 @@ use mews_cluster::{
 };
 use mews_store::{
     snapshots::SalvageRow,
-    table::{access::BucketRow, upload::UploadRow},
+    table::{access::BucketRow, origin::OriginRow, upload::UploadRow},
 };
 
 use super::{
@@ -319,4 +319,26 @@ fn data_stays_while_only_a_restored_node_has_its_object() {
             launch_and_clean_up(it, Repair::Versions)
         });
     }
+}
+
+#[test]
+fn database_of_another_cluster_postpones_the_repair_of_references() {
+    let mut cluster = three_replicas();
+    let mut references = data_ops(5);
+    references.retain(|op| matches!(op, Op::Merge { table: Table::BlockRef, .. }));
+    cluster.apply_on_replicas(references);
+    cluster.run(0, Job::Repair);
+    let has_interval = |cluster: &Cluster| {
+        cluster.hosts[0].store.rows(Table::Meta).any(|(key, _)| key == b"repaired/block-refs")
+    };
+    assert!(has_interval(&cluster));
+    cluster.run_flow(0, |cx| async move { launch(&cx, Repair::BlockRefs).await }).unwrap();
+    let origin = OriginRow { cluster: Some(ClusterId([0xee; 16])), foreign_since: None };
+    cluster.hosts[0].apply_ops(vec![meta::ORIGIN.set_op(&origin)]);
+    cluster.run(0, Job::Sync);
+    assert!(!has_interval(&cluster));
+    clean_up(&mut cluster, Job::Repair);
+    assert_eq!(count_live_references(&cluster), 2);
+    launch_and_clean_up(&mut cluster, Repair::BlockRefs);
+    assert_eq!(count_live_references(&cluster), 0);
 }
