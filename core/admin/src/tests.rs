@@ -180,7 +180,7 @@ fn single_node_status_has_the_expected_json() {
         "waitingFor": [],
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
-        "level": { "current": 7, "supported": 7, "release": "0.7.0", "waitingFor": [] },
+        "level": { "current": 8, "supported": 8, "release": "0.8.0", "waitingFor": [] },
         "copies": 1, "completeCopies": 0, "copiesBeingChecked": 1, "reachableCopies": 1,
         "staged": null, "lines": [], "relayed": [],
         "zones": [zone],

@@ -40,13 +40,23 @@ pub const FOURTH_RELEASE: Release =
 pub const FIFTH_RELEASE: Release =
     Release { level: Level(5), format: Format(4), commit: "02bf9ef" };
 
-/// The release before this one.
-pub const PREVIOUS_RELEASE: Release =
+pub const SIXTH_RELEASE: Release =
     Release { level: Level(6), format: Format(4), commit: "5a711f6" };
 
+/// The release before this one.
+pub const PREVIOUS_RELEASE: Release =
+    Release { level: Level(7), format: Format(4), commit: "c74bf32" };
+
 /// All earlier releases, oldest first.
-pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] =
-    [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, PREVIOUS_RELEASE];
+pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
+    FIRST_RELEASE,
+    SECOND_RELEASE,
+    THIRD_RELEASE,
+    FOURTH_RELEASE,
+    FIFTH_RELEASE,
+    SIXTH_RELEASE,
+    PREVIOUS_RELEASE,
+];
 
 fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -99,5 +109,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("`d23921f`", Format::CURRENT, Level::CURRENT);
+    check_row("not released yet", Format::CURRENT, Level::CURRENT);
 }
