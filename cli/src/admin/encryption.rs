@@ -179,7 +179,7 @@ fn show_objects(objects: Vec<ObjectWithOldKey>) -> Page {
 
 /// Runs a repair on all members, and waits for its end.
 fn run_repair(client: &Client, repair_type: RepairType) -> Result<(), Failure> {
-    let request = api::RepairRequest { repair_type, cancel: false, pause_secs: None };
+    let request = api::RepairRequest::start(repair_type);
     let members = fetch_members(client)?;
     for node in &members {
         match find::call_node(client, call::LaunchRepairOperation, &node.id, &request) {

@@ -1,22 +1,30 @@
 //! `mews repair`.
 
-use std::mem::discriminant;
+use std::{collections::BTreeMap, mem::discriminant};
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{PerNode, Refusal, RepairRequest, RepairType, ScrubAction},
+    advice::warn_of_lost_nodes,
+    api::{Nothing, PerNode, Refusal, RepairRequest, RepairType, ScrubAction, WorkerInfoResp},
     call,
+    node_names::NodeNames,
 };
 use serde_json::{Value, json};
 
-use super::{Client, Failure, Json, Output, find, format_node_errors, value::parse_answer, wait};
-use crate::page::Page;
+use super::{
+    Client, Failure, Json, Output, confirm, find, format_node_errors, value::parse_answer, wait,
+    worker::fetch_workers,
+};
+use crate::{page::Page, terminal};
 
 /// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, encryption, rebalance, hand-over, or scrub.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
     name = "repair",
+    note = "versions, uploads and block-refs free unclaimed data, which no object names. Run them \
+            with --node '*'. If a node was ever declared lost, they ask first. Without an answer \
+            or --yes, they then only count that data.",
     example = "  {command_name} tables --node '*' --wait\n  {command_name} scrub pause"
 )]
 pub struct RepairArgs {
@@ -32,6 +40,9 @@ pub struct RepairArgs {
     /// wait until the repair is complete, and show progress; Ctrl-C does not stop the repair
     #[argh(switch)]
     pub wait: bool,
+    /// free unclaimed data although nodes were declared lost
+    #[argh(switch)]
+    pub yes: bool,
 }
 
 /// The kinds of repairs, by their names on the command line.
@@ -83,8 +94,13 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
         let message = "hand-over does not support --wait; see `mews worker info offload`";
         return Err(Failure::Usage(message.to_owned()));
     }
-    let body = RepairRequest { repair_type, cancel, pause_secs: None };
-    let mut json = find::call_nodes(client, call::LaunchRepairOperation, &args.node, &body)?;
+    let mut body = RepairRequest { cancel, ..RepairRequest::start(repair_type) };
+    if RepairType::FREEING.contains(kind) && !cancel {
+        body.free_unclaimed = if args.yes { Some(true) } else { ask_about_lost_nodes(client) };
+    } else if args.yes {
+        return Err(Failure::usage("--yes requires the start of versions, uploads or block-refs"));
+    }
+    let mut json = launch_on_nodes(client, &args.node, body)?;
     if *kind == RepairType::HandOver {
         // With `--node '*'`, only some nodes need to have rows.
         let mut answers: PerNode<Value> = parse_answer(json.raw())?;
@@ -107,7 +123,67 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
     };
     if args.wait && format_node_errors(&json.parse()?).is_none() {
         let words = wait::for_repair(client, &args.node, *kind)?;
-        return Ok(Output::with_page(json, words));
+        return Ok(Output::with_page(json, client.name_nodes(&words)));
     }
     Output::per_node(json, |_| Page::new().line(message))
+}
+
+/// The operator's answer. `None` leaves the decision to the nodes, which free nothing after a declared loss.
+fn ask_about_lost_nodes(client: &Client) -> Option<bool> {
+    let status = match find::fetch_status(client) {
+        Ok(status) => status,
+        // The token of a script may permit only the repair.
+        Err(failure) => {
+            terminal::print_warning(&format!(
+                "cannot tell whether nodes were declared lost ({failure}); if so, the repair \
+                 frees nothing without --yes"
+            ));
+            return None;
+        }
+    };
+    let Some(lost) = &status.lost_nodes else { return None };
+    terminal::print_message(&warn_of_lost_nodes(&NodeNames::from_answer(&status), lost));
+    if confirm::can_ask() && confirm::ask_yes_or_no("Free the unclaimed data anyway?") {
+        return Some(true);
+    }
+    terminal::print_message(
+        "The repair frees nothing, and only counts. To free the data, add --yes.",
+    );
+    Some(false)
+}
+
+/// Starts or cancels a repair. A node before 0.8.0 refuses `freeUnclaimed`, and always frees. So it gets no such field, and no
+/// repair that must only count.
+pub fn launch_on_nodes(
+    client: &Client,
+    nodes: &str,
+    request: RepairRequest,
+) -> Result<Json<PerNode<Nothing>>, Failure> {
+    let launch = |nodes: &str, request: &RepairRequest| {
+        find::call_nodes(client, call::LaunchRepairOperation, nodes, request)
+    };
+    let knows_field =
+        |workers: &Vec<WorkerInfoResp>| workers.iter().any(|it| it.unclaimed.is_some());
+    let workers = match request.free_unclaimed.map(|_| fetch_workers(client, nodes)) {
+        Some(Ok(workers)) if !workers.success.values().all(knows_field) => workers,
+        // After a failure, the launch itself reports the unreachable or earlier nodes.
+        Some(_) | None => return launch(nodes, &request),
+    };
+    let mut answers = PerNode::<Value> { success: BTreeMap::new(), error: workers.error };
+    for (node, workers) in workers.success {
+        let mut free_unclaimed = request.free_unclaimed;
+        if !knows_field(&workers) && free_unclaimed.take() == Some(false) {
+            answers.error.insert(node, "its release cannot repair without freeing".to_owned());
+            continue;
+        }
+        match launch(&node, &RepairRequest { free_unclaimed, ..request }) {
+            Ok(json) => {
+                let answer: PerNode<Value> = parse_answer(json.raw())?;
+                answers.success.extend(answer.success);
+                answers.error.extend(answer.error);
+            }
+            Err(failure) => drop(answers.error.insert(node, failure.to_string())),
+        }
+    }
+    Ok(Json::new(json!(answers)))
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mews_admin_api::{
+    advice::advise_wiping,
     api::{BackupResp, DiskStateResp, GetClusterStatusResponse, NodeResp, ProblemResp, RemedyResp},
     call,
     node_names::NodeNames,
@@ -55,7 +56,9 @@ pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
         .blank_line()
         .append(show_last_backup(&status.backups))
         .lines(super::undo::describe_reach(status))
-        .lines(removed.map(|node| advise_switching_off(&label_node(&names, node))))
+        .lines(removed.map(|node| {
+            advise_switching_off(&label_node(&names, node)) + advise_wiping(status, node)
+        }))
         .lines(describe_upgrade(status, &names))
         .lines(status.nodes.iter().filter_map(|node| describe_away_time(&names, node)))
         .lines(describe_accepted(status));

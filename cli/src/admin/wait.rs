@@ -100,13 +100,23 @@ fn assess_repair(answer: &WorkersByNode, repair: RepairType) -> Result<WaitStatu
         };
         WaitStatus::Complete(format!("Scrub complete: {checked} blocks checked; {found}.\n"))
     } else if nodes.values().all(|workers| reports_leftovers(workers)) {
-        WaitStatus::Complete("Repair complete.\n".to_owned())
+        WaitStatus::Complete(format!("{}Repair complete.\n", list_unclaimed(answer, repair)))
     } else {
         WaitStatus::Complete(
             "Repair ended. Nodes of earlier releases tell only their log what is left.\n"
                 .to_owned(),
         )
     })
+}
+
+/// A line for each node that reports what the repair has done with unclaimed data.
+fn list_unclaimed(answer: &WorkersByNode, repair: RepairType) -> String {
+    let mut lines = String::new();
+    for (node, workers) in &answer.success {
+        let found = workers.iter().find_map(|it| it.unclaimed.as_ref()?.get(name_repair(repair)));
+        lines.extend(found.map(|text| format!("{}: {text}\n", shorten_id(node))));
+    }
+    lines
 }
 
 fn find_pass(workers: &[WorkerInfoResp]) -> Option<&ScrubPass> {

@@ -251,8 +251,9 @@ pub fn heal_objects(session: &Session<'_>, lost: &LostObjects, summary: &mut Sum
     }
     // A node keeps a block only while it knows of an object that uses it. A node that has also lost
     // its references to the blocks would delete the refilled blocks again. The repair `BlockRefs`
-    // rebuilds those references from the objects.
-    launch_repair(session, api::RepairType::BlockRefs, summary);
+    // rebuilds those references from the objects. It must free nothing in the middle of a recovery.
+    let request = api::RepairRequest::start(api::RepairType::BlockRefs);
+    launch_repair(session, api::RepairRequest { free_unclaimed: Some(false), ..request }, summary);
     for (position, keys) in &lost.buckets {
         // A failure here is only a hint, because the next step may still heal the object.
         summary.notes.hints.extend(walk_lost(session, *position, keys, HealStep::Refill).failures);
@@ -283,7 +284,7 @@ pub fn heal_objects(session: &Session<'_>, lost: &LostObjects, summary: &mut Sum
     // The nodes are asked to look again at once. By themselves, they would go on reporting the
     // healed objects in `mews status` until their next retry, or even until the monthly repair.
     if has_rewritten {
-        launch_repair(session, api::RepairType::Objects, summary);
+        launch_repair(session, api::RepairRequest::start(api::RepairType::Objects), summary);
     }
     let retry = api::RetryRequest { all: true, block_hashes: Vec::new() };
     if let Err(failure) = session.client.post_with_query(call::RetryBlockResync, ALL_NODES, &retry)
@@ -293,9 +294,8 @@ pub fn heal_objects(session: &Session<'_>, lost: &LostObjects, summary: &mut Sum
 }
 
 /// Starts a repair on all nodes. It is no failure if the repair is running already.
-fn launch_repair(session: &Session<'_>, repair_type: api::RepairType, summary: &mut Summary) {
-    let request = api::RepairRequest { repair_type, cancel: false, pause_secs: None };
-    let launched = session.client.post_with_query(call::LaunchRepairOperation, ALL_NODES, &request);
+fn launch_repair(session: &Session<'_>, request: api::RepairRequest, summary: &mut Summary) {
+    let launched = crate::admin::repair::launch_on_nodes(session.client, "*", request);
     if let Err(failure) = launched
         && !failure.is_refusal(api::Refusal::RepairRunning)
     {

@@ -27,7 +27,7 @@ pub fn describe_status(status: &GetClusterStatusResponse) -> Vec<Advice> {
         .into_iter()
         .chain(zones::describe_zones(status))
         .chain(describe_upgrade(status))
-        .chain(status.nodes.iter().flat_map(describe_node));
+        .chain(status.nodes.iter().flat_map(|node| describe_node(status, node)));
     let names = NodeNames::from_answer(status);
     let notes = notes.map(|advice| note(names.replace_ids(&advice.text)));
     notes.chain(status.problems.iter().map(|problem| warning(problem.text()))).collect()
@@ -92,12 +92,32 @@ pub fn describe_copying(copying: &CopyingResp) -> Vec<String> {
     lines
 }
 
-fn describe_node(node: &NodeResp) -> Vec<Advice> {
+/// The risk of freeing unclaimed data after a declared loss. `lost` has the IDs of the nodes that are still remembered.
+pub fn warn_of_lost_nodes(names: &NodeNames, lost: &[String]) -> String {
+    let names: Vec<String> = lost.iter().map(|id| names.get(id)).collect();
+    let subject = if names.is_empty() {
+        "Nodes were declared lost in the past".to_owned()
+    } else {
+        format!("These nodes were declared lost: {}", names.join(", "))
+    };
+    format!("{subject}. If one of their disks turns up, its objects may need the unclaimed data.")
+}
+
+/// For a drained node that was declared lost, and so has erased nothing.
+pub fn advise_wiping(status: &GetClusterStatusResponse, node: &NodeResp) -> &'static str {
+    if status.lost_nodes.iter().flatten().any(|id| *id == node.id) {
+        " It keeps its old data: wipe its disks once `mews lost` finds nothing."
+    } else {
+        ""
+    }
+}
+
+fn describe_node(status: &GetClusterStatusResponse, node: &NodeResp) -> Vec<Advice> {
     let name = shorten_id(&node.id);
     let recovering = node
         .recovering
         .then(|| format!("{name} is fetching missing rows; meanwhile, other replicas serve them."));
     let drained = (node.is_up && node.may_be_switched_off == Some(true))
-        .then(|| format!("{name} is drained and can be shut down."));
+        .then(|| format!("{name} is drained and can be shut down.{}", advise_wiping(status, node)));
     recovering.into_iter().chain(drained).map(note).collect()
 }

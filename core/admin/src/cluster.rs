@@ -126,6 +126,7 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         lines: zones::describe_lines(status),
         relayed: zones::describe_relayed(status),
         nodes: nodes.collect(),
+        lost_nodes: crate::unclaimed::list_lost_nodes(status),
         jobs: jobs.collect(),
         backups: Vec::new(),
         undo: Some(crate::undo::describe_reach(status)),

@@ -134,14 +134,8 @@ fn describe_resolution(status: &Status, fork: &Fork, resolution: &Resolution) ->
         "If both sides have written the same key, the later write wins. Objects older than a day \
          that only one side has may need your decision; `mews status` shows them."
             .to_owned(),
+        "The nodes without a role erase nothing.".to_owned(),
     ];
-    if yielding.iter().any(|node| history.lacks_copies_without(*node)) {
-        lines.push(
-            "The nodes without a role erase nothing until the replication factor is as high as \
-             before."
-                .to_owned(),
-        );
-    }
     let is_down = |node: &&NodeId| fork.sides.iter().all(|side| !side.nodes.contains(node));
     let down: Vec<&NodeId> = members.iter().filter(is_down).collect();
     if !down.is_empty() {

@@ -64,6 +64,7 @@ mod ticket;
 mod token;
 mod trace;
 mod typed_call;
+mod unclaimed;
 mod undo;
 mod upload;
 mod usage;

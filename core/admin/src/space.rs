@@ -112,15 +112,20 @@ fn format_usage(usage: &api::SpaceUsage) -> String {
         0 => BinarySize(0).to_string(),
         _ => format!("up to {}", BinarySize(bytes)),
     };
+    let advice = match usage.quarantined {
+        0 => "",
+        _ => "; after a week, `mews repair block-refs --node '*'` frees them",
+    };
     format!(
         "Used by one copy, before compression{}:\n  current objects: {}\n  old versions: {}\n  \
          open uploads: {}\n  deleted, held by snapshots: {}\n  deleted, free in some minutes: \
-         {}\n",
+         {}\nQuarantined files that no object claims, on all disks: {}{advice}\n",
         if usage.is_estimate { " (estimate)" } else { "" },
         BinarySize(usage.current_objects),
         BinarySize(usage.old_versions),
         BinarySize(usage.open_uploads),
         deleted(usage.held_by_snapshots),
-        deleted(usage.free_soon)
+        deleted(usage.free_soon),
+        BinarySize(usage.quarantined)
     )
 }

@@ -26,12 +26,14 @@ pub(super) async fn get_node_statistics(
     let measured = Box::pin(mews_job::usage::measure(cx)).await;
     let measured =
         measured.inspect_err(|error| log::warn!("cannot explain the used space: {error}"));
+    let quarantined = mews_job::gc::orphans::read_quarantined_bytes(cx).await?;
     let usage = measured.ok().map(|it| api::SpaceUsage {
         current_objects: sum.bytes.saturating_sub(it.old_versions),
         old_versions: it.old_versions,
         open_uploads: sum.parts,
         held_by_snapshots: it.held_by_snapshots,
         free_soon: it.free_soon,
+        quarantined,
         is_estimate: it.is_estimate,
         has_more_deleted: it.has_more_deleted,
     });
@@ -94,6 +96,7 @@ pub(super) async fn estimate_cluster_usage(
         open_uploads: total(|it| it.open_uploads),
         held_by_snapshots: total(|it| it.held_by_snapshots),
         free_soon: total(|it| it.free_soon),
+        quarantined: nodes.iter().map(|it| it.1.quarantined).fold(0, u64::saturating_add),
         is_estimate: nodes.len() < layout.storage.len() || nodes.iter().any(|it| it.1.is_estimate),
         has_more_deleted: nodes.iter().any(|it| it.1.has_more_deleted),
     }))

@@ -4,7 +4,7 @@ use mews_admin_api::api::{self, Confirmation, HeldListRequest, Warning};
 use mews_cluster::task::Cx;
 use mews_job::{rebalance::offload, sync::doubtful_rows, watch};
 
-use crate::{error::AdminError, row};
+use crate::{error::AdminError, row, unclaimed::DISCARD_ADVICE};
 
 pub(super) async fn confirm_warning(
     cx: &Cx,
@@ -27,7 +27,7 @@ pub(super) async fn confirm_warning(
             ));
         }
         Warning::Deletion => format!(
-            "Rows that were held back and are deleted now: {}.",
+            "Rows that were held back and are deleted now: {}. {DISCARD_ADVICE}",
             doubtful_rows::discard_rows(cx).await?
         ),
     };

@@ -25,13 +25,16 @@ use mews_job::{
     FetchProgress, Job,
     block::{inspect, scrub},
     events,
-    repair::{self, Repair, Unrepaired},
+    repair::{
+        self, Repair, Unrepaired,
+        unclaimed::{self, Freeing},
+    },
     snapshot,
     sync::doubtful_rows,
     variables::{self, SetError, Variable},
 };
 
-use crate::{cluster, encryption, error::AdminError};
+use crate::{cluster, encryption, error::AdminError, unclaimed::describe_search};
 
 async fn control_scrub(
     cx: &Cx,
@@ -93,6 +96,13 @@ pub(super) async fn launch_repair(
     cx: &Cx,
     request: RepairRequest,
 ) -> Result<api::Nothing, AdminError> {
+    if request.free_unclaimed.is_some()
+        && (request.cancel || !RepairType::FREEING.contains(&request.repair_type))
+    {
+        return Err(AdminError::invalid(
+            "freeUnclaimed requires the start of versions, multipartUploads or blockRefs",
+        ));
+    }
     let repair = match request.repair_type {
         RepairType::Tables => Repair::Tables,
         RepairType::Blocks => Repair::Blocks,
@@ -114,6 +124,13 @@ pub(super) async fn launch_repair(
     }
     let changed = if request.cancel {
         repair::cancel(cx, repair).await?
+    } else if repair.searches_unclaimed_data() {
+        let freeing = match request.free_unclaimed {
+            None => Freeing::UnlessNodesWereLost,
+            Some(true) => Freeing::Confirmed,
+            Some(false) => Freeing::Never,
+        };
+        unclaimed::launch_search(cx, repair, freeing).await?
     } else {
         repair::launch(cx, repair).await?
     };
@@ -148,6 +165,11 @@ fn describe_failures(repair: Repair, Unrepaired { count, names }: Unrepaired) ->
              them; upload these objects again, or restore a snapshot"
         ),
         (_, 0) => format!("the last repair {name} was cancelled; run `mews repair {name}` again"),
+        (Repair::BlockRefs, _) => format!(
+            "quarantined files that were not deleted: {count}. So many files are unclaimed that \
+             the database may be outdated or wrong. If it is right, run `mews worker set \
+             orphans-max-percent 100` on this node, and repeat the repair"
+        ),
         (Repair::Objects, _) => format!(
             "objects or versions that cannot be read: {count}. The log of the node names all: \
              {names}"
@@ -177,6 +199,11 @@ pub(super) async fn list(
         .into_iter()
         .map(|(repair, left)| (repair.name().to_owned(), describe_failures(repair, left)))
         .collect();
+    let searches = unclaimed::list_searches(cx).await?;
+    let searches: BTreeMap<String, String> = searches
+        .into_iter()
+        .map(|(repair, search)| (repair.name().to_owned(), describe_search(repair, &search)))
+        .collect();
     let now = cx.now();
     let jobs = status.jobs.iter().map(|job| {
         let busy = job.due.is_none();
@@ -196,7 +223,7 @@ pub(super) async fn list(
         } else if job.job == Job::Events {
             freeform.extend(webhooks.iter().cloned());
         } else if job.job == Job::Repair {
-            freeform.extend(unrepaired.values().cloned());
+            freeform.extend(unrepaired.values().chain(searches.values()).cloned());
         } else if job.job == Job::Scrub {
             left = scrub.time_left;
             freeform.extend(describe_scrub(&scrub, now.wall));
@@ -217,6 +244,7 @@ pub(super) async fn list(
             bytes_left: Some((job.job == Job::Fetch).then_some(resync.bytes_left)),
             secs_left: left.map(|left| left.as_secs()),
             unrepaired: Some((job.job == Job::Repair).then(|| unrepaired.clone())),
+            unclaimed: (job.job == Job::Repair).then(|| searches.clone()),
             scrub: (job.job == Job::Scrub).then(|| describe_pass(&scrub, now.wall)),
             stall: job.stall.map(str::to_owned),
         }

@@ -97,6 +97,8 @@ pub enum Feature {
     Trash,
     /// Calls for the trace of a node. They depend on the level of that node, not of the cluster.
     Trace,
+    /// Nodes restore their references when another node asks for that.
+    RestorationRequests,
 }
 
 impl Feature {
@@ -143,6 +145,7 @@ impl Feature {
             | Self::DoubtStates
             | Self::Undo => Level(6),
             Self::Trash | Self::Trace => Level(7),
+            Self::RestorationRequests => Level(8),
         }
     }
 }

@@ -64,10 +64,8 @@ pub struct View {
     pub ban_mark: Option<bytes::Bytes>,
     /// The newest layout of which the own database has all rows, by its own record; 0 for a new one.
     pub complete_version: u64,
-    /// A recovery has called this node lost, and it has had no role since.
+    /// A recovery has called this node lost, and it has had no role since. It erases none of its copies.
     pub is_left_out: bool,
-    /// The cluster has fewer copies than before that recovery, so this node erases none of its own.
-    pub keeps_copies: bool,
     /// The level of the cluster.
     pub level: Level,
     /// Why the cluster's level is below that of this node, and what to do about it.
@@ -105,7 +103,6 @@ impl View {
             ban_mark: None,
             complete_version: 1,
             is_left_out: false,
-            keeps_copies: false,
             level,
             level_obstacle,
             trusted_clock: None,

@@ -286,14 +286,14 @@ pub const CLUSTER_FROM_RESTORED_DATABASE: &str = "the database was restored with
 /// The cause of a loss of metadata, with its consequence for blocks.
 pub fn loss_with_orphans(cause: &str) -> String {
     format!(
-        "{cause}. The blocks of the lost objects are kept until you confirm this loss, so you can \
+        "{cause}. The blocks of the lost objects stay until you free them, so you can \
          still restore a later database"
     )
 }
 
 /// What `--adopt-data` does to blocks.
 pub const UNKNOWN_BLOCKS: &str =
-    "Blocks that no object refers to afterwards are deleted, after seven days at the earliest";
+    "Blocks that no object refers to afterwards stay until you run `mews repair block-refs`";
 
 /// Logged at the first start of a node that has the data directories of the one that it replaces.
 pub const BLOCKS_INHERITED: &str =

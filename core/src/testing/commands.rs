@@ -87,6 +87,8 @@ impl Host {
             |_: Recall<KeepMemory>| self.keep_memory,
             |Remember::<ResumePoint>(point)| self.resume_point = point,
             |_: Recall<ResumePoint>| self.resume_point.clone(),
+            |MayLackWrites| self.faults.has_missed_writes,
+            |ReportQuorumSync| self.faults.has_missed_writes = false,
             |ReportMissing(_)| (),
             |ReportWithheldRow| (),
             |StartJob(_)| (),

@@ -123,6 +123,8 @@ pub struct Faults {
     pub metadata_room: Option<u64>,
     /// Earlier uploads fill the uplink, so no patient client is admitted.
     pub is_uplink_busy: bool,
+    /// The node has missed writes. A sync with read quorums ends that.
+    pub has_missed_writes: bool,
     /// There is no memory to read ahead.
     pub no_spare_memory: bool,
     /// A download pauses after this many bytes of each piece.

@@ -79,6 +79,10 @@ impl Dialog<'_> {
             Some(choice) if choice.kind == ChoiceKind::NewAddress => {
                 Ok(self.find_moved_node(choice))
             }
+            // The repairs may take hours, and may free too little to end the problem.
+            Some(choice) if choice.kind == ChoiceKind::FreeUnclaimed => {
+                self.apply_choice(remedy, choice).map(|_| false)
+            }
             Some(choice) => self.apply_choice(remedy, choice),
             None => Ok(false),
         };

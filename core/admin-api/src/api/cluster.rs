@@ -34,6 +34,10 @@ pub struct GetClusterStatusResponse {
     pub nodes: Vec<NodeResp>,
     /// They are not among `nodes`, and are remembered for at least an hour.
     pub gone_nodes: Vec<GoneNodeResp>,
+    /// The IDs of the nodes that were declared lost and have no role, as far as the last layouts remember them. Absent if no
+    /// loss was ever declared, and before 0.8.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_nodes: Option<Vec<String>>,
     pub jobs: Vec<JobResp>,
     /// The reports of backups that this node has.
     pub backups: Vec<BackupResp>,
@@ -409,6 +413,9 @@ pub struct SpaceUsage {
     pub held_by_snapshots: u64,
     /// Data that was deleted in the last minutes. A block without references counts with the full block size.
     pub free_soon: u64,
+    /// The files in quarantine, as of their daily search. Unlike the other sizes, it is the sum over all disks.
+    #[serde(default)]
+    pub quarantined: u64,
     /// Old versions, or nodes without an answer, are extrapolated.
     pub is_estimate: bool,
     /// There is more deleted data than was counted.

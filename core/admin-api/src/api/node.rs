@@ -103,6 +103,9 @@ pub struct WorkerInfoResp {
     /// For the worker `repair`: what the last run of each repair has left unrepaired, by the name of the repair.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unrepaired: Option<Option<BTreeMap<String, String>>>,
+    /// For the worker `repair`: the unclaimed data that the last run of each repair has found, by the name of the repair.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unclaimed: Option<BTreeMap<String, String>>,
     /// For the worker `scrub`: its latest pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scrub: Option<ScrubPass>,

@@ -300,6 +300,21 @@ pub struct RepairRequest {
     // The length of a pause of the scrub, by default a day. Not in Garage's API.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_secs: Option<u64>,
+    /// Whether `versions`, `multipartUploads` or `blockRefs` frees unclaimed data, or only counts it. By default, it frees the
+    /// data unless a node was ever declared lost. Since 0.8.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub free_unclaimed: Option<bool>,
+}
+
+impl RepairRequest {
+    pub fn start(repair_type: RepairType) -> Self {
+        Self { repair_type, cancel: false, pause_secs: None, free_unclaimed: None }
+    }
+}
+
+impl RepairType {
+    /// The repairs that free unclaimed data.
+    pub const FREEING: [Self; 3] = [Self::MultipartUploads, Self::Versions, Self::BlockRefs];
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

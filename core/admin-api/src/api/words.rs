@@ -140,6 +140,8 @@ words! {
         ConfirmDeletion = "confirmDeletion",
         /// A backup no longer asks about deletions in a bucket.
         TurnsOver = "turnsOver",
+        /// Runs the repairs that free unclaimed data, on all storage nodes.
+        FreeUnclaimed = "freeUnclaimed",
     }
 
     ClusterLayoutVersionStatus {

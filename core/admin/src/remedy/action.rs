@@ -29,7 +29,7 @@ use crate::{
     authorize::AdminPrincipal,
     backup, backup_deletion, cluster,
     error::AdminError,
-    fork, invitation, keyring, layout, recovery,
+    fork, invitation, keyring, layout, recovery, unclaimed,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +49,7 @@ pub(super) enum Action {
     ApplyStaged,
     Revert,
     EndConflict,
+    FreeUnclaimed,
     /// The side of this node continues after a fork.
     Continue(NodeId),
     /// An answer that one node needs.
@@ -133,6 +134,7 @@ impl Action {
             Self::Invite(_) | Self::InviteSuccessor(_) => vec![Call::CreateInvitation],
             Self::Found => vec![Call::UpdateClusterLayout, Call::ApplyClusterLayout],
             Self::ApplyStaged | Self::EndConflict => vec![Call::ApplyClusterLayout],
+            Self::FreeUnclaimed => vec![Call::LaunchRepairOperation],
             Self::Revert => vec![Call::RevertClusterLayout],
             Self::Continue(_) => vec![Call::ContinueClusterLayout],
             Self::Decide(_, decision) => decision.list_calls(),
@@ -178,6 +180,7 @@ impl Action {
             Self::EndConflict => {
                 copies::plan_layout(cx, status, history.draft_change(&Change::default())).await?
             }
+            Self::FreeUnclaimed => unclaimed::plan_freeing(status),
             Self::Revert => {
                 let nodes = Vec::from_iter(history.staged().roles().map(|(node, _)| node));
                 let mut lines = vec!["All data stays where it is.".to_owned()];

@@ -35,9 +35,11 @@ use crate::{
     cluster::{self, parse_node_id},
     error::AdminError,
 };
+pub(crate) use action::{Operation, Plan};
 pub(crate) use backups::offer_backups;
 pub(crate) use cause::follows_from;
 pub(crate) use copies::describe_outcome;
+pub(crate) use objects::NodeRequest;
 
 /// How long a call waits for the end of the problem, which its node must notice and report.
 const END_WAIT: Duration = Duration::from_secs(8);
@@ -96,6 +98,10 @@ fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
     let step = problem.fill_text(code.way.step());
     match code.way {
         Way::Wait(_) => Remedy::wait(summary, step),
+        Way::Outside(_) if problem.is(code::DISK_FULL) => {
+            let choices = question::list_freeing_choices(status);
+            Remedy { choices, ..Remedy::outside(summary, step) }
+        }
         Way::Outside(_) => Remedy::outside(summary, step),
         Way::Restart(_) => {
             let node = problem.node.unwrap_or(status.node);

@@ -70,7 +70,7 @@ pub(crate) struct NodeRequest {
 }
 
 impl NodeRequest {
-    fn new(node: NodeId, call: Call, body: impl Serialize) -> Self {
+    pub fn new(node: NodeId, call: Call, body: impl Serialize) -> Self {
         Self { node, call, body: json!(body) }
     }
 
@@ -132,13 +132,14 @@ pub(super) async fn plan_decision(
         Decision::RestoreHeld => {
             let lines = list_held(cx, node).await?.describe(restored, &held_rest);
             let repair_type = api::RepairType::HandOver;
-            let body = json!(api::RepairRequest { repair_type, cancel: false, pause_secs: None });
+            let body = json!(api::RepairRequest::start(repair_type));
             build_plan(lines, body, "The objects are being restored.")
         }
         Decision::DiscardHeld => {
             let held = list_held(cx, node).await?;
             let lines = held.describe(discarded, &held_rest);
-            let plan = build_plan(lines, confirm(api::Warning::Deletion), "They are deleted.");
+            let result = format!("They are deleted. {}", crate::unclaimed::DISCARD_ADVICE);
+            let plan = build_plan(lines, confirm(api::Warning::Deletion), &result);
             Plan { loses_data: true, given_up: held.identify(), ..plan }
         }
         Decision::RestoreKept => {
@@ -161,8 +162,8 @@ pub(super) async fn plan_decision(
                 .list_problems()
                 .iter()
                 .any(|it| it.is(code::DATA_LOSS) && it.node == Some(node));
-            let freed =
-                "It later frees data that belongs to no object, so restore snapshots first.";
+            let freed = "It cleans up unfinished uploads again, so restore snapshots first. Data that no \
+                 object claims stays until you free it.";
             lines.extend(frees_data.then(|| freed.to_owned()));
             let plan = build_plan(lines, confirm(api::Warning::Loss), "The warning has ended.");
             Plan { loses_data: frees_data, ..plan }

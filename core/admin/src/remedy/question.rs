@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, level::Feature};
 use mews_cluster::{
     node::{gossip::DoubtState, status::Status},
     placement::{
         lineage::{Change, Fork},
         trackers::Step,
     },
-    problem::{Problem, Question, format_id, format_ids},
+    problem::{Problem, Question, Subject, code, format_id, format_ids},
 };
 
 use super::{
@@ -201,7 +201,7 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
         Question::MachineOrWait => return machine::ask_about_awaited(status, problem, texts),
         Question::Copies => return wish::ask_about_copies(status, texts),
         Question::Zones => return wish::ask_about_zones(status, problem, texts),
-        Question::Weakness => return ask_about_weakness(problem, texts),
+        Question::Weakness => return ask_about_weakness(status, problem, texts),
         Question::Staged | Question::Spread => return wish::ask_about_staged(status, texts),
         Question::Returned => return wish::ask_about_returned(status, node, texts),
         Question::FirstNodes => wish::offer_first_layout(status),
@@ -320,12 +320,25 @@ impl Offer {
     }
 }
 
+/// The answer that frees unclaimed data, if each storage node can take that order now.
+pub(super) fn list_freeing_choices(status: &Status) -> Vec<Choice> {
+    let are_all_up = status.list_storage_nodes().into_iter().all(|node| status.is_up(node));
+    if !are_all_up || status.history.level() < Feature::RestorationRequests.level() {
+        return Vec::new();
+    }
+    let offer = Offer::new(ChoiceKind::FreeUnclaimed, Some(Action::FreeUnclaimed));
+    vec![offer.into_choice("Look for data that no object claims, and free it")]
+}
+
 /// The question repeats the step, because `mews fix` shows only the question.
-fn ask_about_weakness(problem: &Problem, texts: Texts) -> Remedy {
+fn ask_about_weakness(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
     let Texts { summary, step } = texts;
     let texts = Texts { summary, step: format!("{step} To accept this, run `mews fix`.") };
     let offers = Vec::from_iter(Offer::accept_problem(problem));
-    let remedy = offer_answers(Question::Weakness, texts, None, offers);
+    let mut remedy = offer_answers(Question::Weakness, texts, None, offers);
+    if problem.is(code::NEARLY_FULL) && matches!(problem.subject, Subject::Disk(_)) {
+        remedy.choices.extend(list_freeing_choices(status));
+    }
     Remedy {
         question: remedy.question.as_ref().map(|question| format!("{step} {question}")),
         ..remedy

@@ -1,6 +1,10 @@
 //! Disks that fill up: what the status says, and what load balancers get.
 
-use mews_cluster::testing::create_disk;
+use mews_admin_api::api::ChoiceKind;
+use mews_cluster::{
+    problem::{Subject, code},
+    testing::create_disk,
+};
 use mews_store::block::{
     checks::{FileSystemInfo, describe_metadata_dir},
     disk,
@@ -111,4 +115,23 @@ fn lack_of_room_is_the_cause_of_missing_copies() {
     let cause = missing.remedy.as_ref().and_then(|remedy| remedy.caused_by.as_deref());
     assert!(cause.is_some_and(|cause| cause.starts_with("disk-full:")), "{missing:?}");
     assert_eq!(missing.advice, "Free space on cellar, or add a disk or a node.");
+}
+
+#[test]
+fn a_full_or_nearly_full_disk_has_an_answer_that_frees_unclaimed_data() {
+    let has_answer = |status: &Status| {
+        let problems = cluster::get_status(status).problems.into_iter();
+        let mut choices = problems.filter_map(|it| it.remedy).flat_map(|it| it.choices);
+        choices.any(|it| it.kind == ChoiceKind::FreeUnclaimed)
+    };
+    let mut status = three_nodes();
+    status.nodes[1].problems =
+        vec![code::NEARLY_FULL.report(Subject::Disk("data".into()), "Seen.")];
+    assert!(has_answer(&status));
+    assert_eq!(crate::unclaimed::plan_freeing(&status).operations.len(), 9);
+    status.nodes[1].problems.clear();
+    set_disks(&mut status.nodes[1], &[FILLED]);
+    assert!(has_answer(&status));
+    status.nodes[2].up = false;
+    assert!(!has_answer(&status), "the repairs would only wait");
 }

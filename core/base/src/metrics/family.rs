@@ -162,7 +162,7 @@ families! {
     BLOCK_DELETES = "block_delete_counter" Counter [] "Deleted block files.";
     BLOCK_CORRUPTIONS = "block_corruption_counter" Counter [] "Damaged block files that were set aside.";
     BLOCK_ORPHANS = "mews_block_orphans" Gauge [] "Orphaned blocks found by the last daily check. \
-         They are deleted after one week.";
+         They stay until a repair of block-refs frees them.";
     BLOCK_RESYNC_QUEUE = "block_resync_queue_length" Gauge [] "Blocks queued for a check, and for \
          fetching if they are missing.";
     BLOCK_RESYNC_ERRORED = "block_resync_errored_blocks" Gauge [] "Blocks that failed on all nodes \

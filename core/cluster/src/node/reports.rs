@@ -32,8 +32,9 @@ impl Node {
     pub fn record_failed_store(&mut self) {
         let sets = self.cluster.view.ring.write_sets(Position(0));
         // The only replica refuses every conditional write that fails.
-        self.cluster.membership.needs_sync |=
-            sets.len() > 1 || sets.iter().any(|set| set.nodes.len() > 1);
+        if sets.len() > 1 || sets.iter().any(|set| set.nodes.len() > 1) {
+            self.cluster.membership.record_own_missed_write();
+        }
     }
 
     /// Reports that a commit is sent to a node, which may be this one. Not for jobs, whose commits yield to others.

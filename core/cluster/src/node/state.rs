@@ -11,7 +11,11 @@ use mews_base::{
 use super::{
     effects::Effects,
     layouts::Layouts,
-    membership::{Membership, revocations::assess_access_rows},
+    membership::{
+        Membership,
+        missed_writes::{MissedWrites, is_cut_off},
+        revocations::assess_access_rows,
+    },
     peers::PeerState,
 };
 use crate::{
@@ -225,7 +229,6 @@ impl ClusterState {
         let view = View {
             cluster,
             is_left_out: self.layouts.saved().is_left_out(me),
-            keeps_copies: self.layouts.saved().lacks_copies_without(me),
             ring,
             peers,
             recovering,
@@ -233,6 +236,9 @@ impl ClusterState {
             level,
             ..View::clone(&self.view)
         };
+        if is_cut_off(&view) {
+            self.membership.missed_writes = MissedWrites::default();
+        }
         self.view = Arc::new(view);
     }
 

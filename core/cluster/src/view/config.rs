@@ -24,7 +24,7 @@ pub struct Tuning {
     pub snapshot_hold: Duration,
     /// The operator has chosen that duration, so it applies to the [other snapshots](Self::firm_hold) too.
     pub is_hold_set: bool,
-    /// The highest percentage of blocks that may be orphans for their deletion. Above it, the database is probably the
+    /// The highest percentage of blocks that may be orphans for their quarantine or deletion. Above it, the database is probably the
     /// wrong one.
     pub orphans_max: u8,
     /// The bytes per second that this node may send in blocks of background jobs.

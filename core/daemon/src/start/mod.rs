@@ -221,7 +221,7 @@ impl Planner<'_> {
         self.steps.push(Step::Log(level, text.into()));
     }
 
-    /// Records a loss, which the status shows until the operator confirms it. Orphaned blocks stay until then.
+    /// Records a loss, which the status shows until the operator confirms it.
     fn record_loss(&mut self, cause: &str) {
         let value = table::encode(&loss::Loss::new(self.facts.now, cause));
         self.steps.push(Step::WriteRow { key: loss::LOSS_KEY, value });

@@ -8,12 +8,12 @@ use mews_cluster::{effect::PeerError, node::loads::Lane, quorum, task::Cx};
 use mews_store::{
     Batch, Outcome, Read, Table,
     block::Payload,
-    table::{self, key, upload::IntentRow},
+    table::{self, block::BlockRefRow, key, upload::IntentRow},
 };
 
 use crate::object::block_writer::block_ref_op;
 
-/// A row of a block list whose writer has finished.
+/// A row of a block list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedBlock {
     /// The position of the list.
@@ -24,14 +24,30 @@ pub struct ListedBlock {
     pub block: Hash,
 }
 
+/// The result of an attempt to restore a reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restoration {
+    /// The reference exists, or its data needs none.
+    Skipped,
+    Done,
+    /// The reference is dropped. Its tombstone wins each merge until it is collected.
+    Blocked,
+}
+
 impl ListedBlock {
-    /// Returns false if the reference was not missing, or is no longer needed.
-    pub async fn restore_reference(self, cx: &Cx) -> Result<bool, PeerError> {
+    /// With `may_be_written`, data with an open intent is left to its writer, who lists a block before it is stored.
+    pub async fn restore_reference(
+        self,
+        cx: &Cx,
+        may_be_written: bool,
+    ) -> Result<Restoration, PeerError> {
         let Self { position, data, offset, block } = self;
         let at = Position::of_block(block);
-        let reference = Read::Get(vec![(Table::BlockRef, key::block_ref(block, data))]);
-        if quorum::read(cx, at, reference).await?.into_values() != [None] {
-            return Ok(false);
+        let read = Read::Get(vec![(Table::BlockRef, key::block_ref(block, data))]);
+        let value = quorum::read(cx, at, read).await?.into_values().pop().flatten();
+        let reference: Option<BlockRefRow> = table::decode_optional(Table::BlockRef, value)?;
+        if reference.is_some_and(BlockRefRow::is_live) {
+            return Ok(Restoration::Skipped);
         }
         // References are dropped before the list. If the list still exists, the data is not being dropped.
         let keys = vec![
@@ -39,22 +55,26 @@ impl ListedBlock {
             (Table::Intent, key::intent(position, data)),
         ];
         let rows = quorum::read(cx, position, Read::Get(keys)).await?.into_values();
-        let [Some(_), intent] = &rows[..] else { return Ok(false) };
+        let [Some(_), intent] = &rows[..] else { return Ok(Restoration::Skipped) };
         let intent: Option<IntentRow> = table::decode_optional(Table::Intent, intent.as_ref())?;
-        if intent.is_some_and(|intent| intent.is_abandoned_or_dropped()) {
-            return Ok(false);
+        let has_writer = may_be_written && matches!(intent, Some(IntentRow::Writing { .. }));
+        if has_writer || intent.is_some_and(|intent| intent.is_abandoned_or_dropped()) {
+            return Ok(Restoration::Skipped);
+        }
+        if reference.is_some() {
+            return Ok(Restoration::Blocked);
         }
         let batch = Batch::new(cx.now().wall, vec![block_ref_op(position, data, block)]);
         quorum::write(cx, at, batch).await.map(Outcome::assert_applied)?;
         log::warn!("restored the missing reference of data {data} to block {block}");
-        Ok(true)
+        Ok(Restoration::Done)
     }
 
     /// For a block of `len` bytes that no holder has provided. Makes the holders fetch or report the block, and meanwhile
     /// loads it from any other node.
     pub(super) async fn rescue(self, cx: &Cx, len: u32) -> Option<Payload> {
         let block = self.block;
-        match self.restore_reference(&cx.for_deletion()).await {
+        match self.restore_reference(&cx.for_deletion(), false).await {
             Ok(_) => {}
             // The holders are out of reach, which explains the failure.
             Err(PeerError::Unreachable) => return None,

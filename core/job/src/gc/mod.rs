@@ -3,7 +3,7 @@
 pub(super) mod drop_replicated;
 pub(super) mod drop_single;
 pub(super) mod intents;
-pub(super) mod orphans;
+pub mod orphans;
 pub(super) mod queue;
 pub(super) mod reference_check;
 pub(super) mod tombstones;

@@ -1,9 +1,9 @@
-//! Collects orphaned blocks: files that no row counts. A crash leaves them behind, between writing a file and its row.
+//! Quarantines orphaned blocks: files that no row counts. A crash leaves them behind, between writing a file and its row.
 //! So do writes that are refused at the last moment.
 //!
 //! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
-//! complete, and deletes nothing if most blocks are orphans or a [doubt](veto) forbids it. Files that are set aside come back when their block is
-//! needed (`block::orphans`).
+//! complete, and sets nothing aside if most blocks are orphans. Files that are set aside come back when their block is
+//! needed (`block::orphans`). No quarantine ends by itself: only the operator's repair calls [`delete_expired`].
 
 use std::time::Duration;
 
@@ -15,10 +15,11 @@ use mews_cluster::{
     task::Cx,
     view::{CLOCK_JUMP_MAX, View},
 };
+use mews_domain::meta::MetaRow;
 use mews_store::{
     Table,
     block::chore::{BlockChore, ChoreReport, OrphanState},
-    table::key,
+    table::{key, names::MetaKey},
 };
 
 use super::{
@@ -31,23 +32,46 @@ use crate::{JobOutcome, PAGE_ROWS, yield_to_requests};
 const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Up to this many orphans may be most of the blocks: a small store was emptied, and crashed after the removal of some
-/// pages of rows and before that of their files. They are set aside, but not unlinked.
+/// pages of rows and before that of their files.
 const SUSPECT_ORPHANS_MAX: u64 = 1000;
 
 /// Orphans per run: 2 MiB of hashes. The next run takes the others.
 const ORPHANS_PER_RUN: usize = 1 << 16;
 
+/// The size of the quarantined files, as of the last search or deletion.
+const QUARANTINED_BYTES: MetaRow<u64> = MetaRow::new(MetaKey::QuarantinedBytes);
+
+/// The orphans among some block files.
+#[derive(Default)]
+pub(crate) struct OrphanPage {
+    /// The last of these files. `None` after the end of all files.
+    pub(crate) last: Option<Hash>,
+    pub(crate) blocks: u64,
+    /// Not set aside yet.
+    found: Vec<Hash>,
+    /// In quarantine for less than its minimum.
+    kept: Vec<Hash>,
+    pub(crate) expired: Vec<Hash>,
+}
+
+impl OrphanPage {
+    pub(crate) fn count_orphans(&self) -> u64 {
+        (self.found.len() + self.kept.len() + self.expired.len()) as u64
+    }
+}
+
 #[derive(Default)]
 struct OrphanScan {
     blocks: u64,
     orphans: u64,
-    /// To be set aside.
+    /// The orphans that are not set aside yet.
+    new_orphans: u64,
+    /// The first of the new orphans.
     found: Vec<Hash>,
-    /// To be unlinked.
-    expired: Vec<Hash>,
+    quarantined_bytes: u64,
 }
 
-/// Checks all block files in order of hash. Then sets orphans aside, or unlinks them.
+/// Checks all block files in order of hash. Then sets orphans aside.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
     unlink::retry_pending(cx).await?;
@@ -68,33 +92,43 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         log::warn!("orphans: skipped, because the clock of this node is behind");
         return Ok(JobOutcome::Done);
     }
-    let OrphanScan { blocks, orphans, found, expired } = scan_files(cx).await?;
+    let OrphanScan { blocks, orphans, new_orphans, found, mut quarantined_bytes } =
+        scan_files(cx).await?;
     view.metrics.blocks.orphans.set(orphans);
-    let share = orphans.saturating_mul(100) / blocks.max(1);
-    let too_many = share > u64::from(view.config.tuning.orphans_max);
-    if too_many && orphans > SUSPECT_ORPHANS_MAX {
-        return Err(PeerError::Disk(describe_too_many(view, blocks, orphans)));
+    // Quarantined files stay for any time, and are no problem.
+    if new_orphans > SUSPECT_ORPHANS_MAX && exceeds_limit(view, new_orphans, blocks) {
+        return Err(PeerError::Disk(describe_too_many(view, blocks, new_orphans)));
     }
-    let mut has_more = found.len() == ORPHANS_PER_RUN;
-    let mut failed = quarantine_or_unlink(cx, quarantine, found).await;
-    let mut to_unlink = 0;
-    // The scan may have met damage, so this permit follows it. Each unlink looks for the block's count again.
-    if !too_many
-        && view.agreed_time(cx.now()).is_some()
-        && let Some(permit) = veto::find_permit(cx, Deletion::OrphanedFile, Scope::Node).await?
-    {
-        to_unlink = expired.len();
-        has_more |= to_unlink == ORPHANS_PER_RUN;
-        failed += quarantine_or_unlink(cx, permit, expired).await;
+    let mut outcome =
+        if found.len() == ORPHANS_PER_RUN { JobOutcome::Paused } else { JobOutcome::Done };
+    for chunk in found.chunks(PAGE_ROWS) {
+        let began = cx.now().mono;
+        for block in chunk {
+            if let Err(error) = run_orphan_chore(cx, *block, Some(quarantine)).await {
+                log::warn!("cannot set aside orphaned block {block}: {error}");
+                outcome = JobOutcome::Failed;
+            }
+        }
+        quarantined_bytes += measure_quarantined(cx, chunk.to_vec()).await?;
+        yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
     }
-    if orphans > 0 {
-        log::info!("orphans: found {orphans} among {blocks} blocks; deleted {to_unlink}");
+    if new_orphans > 0 {
+        log::info!("orphans: found {new_orphans} new ones among {blocks} blocks");
     }
-    match failed {
-        0 if has_more => Ok(JobOutcome::Paused),
-        0 => Ok(JobOutcome::Done),
-        _ => Ok(JobOutcome::Failed),
+    if quarantined_bytes != read_quarantined_bytes(cx).await? {
+        QUARANTINED_BYTES.save(cx, &quarantined_bytes).await?;
     }
+    Ok(outcome)
+}
+
+/// A damaged number reads as 0 until the next search.
+pub async fn read_quarantined_bytes(cx: &Cx) -> Result<u64, PeerError> {
+    Ok(QUARANTINED_BYTES.read_sound(cx).await?.unwrap_or(0))
+}
+
+/// Whether the share of orphans is above `orphans-max-percent`.
+pub(crate) fn exceeds_limit(view: &View, orphans: u64, blocks: u64) -> bool {
+    orphans.saturating_mul(100) / blocks.max(1) > u64::from(view.config.tuning.orphans_max)
 }
 
 fn describe_too_many(view: &View, blocks: u64, orphans: u64) -> String {
@@ -112,41 +146,66 @@ async fn scan_files(cx: &Cx) -> Result<OrphanScan, PeerError> {
     let mut scan = OrphanScan::default();
     loop {
         let began = cx.now().mono;
-        let page = cx.run_chore(BlockChore::List { after, limit: PAGE_ROWS }).await?.into_files();
-        let Some(last) = page.last() else { return Ok(scan) };
-        after = Some(*last);
-        scan.blocks += page.len() as u64;
-        for block in find_unreferenced(cx, &page).await? {
-            let orphan = run_orphan_chore(cx, block, None).await?;
-            scan.orphans += u64::from(orphan != OrphanState::No);
-            let due = match orphan {
-                OrphanState::No | OrphanState::Kept => continue,
-                OrphanState::Found => &mut scan.found,
-                OrphanState::Expired => &mut scan.expired,
-            };
-            if due.len() < ORPHANS_PER_RUN {
-                due.push(block);
-            }
+        let page = scan_page(cx, after).await?;
+        after = page.last;
+        if after.is_none() {
+            return Ok(scan);
         }
+        scan.blocks += page.blocks;
+        scan.orphans += page.count_orphans();
+        scan.new_orphans += page.found.len() as u64;
+        scan.found.extend(page.found);
+        scan.found.truncate(ORPHANS_PER_RUN);
+        scan.quarantined_bytes +=
+            measure_quarantined(cx, [page.kept, page.expired].concat()).await?;
         yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
     }
 }
 
-/// Sets orphans aside, or unlinks them. Returns the number of failures.
-async fn quarantine_or_unlink(cx: &Cx, permit: Permit, orphans: Vec<Hash>) -> usize {
-    debug_assert!(permit.is_for(Deletion::Quarantine) || permit.is_for(Deletion::OrphanedFile));
-    let mut failed = 0;
-    for chunk in orphans.chunks(PAGE_ROWS) {
-        let began = cx.now().mono;
-        for block in chunk {
-            if let Err(error) = run_orphan_chore(cx, *block, Some(permit)).await {
-                failed += 1;
-                log::warn!("cannot set aside orphaned block {block}: {error}");
-            }
+/// Looks at the next files, and changes nothing.
+pub(crate) async fn scan_page(cx: &Cx, after: Option<Hash>) -> Result<OrphanPage, PeerError> {
+    let files = cx.run_chore(BlockChore::List { after, limit: PAGE_ROWS }).await?.into_files();
+    let last = files.last().copied();
+    let mut page = OrphanPage { last, blocks: files.len() as u64, ..OrphanPage::default() };
+    for block in find_unreferenced(cx, &files).await? {
+        match run_orphan_chore(cx, block, None).await? {
+            OrphanState::No => {}
+            OrphanState::Found => page.found.push(block),
+            OrphanState::Kept => page.kept.push(block),
+            OrphanState::Expired => page.expired.push(block),
         }
-        yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
     }
-    failed
+    Ok(page)
+}
+
+/// Deletes those of the files that are still expired orphans. Returns their number.
+pub(crate) async fn delete_expired(
+    cx: &Cx,
+    permit: Permit,
+    blocks: Vec<Hash>,
+) -> Result<u64, PeerError> {
+    debug_assert!(permit.is_for(Deletion::OrphanedFile));
+    let bytes = measure_quarantined(cx, blocks.clone()).await?;
+    let mut deleted = 0;
+    for block in blocks {
+        if run_orphan_chore(cx, block, Some(permit)).await? == OrphanState::Expired {
+            deleted += 1;
+        }
+    }
+    let left = read_quarantined_bytes(cx).await?.saturating_sub(bytes);
+    QUARANTINED_BYTES.save(cx, &left).await?;
+    Ok(deleted)
+}
+
+async fn measure_quarantined(cx: &Cx, blocks: Vec<Hash>) -> Result<u64, PeerError> {
+    if blocks.is_empty() {
+        return Ok(0);
+    }
+    let report = cx.run_chore(BlockChore::MeasureOrphans(blocks)).await?;
+    let ChoreReport::Bytes(bytes) = report else {
+        panic!("the block store answered MeasureOrphans with {report:?}")
+    };
+    Ok(bytes)
 }
 
 /// The blocks of the page that no row counts, and that wait for no unlink. The chore checks again at a moment when nobody
@@ -170,9 +229,14 @@ async fn run_orphan_chore(
     permit: Option<Permit>,
 ) -> Result<OrphanState, PeerError> {
     let act = permit.is_some();
-    // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold
-    // ends.
-    let keep = QUARANTINE_MIN.max(cx.view().config.tuning.snapshot_hold);
+    let keep = if permit.is_some_and(|permit| permit.is_for(Deletion::Quarantine)) {
+        // This permit deletes nothing, even if the clock jumps.
+        Duration::MAX
+    } else {
+        // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold
+        // ends.
+        QUARANTINE_MIN.max(cx.view().config.tuning.snapshot_hold)
+    };
     let report = cx.run_chore(BlockChore::Orphan { block, now: cx.now().wall, keep, act }).await?;
     let ChoreReport::Orphan(orphan) = report else {
         panic!("the block store answered Orphan with {report:?}")

@@ -7,13 +7,21 @@
 use std::collections::BTreeSet;
 
 use mews_base::id::{NodeId, Position};
-use mews_cluster::{effect::PeerError, flow, node::control, quorum, task::Cx};
+use mews_cluster::{
+    effect::PeerError,
+    flow,
+    node::{control, status::NodeStatus},
+    quorum,
+    task::Cx,
+};
 use mews_domain::{meta, pager::Pager};
 use mews_store::{
     Read, StoreError, Table,
     digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
     table::key::{self, RowRange},
 };
+
+use crate::rebalance::offload;
 
 /// A reason why rows may exist that no read finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +74,7 @@ pub(crate) enum Deletion {
     SurplusCount,
     /// Sets a block file aside that no row counts.
     Quarantine,
-    /// Deletes such a file at the end of its quarantine.
+    /// Deletes such a file for the operator.
     OrphanedFile,
 }
 
@@ -145,10 +153,10 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Damage => Wait,
         },
         Deletion::OrphanedFile => match doubt {
-            // A held reference stays in its table, so its file is no orphan.
-            HeldRows => Proceed,
-            // The leaving node keeps its own file until the holders have the block.
-            HandOver => Proceed,
+            // A held object may need a block whose reference is lost.
+            HeldRows => Wait,
+            // The list that names the block may be yet to arrive.
+            HandOver => Wait,
             // A damaged row may count the file.
             Damage => Wait,
             // A lost row may have counted the file.
@@ -166,6 +174,8 @@ pub(crate) enum Scope {
     Node,
     /// All nodes that may have rows of this position. All have to answer.
     Position(Position),
+    /// All nodes, for unclaimed data. All storage nodes have to answer.
+    Cluster,
 }
 
 /// Shows that no doubt forbids a deletion. The caller still has to prove that no readable row refers to the data.
@@ -186,7 +196,7 @@ impl Permit {
     }
 
     pub(crate) fn covers(self, position: Position) -> bool {
-        self.scope == Scope::Position(position)
+        self.scope == Scope::Position(position) || self.scope == Scope::Cluster
     }
 }
 
@@ -213,10 +223,15 @@ pub(crate) async fn request_permit(
     deletion: Deletion,
     scope: Scope,
 ) -> Result<Permit, CleanupError> {
-    match find_veto(cx, deletion, scope, &Doubt::ALL).await? {
-        Some(doubt) => Err(CleanupError::Vetoed(doubt)),
-        None => Ok(Permit { deletion, scope }),
+    if scope == Scope::Cluster && has_absent_storage(cx).await {
+        return Err(PeerError::Unreachable.into());
     }
+    for doubt in Doubt::ALL {
+        if decide(deletion, doubt) == Verdict::Wait && has_doubt(cx, scope, doubt).await? {
+            return Err(CleanupError::Vetoed(doubt));
+        }
+    }
+    Ok(Permit { deletion, scope })
 }
 
 /// [`request_permit`] for a caller that leaves the data to a later run.
@@ -232,19 +247,15 @@ pub(crate) async fn find_permit(
     }
 }
 
-/// The first of these doubts that exists, and that the deletion waits for.
-pub(crate) async fn find_veto(
-    cx: &Cx,
-    deletion: Deletion,
-    scope: Scope,
-    doubts: &[Doubt],
-) -> Result<Option<Doubt>, PeerError> {
-    for &doubt in doubts {
-        if decide(deletion, doubt) == Verdict::Wait && has_doubt(cx, scope, doubt).await? {
-            return Ok(Some(doubt));
-        }
-    }
-    Ok(None)
+/// Whether a node is out of reach that stores data, has yet to hand some over, or runs on another side of a fork.
+async fn has_absent_storage(cx: &Cx) -> bool {
+    let view = cx.view();
+    let status = cx.ask(control::ReadStatus).await;
+    let former = status.former_holders();
+    let owes_rows = |node: &NodeStatus| former.contains(&node.id) && !status.has_handed_over(node);
+    status.fork.is_some()
+        || view.ring.list_storage_nodes().into_iter().any(|node| !view.is_up(node))
+        || status.nodes.iter().any(|node| !node.up && owes_rows(node))
 }
 
 async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<bool, PeerError> {
@@ -254,25 +265,48 @@ async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<bool, PeerErro
         (Doubt::HandOver, Scope::Position(at)) => {
             return Ok(!list_handing_nodes(cx, at).await?.is_empty());
         }
-        (Doubt::HeldRows, Scope::Node) => key::held_range(&[]),
+        (Doubt::HandOver, Scope::Cluster) => {
+            return Ok(!list_leaving_nodes(cx).await.is_empty() || has_stray_rows(cx).await?);
+        }
+        (Doubt::HeldRows, Scope::Node | Scope::Cluster) => key::held_range(&[]),
         (Doubt::HeldRows, Scope::Position(at)) => key::held_range(&key::position_range(at).0),
         (Doubt::Damage, _) => only(meta::DAMAGED_COUNT.key()),
         (Doubt::Salvage, _) => only(meta::SALVAGED.key()),
         (Doubt::Loss, _) => only(meta::LOSS.key()),
     };
-    match scope {
-        Scope::Node => Pager::local(cx, Table::Meta, records).has_rows().await,
-        Scope::Position(position) => has_record_anywhere(cx, position, records).await,
-    }
+    let view = cx.view();
+    let nodes = match scope {
+        Scope::Node => return Pager::local(cx, Table::Meta, records).has_rows().await,
+        Scope::Position(position) => BTreeSet::from_iter(view.ring.possible_holders(position)),
+        Scope::Cluster => {
+            // A gateway has the record of a loss that the operator has declared there.
+            let members = view.ring.members().iter().copied().filter(|node| view.is_up(*node));
+            members.chain(view.ring.list_storage_nodes()).chain([view.node]).collect()
+        }
+    };
+    has_record_anywhere(cx, nodes, records).await
 }
 
-/// Whether a node that may have rows of the position has a row of [`Table::Meta`] in this range, sound or damaged.
+/// Whether a storage node has rows that may name data, in partitions that it does not hold.
+async fn has_stray_rows(cx: &Cx) -> Result<bool, PeerError> {
+    let tables = Vec::from_iter(list_naming_tables());
+    let mut reads = Vec::new();
+    for node in cx.view().ring.list_storage_nodes() {
+        reads.push(offload::has_released_rows(cx, node, &tables));
+    }
+    Ok(flow::try_join_bounded(reads).await?.contains(&true))
+}
+
+fn list_naming_tables() -> impl Iterator<Item = Table> {
+    SHARDED_TABLES.into_iter().filter(|table| *table != Table::BlockRef)
+}
+
+/// Whether one of these nodes, or one that holds rows back, has a row of [`Table::Meta`] in this range, sound or damaged.
 async fn has_record_anywhere(
     cx: &Cx,
-    position: Position,
+    mut nodes: BTreeSet<NodeId>,
     records: RowRange,
 ) -> Result<bool, PeerError> {
-    let mut nodes = BTreeSet::from_iter(cx.view().ring.possible_holders(position));
     nodes.extend(cx.view().list_keepers());
     let mut reads = Vec::new();
     for node in nodes {
@@ -305,7 +339,7 @@ pub(crate) async fn list_handing_nodes(
 
 /// Whether a node has rows of the position that may name data, in their tables or held back.
 async fn has_rows_at(cx: &Cx, node: NodeId, position: Position) -> Result<bool, PeerError> {
-    let tables = SHARDED_TABLES.into_iter().filter(|table| *table != Table::BlockRef);
+    let tables = list_naming_tables();
     let question =
         CompareQuery::Positions(tables.map(|table| (table, position, position)).collect());
     let answer = quorum::read_holder(cx, node, Read::Compare(question)).await?;

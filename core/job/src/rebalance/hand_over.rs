@@ -441,6 +441,10 @@ impl HandOver<'_> {
                 }
             }
             if !sent.is_empty() {
+                if table == Table::BlockList {
+                    // The references of a list that its holders lacked may be lost or dropped.
+                    batch.ops.push(repair::restoration::request_restoration_op());
+                }
                 calls.push((*node, sent, self.cx.commit(*node, batch)));
             }
         }

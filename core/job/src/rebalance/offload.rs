@@ -8,7 +8,7 @@
 //! Usually, a new holder has just verified the copy that replaces this one. If the number of copies falls, there is no such
 //! holder. So the remaining ones verify their files first, and replace a damaged one.
 //!
-//! A node that a recovery has called lost removes nothing while the cluster has fewer copies than before. Neither does
+//! A node that a recovery has called lost removes nothing: its disks may have data whose rows are lost. Neither does
 //! a node that [withholds](withheld) damaged rows: a salvage restores a reference from the list of its data.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,6 @@ use mews_base::id::{Hash, NodeId, Position};
 use mews_cluster::{
     effect::PeerError,
     node::{control, gossip::DoubtState, pace::WorkKind},
-    quorum,
     task::Cx,
     view::View,
 };
@@ -42,7 +41,7 @@ use crate::{
     JobOutcome, OffloadProgress, TimeSlice,
     block::inspect,
     commit_local, load_progress_row, malformed_key,
-    repair::withheld,
+    repair::{restoration::is_restoring_anywhere, withheld},
     rest_after_page,
     sync::{doubtful_rows, judge::Judge},
 };
@@ -75,7 +74,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut row = stored.clone();
     row.follow_layouts(view);
     // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
-    let is_clean = has_no_rows(cx, &list_released_ranges(view)).await?;
+    let is_clean = !has_released_rows(cx, view.node, &SHARDED_TABLES).await?;
     if row.stays_ended(view, is_clean) {
         return Ok(JobOutcome::Done);
     }
@@ -134,13 +133,19 @@ async fn run_phases(
                 return Ok(JobOutcome::Done);
             }
             Phase::Removing => {
-                if !is_clean && !cx.view().keeps_copies {
+                if !is_clean
+                    && row.awaits_references(cx.view())
+                    && is_restoring_anywhere(cx).await?
+                {
+                    return Ok(JobOutcome::Waiting);
+                }
+                if !is_clean && !cx.view().is_left_out {
                     let outcome = remove_released_rows(cx, slice, row).await?;
                     if outcome != JobOutcome::Done {
                         return Ok(outcome);
                     }
                 }
-                row.record_end(cx.now().wall, is_clean);
+                row.record_end(cx.view(), cx.now().wall, is_clean);
             }
             Phase::Ended => return Ok(JobOutcome::Done),
         }
@@ -201,7 +206,7 @@ pub async fn read_state(cx: &Cx) -> Result<OffloadProgress, PeerError> {
     // A holder that has not verified its files does not know yet that it needs those of this node.
     let has_handed_over = match row.phase() {
         Phase::Comparing | Phase::AwaitingHolders | Phase::AwaitingOperator => false,
-        Phase::Removing => !row.needs_verification(cx.view()),
+        Phase::Removing => !row.needs_verification(cx.view()) && !row.awaits_references(cx.view()),
         Phase::Ended => true,
     };
     // Only a node that holds nothing has passed all its rows on. The version of a holder would count as a proof if the
@@ -222,7 +227,7 @@ pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
     let view = cx.view();
     let row = load_progress(cx).await?;
     let has_ended = row.is_current(view) && row.phase().has_judged_all();
-    Ok(!has_ended && !has_no_rows(cx, &list_released_ranges(view)).await?)
+    Ok(!has_ended && has_released_rows(cx, view.node, &SHARDED_TABLES).await?)
 }
 
 /// Whether a salvage may have restored withheld references that their holders still lack.
@@ -254,9 +259,13 @@ pub(crate) fn forget_progress_op() -> Op {
 
 /// The ranges of positions that this node does not hold, both ends inclusive.
 pub(crate) fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
+    list_ranges_without(view, view.node)
+}
+
+fn list_ranges_without(view: &View, node: NodeId) -> Vec<(Position, Position)> {
     let mut ranges: Vec<(Position, Position)> = Vec::new();
     for (first, last) in view.ring.partitions() {
-        if view.ring.holds(view.node, first) {
+        if view.ring.holds(node, first) {
             continue;
         }
         match ranges.last_mut() {
@@ -267,19 +276,23 @@ pub(crate) fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
     ranges
 }
 
-/// Whether this node has no rows at these positions. Reads only a few fingerprints.
-async fn has_no_rows(cx: &Cx, released: &[(Position, Position)]) -> Result<bool, PeerError> {
-    for chunk in released.chunks(RANGES_PER_READ) {
+/// Whether a node has rows of these tables at positions that it does not hold. Reads only a few fingerprints.
+pub(crate) async fn has_released_rows(
+    cx: &Cx,
+    node: NodeId,
+    tables: &[Table],
+) -> Result<bool, PeerError> {
+    for chunk in list_ranges_without(cx.view(), node).chunks(RANGES_PER_READ) {
         let of = |table: Table| chunk.iter().map(move |(first, last)| (table, *first, *last));
-        let question = CompareQuery::Positions(SHARDED_TABLES.into_iter().flat_map(of).collect());
-        let answer = quorum::read_local(cx, Read::Compare(question)).await?;
-        let fingerprints = answer.into_compared().into_fingerprints();
-        let fingerprints = fingerprints.expect("the node answers what it was asked");
+        let question = CompareQuery::Positions(tables.iter().copied().flat_map(of).collect());
+        let answer = cx.read(node, Read::Compare(question)).await?;
+        let fingerprints =
+            answer.into_compared().into_fingerprints().ok_or(PeerError::Malformed)?;
         if fingerprints.iter().any(|each| *each != Fingerprint::default()) {
-            return Ok(false);
+            return Ok(true);
         }
     }
-    Ok(true)
+    Ok(false)
 }
 
 /// Continues the pass over references.
@@ -367,6 +380,15 @@ async fn release_absent_blocks(
         }
     }
     Ok(())
+}
+
+/// The blocks of which no holder needs this node's file: each has answered, and has no reference or a verified file.
+pub(crate) async fn select_unneeded_blocks(cx: &Cx, hashes: Vec<Hash>) -> Vec<Hash> {
+    let mut blocks = hashes.into_iter().map(|hash| (hash, ReleasedBlock::default())).collect();
+    ask_holders(cx, &mut blocks).await;
+    verify_at_holders(cx, &mut blocks).await;
+    blocks.retain(|_, block| !block.must_stay);
+    blocks.into_keys().collect()
 }
 
 /// Asks each holder once about all its blocks.

@@ -63,7 +63,7 @@ pub(super) struct OffloadRow {
     /// The number of rows that the last restoration has held back again, because their holders had dropped the data.
     #[serde(rename = "u", default)]
     pub unrestorable: u64,
-    /// The beginning of the hand-over whose held rows the operator has discarded; see [`super::hand_over::HandOver::judged_since`].
+    /// The beginning of an earlier hand-over of the rows that are still here; see [`super::hand_over::HandOver::judged_since`].
     #[serde(rename = "j", default)]
     pub judged_since: Option<Timestamp>,
     /// Whether this hand-over passes on rows that the node has withheld.
@@ -82,6 +82,12 @@ impl OffloadRow {
     /// Whether this node may have copies that no new holder replaces.
     pub(super) fn needs_verification(&self, view: &View) -> bool {
         view.ring.has_fewer_copies_since(self.clean_version, view.node)
+    }
+
+    /// Whether the holders may have dropped references of the objects that this node has handed over. Until those are restored,
+    /// no holder knows that it needs the files of this node.
+    pub(super) fn awaits_references(&self, view: &View) -> bool {
+        self.restore || view.is_left_out
     }
 
     pub(super) fn phase(&self) -> Phase {
@@ -104,7 +110,10 @@ impl OffloadRow {
         if self.is_current(view) {
             return;
         }
+        // Otherwise, each new layout would put the kept copies of objects in doubt that clients have deleted since.
+        let is_proof_valid = !view.has_role() && view.ring.forced_version() <= self.version;
         *self = Self {
+            judged_since: if is_proof_valid { self.judged_since } else { None },
             version: view.ring.version(),
             oldest: view.ring.oldest(),
             restore: self.restore && self.version == view.ring.version(),
@@ -122,7 +131,7 @@ impl OffloadRow {
         }
         if !is_clean {
             // Spare copies are handed over. A later comparison would find the deleted ones in doubt.
-            return view.keeps_copies;
+            return view.is_left_out;
         }
         let is_only_layout = self.oldest == self.version;
         is_only_layout == (self.clean_version == self.version)
@@ -150,12 +159,12 @@ impl OffloadRow {
         debug_assert!(held == 0 || self.phase() != Phase::Removing, "held rows keep their data");
     }
 
-    pub(super) fn record_end(&mut self, now: Timestamp, is_clean: bool) {
+    pub(super) fn record_end(&mut self, view: &View, now: Timestamp, is_clean: bool) {
         debug_assert_eq!(self.phase(), Phase::Removing);
+        self.judged_since = if view.is_left_out { self.hand_over.began } else { None };
         self.hand_over = HandOverProgress::default();
         self.ended = Some(now);
         self.restore = false;
-        self.judged_since = None;
         self.follows_withholding = false;
         if is_clean && self.oldest == self.version {
             self.clean_version = self.version;

@@ -9,18 +9,22 @@ pub mod encryption_keys;
 mod files;
 mod objects;
 mod orphaned_data;
+mod quarantine;
 pub(super) mod refs;
+pub(super) mod restoration;
 mod rows;
+pub mod unclaimed;
 pub mod withheld;
 
 use std::time::Duration;
 
-use mews_base::{id::Position, sort, time::Timestamp};
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
-use mews_domain::{
-    loss::{WITNESS_KEY, Witness},
-    meta::{self, MetaRow, MetaRows},
+use mews_base::{
+    id::{Position, VersionId},
+    sort,
+    time::Timestamp,
 };
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_domain::meta::{self, MetaRow, MetaRows};
 use mews_store::{
     Batch, Op, Outcome, Stored, Table,
     table::{self, key, names::MetaPrefix},
@@ -29,12 +33,9 @@ use mews_store::{
 pub(super) use rows::list_verified_tables;
 pub(super) use rows::{describe_row, read_damage_count};
 use serde::{Deserialize, Serialize};
+use unclaimed::{SearchRow, StepError};
 
-use crate::{
-    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local,
-    gc::veto::{self, Deletion, Doubt, Scope},
-    remove_op, scan_meta, watch, yield_to_requests,
-};
+use crate::{JobOutcome, TimeSlice, commit_local, remove_op, scan_meta, watch, yield_to_requests};
 
 mews_base::named_enum! {
     /// The names appear on the command line and in the keys of their rows.
@@ -49,8 +50,10 @@ mews_base::named_enum! {
         Versions = "versions",
         /// Drops parts whose upload is gone.
         Uploads = "uploads",
-        /// Restores missing references of listed blocks, and drops references whose data is gone.
+        /// Restores missing references of listed blocks, drops references whose data is gone, and deletes quarantined files.
         BlockRefs = "block-refs",
+        /// Only restores missing references. Nodes launch it by themselves.
+        References = "references",
         /// Recounts the objects and bytes of buckets, and the references of blocks.
         Counters = "counters",
         /// Moves every block file to the data directory where it belongs.
@@ -63,16 +66,17 @@ mews_base::named_enum! {
 }
 
 impl Repair {
-    /// What the repair deletes.
-    fn deletion(self) -> Option<Deletion> {
+    /// Whether the repair looks for [unclaimed] data. Only the operator launches such a repair.
+    pub fn searches_unclaimed_data(self) -> bool {
         match self {
-            Self::Versions | Self::Uploads | Self::BlockRefs => Some(Deletion::OrphanedData),
+            Self::Versions | Self::Uploads | Self::BlockRefs => true,
             Self::Tables
+            | Self::References
             | Self::Blocks
             | Self::Counters
             | Self::Rebalance
             | Self::Objects
-            | Self::Encryption => None,
+            | Self::Encryption => false,
         }
     }
 
@@ -92,14 +96,11 @@ impl Repair {
 }
 
 /// Periodic repairs, with the interval between the end of one and the start of the next. A row that is never read may
-/// rot unnoticed. A lost disk may take the only row that refers to some data: that of a write that was not
-/// acknowledged.
-const PERIODIC_REPAIRS: [(Repair, Duration); 6] = [
+/// rot unnoticed.
+const PERIODIC_REPAIRS: [(Repair, Duration); 4] = [
     (Repair::Objects, MONTH),
     (Repair::Tables, MONTH),
-    (Repair::Versions, MONTH),
-    (Repair::Uploads, MONTH),
-    (Repair::BlockRefs, MONTH),
+    (Repair::References, MONTH),
     (Repair::Rebalance, MONTH),
 ];
 
@@ -108,13 +109,6 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Younger data is skipped, because its writer may still be active. Final commits are refused a day after the data was
 /// begun. The second day is for clocks that differ.
 const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
-
-/// The name of the row with the time of the last loss for which references were restored.
-const HANDLED_LOSS: &str = "block-refs/loss";
-
-/// A repair pauses for these doubts, which usually end by themselves. The others can last until the operator acts, and lost
-/// references must be restored meanwhile. So the repair goes on, and leaves the data in doubt to its next run.
-const PASSING_DOUBTS: [Doubt; 2] = [Doubt::Damage, Doubt::HandOver];
 
 /// Unrepaired items whose names are kept. The log has all.
 const NAMES_MAX: usize = 100;
@@ -187,7 +181,7 @@ impl RepairRow {
     }
 }
 
-/// Launches a repair on this node. Returns false if it is already running.
+/// Launches a repair on this node. Returns false if it is already running. Only [`unclaimed::launch_search`] lets it free data.
 pub async fn launch(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
     if is_running(cx, repair).await? {
         return Ok(false);
@@ -277,6 +271,7 @@ fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx);
     launch_due(cx).await?;
+    restoration::launch_requested_pass(cx).await?;
     counts::launch_due_recount(cx).await?;
     if rows::read_damage_count(cx).await? == Some(0) {
         launch(cx, Repair::Tables).await?;
@@ -285,9 +280,12 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut repairs = list_running(cx).await?;
     // The repair of tables reads every row, which may take days. The others run first: they stop at a damaged row
     // themselves.
-    sort::by_key(&mut repairs, |(repair, _)| *repair == Repair::Tables);
+    sort::by_key(&mut repairs, |(repair, _)| {
+        // Missing copies and references are more urgent than unclaimed data.
+        (*repair == Repair::Tables, repair.searches_unclaimed_data())
+    });
     for (repair, row) in repairs {
-        let mut run = RepairRun { cx, row };
+        let mut run = RepairRun { cx, row, search: SearchRow::default() };
         match run.continue_repair(slice, repair).await {
             Ok(JobOutcome::Paused) => return Ok(JobOutcome::Paused),
             Ok(outcome) => verdict = verdict.and(outcome),
@@ -309,6 +307,8 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 struct RepairRun<'a> {
     cx: &'a Cx,
     row: RepairRow,
+    /// Only for a repair that searches unclaimed data.
+    search: SearchRow,
 }
 
 impl RepairRun<'_> {
@@ -319,34 +319,27 @@ impl RepairRun<'_> {
         repair: Repair,
     ) -> Result<JobOutcome, PeerError> {
         let Self { cx, .. } = *self;
+        let mut stored = self.row.clone();
+        if repair.searches_unclaimed_data() {
+            self.load_search(repair).await?;
+        }
         loop {
-            if let Some(reason) = find_stall(cx, repair).await? {
-                return Ok(JobOutcome::Stalled(reason));
-            }
             let began = cx.now().mono;
-            let before = self.row.clone();
-            let more = match repair {
-                Repair::Tables => self.repair_tables().await?,
-                Repair::Counters => self.repair_counters().await?,
-                Repair::Blocks => self.queue_missing().await?,
-                Repair::Rebalance => self.rebalance_page().await?,
-                Repair::BlockRefs => self.repair_references().await?,
-                Repair::Versions => self.drop_orphaned_data().await?,
-                Repair::Uploads => self.drop_orphaned_uploads().await?,
-                Repair::Objects => self.check_object_page().await?,
-                Repair::Encryption => self.rewrite_next().await?,
+            let search_before = self.search.clone();
+            let more = match self.take_step(repair).await {
+                Ok(more) => more,
+                Err(StepError::Failed(error)) => return Err(error),
+                Err(StepError::Wait(reason)) => {
+                    if self.search != search_before {
+                        self.save_progress(repair, &stored, true).await?;
+                    }
+                    return Ok(JobOutcome::Stalled(reason));
+                }
             };
-            let batch = if more {
-                Batch::new(cx.now().wall, vec![repair.progress_row().set_op(&self.row)])
-            } else {
-                self.build_last_batch(repair).await?
-            };
-            // If the row has changed, the repair was cancelled.
-            let unchanged = repair.progress_row().guard(&before);
-            let outcome = cx.commit(cx.view().node, batch.with_guard(unchanged)).await?;
-            if !more || !matches!(outcome, Outcome::Applied(_)) {
+            if !self.save_progress(repair, &stored, more).await? || !more {
                 return Ok(JobOutcome::Done);
             }
+            stored.clone_from(&self.row);
             if slice.is_over(cx) {
                 return Ok(JobOutcome::Paused);
             }
@@ -357,18 +350,51 @@ impl RepairRun<'_> {
         }
     }
 
+    /// Returns false after the last step.
+    async fn take_step(&mut self, repair: Repair) -> Result<bool, StepError> {
+        Ok(match repair {
+            Repair::Tables => self.repair_tables().await?,
+            Repair::Counters => self.repair_counters().await?,
+            Repair::Blocks => self.queue_missing().await?,
+            Repair::Rebalance => self.rebalance_page().await?,
+            Repair::References => self.restore_references().await?,
+            Repair::Versions | Repair::Uploads | Repair::BlockRefs => {
+                Box::pin(self.take_search_step(repair)).await?
+            }
+            Repair::Objects => self.check_object_page().await?,
+            Repair::Encryption => self.rewrite_next().await?,
+        })
+    }
+
+    /// Returns false if the row is no longer `stored`: the repair was cancelled, or launched anew.
+    async fn save_progress(
+        &self,
+        repair: Repair,
+        stored: &RepairRow,
+        has_more: bool,
+    ) -> Result<bool, PeerError> {
+        let Self { cx, .. } = *self;
+        let mut batch = if has_more {
+            Batch::new(cx.now().wall, vec![repair.progress_row().set_op(&self.row)])
+        } else {
+            self.build_last_batch(repair).await?
+        };
+        if repair.searches_unclaimed_data() {
+            batch.ops.push(unclaimed::search_row(repair).set_op(&self.search));
+        }
+        let batch = batch.with_guard(repair.progress_row().guard(stored));
+        Ok(matches!(cx.commit(cx.view().node, batch).await?, Outcome::Applied(_)))
+    }
+
     /// The batch that ends a repair. If it is refused because of new damage, the next run repeats the last step.
     async fn build_last_batch(&self, repair: Repair) -> Result<Batch, PeerError> {
-        let Self { cx, row } = self;
+        let Self { cx, row, .. } = self;
         let RepairRow { checked, repaired, .. } = row;
         log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
         let new_damage = meta::NEW_DAMAGE.read_encoded(cx).await?;
         let mut ops = unrepaired_ops(repair, row, new_damage.is_some());
         ops.push(repair.progress_row().remove_op());
-        let is_restoration = repair == Repair::BlockRefs && row.pass == refs::PASS_AFTER_LOSS;
-        if !is_restoration {
-            ops.push(repair.ended_row().set_op(&cx.view().corrected_time(cx.now())));
-        }
+        ops.push(repair.ended_row().set_op(&cx.view().corrected_time(cx.now())));
         let batch = Batch::new(cx.now().wall, ops);
         Ok(match new_damage {
             None => batch.with_guard(meta::NEW_DAMAGE.guard_encoded(None)),
@@ -377,27 +403,10 @@ impl RepairRun<'_> {
     }
 }
 
-/// Why a repair cannot take its next step now.
-async fn find_stall(cx: &Cx, repair: Repair) -> Result<Option<&'static str>, PeerError> {
-    let Some(deletion) = repair.deletion() else { return Ok(None) };
-    if let Some(doubt) = veto::find_veto(cx, deletion, Scope::Node, &PASSING_DOUBTS).await? {
-        return Ok(Some(doubt.describe_wait()));
-    }
-    // Without an agreed time, no data would count as old, and the repair would end without checking any.
-    if cx.view().agreed_time(cx.now()).is_none() {
-        return Ok(Some(NO_AGREED_TIME));
-    }
-    Ok(None)
-}
-
-/// Launches the periodic repairs that are due, and the restoration of references after a loss.
+/// Launches the periodic repairs that are due.
 async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
-    let mut keys = PERIODIC_REPAIRS
-        .map(|(repair, _)| (Table::Meta, repair.ended_row().key().to_vec()))
-        .to_vec();
-    keys.push((Table::Meta, WITNESS_KEY.to_vec()));
-    let mut ended = quorum::get_local(cx, keys).await?;
-    let witness = Witness::decode(ended.pop().flatten().as_ref()).unwrap_or_default();
+    let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_row().key().to_vec()));
+    let ended = quorum::get_local(cx, keys.to_vec()).await?;
     let is_trusted = watch::assess_clock(cx).await? == watch::ClockState::Trusted;
     let now = cx.now().wall;
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
@@ -416,32 +425,12 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
             }
         }
     }
-    // The losses of other nodes count too, because the block lists of their references may be here.
-    launch_restoration(cx, witness.since.max(witness.compared)).await
+    Ok(())
 }
 
-/// Cancels the repair of references, and begins its interval again.
-pub(crate) fn postpone_reference_repair_ops() -> [Op; 2] {
-    [Repair::BlockRefs.progress_row().remove_op(), Repair::BlockRefs.ended_row().remove_op()]
-}
-
-/// Launches the pass that restores references, once for each loss: files without a reference are kept for only a week. The
-/// other pass drops data, which a snapshot may still bring back.
-async fn launch_restoration(cx: &Cx, lost_at: Timestamp) -> Result<(), PeerError> {
-    // The pass skips younger data.
-    if !lost_at.is_set() || !cx.view().has_reached(lost_at.after(ORPHAN_AGE_MIN), cx.now()) {
-        return Ok(());
-    }
-    let handled_loss: MetaRow<Timestamp> = MetaRows::new(MetaPrefix::Repaired).named(HANDLED_LOSS);
-    // A running repair may have begun too early, so the restoration follows it.
-    if handled_loss.read_sound(cx).await? == Some(lost_at)
-        || is_running(cx, Repair::BlockRefs).await?
-    {
-        return Ok(());
-    }
-    let row = RepairRow { pass: refs::PASS_AFTER_LOSS, ..RepairRow::new(cx.now().wall) };
-    let ops = vec![Repair::BlockRefs.progress_row().set_op(&row), handled_loss.set_op(&lost_at)];
-    commit_local(cx, ops).await
+/// Whether the data or upload has reached [`ORPHAN_AGE_MIN`].
+fn is_old(cx: &Cx, id: VersionId) -> bool {
+    cx.view().has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now())
 }
 
 /// Whether this node is responsible among the holders of a position. The others need not repeat its checks.

@@ -1,4 +1,4 @@
-//! Repairs that drop orphaned data and uploads: no row refers to them.
+//! The operator's repairs that drop orphaned data and uploads: no row refers to them.
 //!
 //! For each position, the repair gathers ids that have rows there, a bounded number at a time. It skips ids so young
 //! that a writer may still use them. Then it removes the ids that an object, a proposal, a part or a manifest on any holder
@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use mews_base::id::{Position, VersionId};
+use mews_base::id::{NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
@@ -16,14 +16,14 @@ use mews_store::{
     table::{key, queue::QueueItem, upload::IntentRow},
 };
 
-use super::{ORPHAN_AGE_MIN, RepairRun, is_first_holder};
+use super::{RepairRun, is_first_holder, is_old, unclaimed::StepError};
 use crate::{
     commit_local,
     gc::{
         drop_replicated::DataRef,
         queue,
         reference_check::{self, IdKind},
-        veto::{self, Deletion, Permit, Scope},
+        veto::{Deletion, Permit},
     },
     malformed_key, parse_position,
 };
@@ -33,14 +33,15 @@ const DATA_IDS_PER_SCAN: usize = 4096;
 
 impl RepairRun<'_> {
     /// Queues the next orphaned data to be dropped.
-    pub(super) async fn drop_orphaned_data(&mut self) -> Result<bool, PeerError> {
+    pub(super) async fn drop_orphaned_data(&mut self) -> Result<bool, StepError> {
         let Self { cx, .. } = *self;
+        self.require_agreed_time()?;
         let Some((position, ids)) = self.collect_old_ids(Table::BlockList).await? else {
             return Ok(false);
         };
         let referrers = [Table::Claim, Table::Object, Table::Part, Table::Manifest];
         let Some((permit, ids)) =
-            select_orphans(cx, position, &referrers, IdKind::Data, ids).await?
+            self.select_orphans(position, &referrers, IdKind::Data, ids).await?
         else {
             return Ok(true);
         };
@@ -54,13 +55,16 @@ impl RepairRun<'_> {
             }
         }
         self.row.repaired += ops.len() as u64;
-        commit_local(cx, ops).await.map(|()| true)
+        self.search.freed = self.row.repaired;
+        commit_local(cx, ops).await?;
+        Ok(true)
     }
 
     /// Queues the next orphaned uploads to be dropped: they have parts or a manifest, but no upload or object row refers to
     /// them.
-    pub(super) async fn drop_orphaned_uploads(&mut self) -> Result<bool, PeerError> {
+    pub(super) async fn drop_orphaned_uploads(&mut self) -> Result<bool, StepError> {
         let Self { cx, .. } = *self;
+        self.require_agreed_time()?;
         let table = if self.row.pass == 0 { Table::Part } else { Table::Manifest };
         let Some((position, ids)) = self.collect_old_ids(table).await? else {
             let more = self.row.pass == 0;
@@ -70,7 +74,7 @@ impl RepairRun<'_> {
         };
         let referrers = [Table::Claim, Table::Upload, Table::Object];
         let Some((permit, ids)) =
-            select_orphans(cx, position, &referrers, IdKind::Uploads, ids).await?
+            self.select_orphans(position, &referrers, IdKind::Uploads, ids).await?
         else {
             return Ok(true);
         };
@@ -87,7 +91,9 @@ impl RepairRun<'_> {
             }
         }
         self.row.repaired += ops.len() as u64;
-        commit_local(cx, ops).await.map(|()| true)
+        self.search.freed = self.row.repaired;
+        commit_local(cx, ops).await?;
+        Ok(true)
     }
 
     /// The next ids with rows in a table: of one position, old enough, at most [`DATA_IDS_PER_SCAN`]. `None` after the last.
@@ -112,7 +118,7 @@ impl RepairRun<'_> {
             at = Some(position);
             let id = key::data_of(row_key).ok_or_else(|| malformed_key(table, row_key))?;
             self.row.checked += 1;
-            if cx.view().has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now()) {
+            if is_old(cx, id) {
                 ids.insert(id);
             }
             // No key follows those of the greatest id.
@@ -120,32 +126,48 @@ impl RepairRun<'_> {
         }
         Ok(at.map(|position| (position, ids)))
     }
+
+    /// Those of `ids` that no row of the `referrers` names on any holder. `None` if there are none, or the repair only counts them.
+    async fn select_orphans(
+        &mut self,
+        position: Position,
+        referrers: &[Table],
+        kind: IdKind,
+        mut ids: BTreeSet<VersionId>,
+    ) -> Result<Option<(Permit, BTreeSet<VersionId>)>, StepError> {
+        let Self { cx, .. } = *self;
+        // In a healthy store, this node's own rows name all data. That needs neither a permit nor another node.
+        remove_named(cx, &[cx.view().node], position, referrers, kind, &mut ids).await?;
+        if ids.is_empty() {
+            return Ok(None);
+        }
+        let permit = self.permit_freeing(Deletion::OrphanedData).await?;
+        let holders = cx.view().ring.possible_holders(position);
+        remove_named(cx, &holders, position, referrers, kind, &mut ids).await?;
+        let Some(permit) = permit else {
+            self.search.kept += ids.len() as u64;
+            return Ok(None);
+        };
+        Ok(Some((permit.renew(cx).await?, ids)))
+    }
 }
 
-/// Those of `ids` that no row of the `referrers` names on any holder. `None` if there is nothing to check, or a doubt keeps all.
-async fn select_orphans(
+/// Goes table by table, because an ID moves from one of the `referrers` to a later one.
+async fn remove_named(
     cx: &Cx,
+    nodes: &[NodeId],
     position: Position,
     referrers: &[Table],
     kind: IdKind,
-    mut ids: BTreeSet<VersionId>,
-) -> Result<Option<(Permit, BTreeSet<VersionId>)>, PeerError> {
-    if ids.is_empty() {
-        return Ok(None);
-    }
-    let scope = Scope::Position(position);
-    if veto::find_permit(cx, Deletion::OrphanedData, scope).await?.is_none() {
-        return Ok(None);
-    }
+    ids: &mut BTreeSet<VersionId>,
+) -> Result<(), PeerError> {
     for table in referrers {
-        for holder in cx.view().ring.possible_holders(position) {
+        for node in nodes {
             let rows = (*table, key::position_range(position));
-            reference_check::remove_referenced(cx, holder, rows, kind, &mut ids).await?;
+            reference_check::remove_referenced(cx, *node, rows, kind, ids).await?;
         }
     }
-    // Again, because a row that was held back during the search has left its table.
-    let permit = veto::find_permit(cx, Deletion::OrphanedData, scope).await?;
-    Ok(permit.map(|permit| (permit, ids)))
+    Ok(())
 }
 
 /// Asks all holders. `job::gc::intents` handles data with an open intent.

@@ -1,4 +1,4 @@
-//! Repairs of references: drops those whose data is gone, and restores those that listed blocks lack.
+//! The repair `block-refs`, and its pass that drops the references whose data is gone.
 //!
 //! A reference is garbage if its data is two days old and does not list any block: data is dropped as a whole, its list
 //! last. So checking a reference costs one row, however long the list is.
@@ -8,110 +8,113 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::id::{Hash, NodeId, Position, VersionId};
-use mews_cluster::{effect::PeerError, flow::Window, task::Cx};
-use mews_domain::{data::drop_reference_op, object::listed_block::ListedBlock, pager::Pager};
+use mews_base::{
+    id::{Hash, NodeId, Position, VersionId},
+    sort,
+};
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_domain::{data::drop_reference_op, pager::Pager};
 use mews_store::{
-    Encoded, Table,
-    table::{
-        self,
-        block::{BlockListRow, BlockRefRow},
-        key,
-        upload::IntentRow,
-    },
+    Encoded, Rows, Table,
+    table::{self, block::BlockRefRow, key, upload::IntentRow},
 };
 
-use super::{ORPHAN_AGE_MIN, RepairRun, is_first_holder};
+use super::{
+    RepairRun, is_first_holder, is_old, restoration::REQUESTED_PASS, unclaimed::StepError,
+};
 use crate::{
     commit_quorum,
     gc::{
         drop_replicated::{DataKind, DataRef},
         intents,
-        veto::{self, CleanupError, Deletion, Permit, Scope},
+        veto::{CleanupError, Deletion, Permit},
     },
-    malformed_key, parse_block_ref, parse_position, run_concurrently, scan_from,
+    parse_block_ref, run_concurrently, scan_from,
 };
 
 const CONCURRENT_READS: usize = 16;
 
-const RESTORING_PASS: u8 = 1;
+const DROPPING_PASS: u8 = REQUESTED_PASS + 1;
+const COUNTING_PASS: u8 = DROPPING_PASS + 1;
 
-/// The same work as a run of its own, after a loss. That run does not count as the monthly one.
-pub(super) const PASS_AFTER_LOSS: u8 = 2;
+/// The blocks that each piece of data refers to, by its position and ID.
+type BlocksByData = BTreeMap<(Position, VersionId), Vec<Hash>>;
 
 impl RepairRun<'_> {
-    /// Checks the next page: references in the first pass, lists in the second.
-    pub(super) async fn repair_references(&mut self) -> Result<bool, PeerError> {
-        if self.row.pass == 0 {
-            if !self.drop_orphaned_references().await? {
-                self.row.pass = RESTORING_PASS;
-            }
-            return Ok(true);
+    /// Checks the next page. The restoring comes first, because the later passes may wait.
+    pub(super) async fn repair_references(&mut self) -> Result<bool, StepError> {
+        self.row.pass = self.row.pass.max(REQUESTED_PASS);
+        let has_more = match self.row.pass {
+            REQUESTED_PASS => self.restore_references().await?,
+            DROPPING_PASS => self.drop_orphaned_references().await?,
+            COUNTING_PASS => self.count_orphans().await?,
+            _ => return self.delete_orphans().await,
+        };
+        if !has_more {
+            self.row.pass += 1;
         }
-        self.restore_missing_references().await
+        Ok(true)
     }
 
-    /// Drops the next references whose data is gone.
-    async fn drop_orphaned_references(&mut self) -> Result<bool, PeerError> {
+    /// Drops or counts the next references whose data is gone.
+    async fn drop_orphaned_references(&mut self) -> Result<bool, StepError> {
         let Self { cx, .. } = *self;
+        self.require_agreed_time()?;
         let page = scan_from(cx, Table::BlockRef, &self.row.after).await?;
-        let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
+        let old = self.group_old_references(&page.rows)?;
+        let unlisted = select_unlisted(cx, old).await?;
+        // Most data is listed, and needs no permit.
+        if unlisted.is_empty() {
+            return Ok(self.row.advance_to(page.next));
+        }
+        let permit = self.permit_freeing(Deletion::OrphanedData).await?;
+        for ((position, id), blocks) in unlisted {
+            let data = DataRef { cx, position, id };
+            let count = blocks.len() as u64;
+            let Some(permit) = permit else {
+                self.search.kept += count;
+                continue;
+            };
+            if prove_dropped(data).await? {
+                drop_references(data, permit, &blocks).await?;
+                self.search.freed += count;
+                self.row.repaired += count;
+            }
+        }
+        Ok(self.row.advance_to(page.next))
+    }
+
+    /// The live references of old data for which this node is responsible.
+    fn group_old_references(&mut self, rows: &Rows) -> Result<BlocksByData, PeerError> {
+        let mut by_data = BlocksByData::new();
         // The repair of tables replaces damaged rows.
-        for (row_key, value) in page.rows.iter().filter(|row| !row.1.is_damaged()) {
+        for (row_key, value) in rows.iter().filter(|row| !row.1.is_damaged()) {
             let (block, data) = parse_block_ref(row_key)?;
-            let reference = table::decode(Table::BlockRef, value)?;
-            let old = cx.view().has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
-            if let BlockRefRow::Live { owner: Some(owner) } = reference
-                && old
-                && is_first_holder(cx.view(), Position::of_block(block))
+            if let BlockRefRow::Live { owner: Some(owner) } = table::decode(Table::BlockRef, value)?
+                && is_old(self.cx, data)
+                && is_first_holder(self.cx.view(), Position::of_block(block))
             {
                 self.row.checked += 1;
                 by_data.entry((owner, data)).or_default().push(block);
             }
         }
-        let checks =
-            by_data.keys().map(|&(position, id)| prove_dropped(DataRef { cx, position, id }));
-        let permits = run_concurrently(CONCURRENT_READS, checks.collect()).await?;
-        for (((position, id), blocks), permit) in by_data.into_iter().zip(permits) {
-            if let Some(permit) = permit {
-                drop_references(DataRef { cx, position, id }, permit, &blocks).await?;
-                self.row.repaired += blocks.len() as u64;
-            }
-        }
-        Ok(self.row.advance_to(page.next))
+        Ok(by_data)
     }
+}
 
-    /// Checks the next page of block lists.
-    async fn restore_missing_references(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, .. } = *self;
-        let page = scan_from(cx, Table::BlockList, &self.row.after).await?;
-        let mut window = Window::new(CONCURRENT_READS);
-        for (row_key, value) in page.rows {
-            if value.is_damaged() {
-                continue;
-            }
-            let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
-            let position = parse_position(Table::BlockList, &row_key)?;
-            let data =
-                key::data_of(&row_key).ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
-            let old = cx.view().has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
-            if !old || !is_first_holder(cx.view(), position) {
-                continue;
-            }
-            self.row.checked += 1;
-            if window.is_full() {
-                let repaired = window.next().await.expect("a full window is not empty")?;
-                self.row.repaired += u64::from(repaired);
-            }
-            let offset = key::parse_block_list_offset(&row_key)
-                .ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
-            window.push(ListedBlock { position, data, offset, block }.restore_reference(cx));
-        }
-        while let Some(repaired) = window.next().await {
-            self.row.repaired += u64::from(repaired?);
-        }
-        Ok(self.row.advance_to(page.next))
-    }
+async fn select_unlisted(cx: &Cx, by_data: BlocksByData) -> Result<BlocksByData, PeerError> {
+    let reads = by_data.keys().map(|&(position, id)| find_remains(DataRef { cx, position, id }));
+    let remains = run_concurrently(CONCURRENT_READS, reads.collect()).await?;
+    let pairs = by_data.into_iter().zip(remains);
+    Ok(pairs.filter(|(_, remains)| *remains != DataRemains::List).map(|(data, _)| data).collect())
+}
+
+/// Asks this node first, and absent holders last: the first list ends the search.
+async fn find_remains(data: DataRef<'_>) -> Result<DataRemains, PeerError> {
+    let view = data.cx.view();
+    let mut holders = view.ring.possible_holders(data.position);
+    sort::by_key(&mut holders, |node| (*node != view.node, !view.is_up(*node)));
+    read_remains(data, &holders).await
 }
 
 async fn drop_references(
@@ -128,31 +131,19 @@ async fn drop_references(
     Ok(())
 }
 
-/// A permit if only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
-async fn prove_dropped(data: DataRef<'_>) -> Result<Option<Permit>, PeerError> {
-    let DataRef { cx, position, id } = data;
-    let holders = cx.view().ring.possible_holders(position);
-    // Most data is listed, and needs no permit.
-    if read_remains(data, &holders).await? == DataRemains::List {
-        return Ok(None);
-    }
-    let scope = Scope::Position(position);
-    let Some(permit) = veto::find_permit(cx, Deletion::OrphanedData, scope).await? else {
-        return Ok(None);
-    };
-    // Again, because a hand-over may have brought the list and ended in between.
-    match read_remains(data, &holders).await? {
-        DataRemains::Nothing => Ok(Some(permit)),
-        DataRemains::List => Ok(None),
+/// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
+///
+/// Call with a permit. A hand-over may have brought the list, and ended before that permit.
+async fn prove_dropped(data: DataRef<'_>) -> Result<bool, CleanupError> {
+    let DataRef { cx, id, .. } = data;
+    match find_remains(data).await? {
+        DataRemains::Nothing => Ok(true),
+        DataRemains::List => Ok(false),
         DataRemains::Unfinished(intent) => {
             let referrer = intents::find_stale_referrer(cx.view(), cx.now(), id, intent);
-            let Some(referrer) = referrer else { return Ok(None) };
+            let Some(referrer) = referrer else { return Ok(false) };
             let kind = DataKind::Data(referrer.as_ref());
-            match data.drop_unless_in_doubt(Deletion::InterruptedWrite, kind).await {
-                Ok(true) => Ok(Some(permit)),
-                Ok(false) | Err(CleanupError::Vetoed(_)) => Ok(None),
-                Err(CleanupError::Failed(error)) => Err(error),
-            }
+            data.drop_unless_in_doubt(Deletion::InterruptedWrite, kind).await
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use mews_base::{id::Hash, time::Timestamp};
-use mews_cluster::{effect::PeerError, task::Cx};
+use mews_cluster::{effect::PeerError, node::control, task::Cx};
 use mews_store::{
     Batch, Op, Outcome, Table,
     block::chore::{BlockChore, ChoreReport},
@@ -30,6 +30,9 @@ use crate::{
 /// The wait of a block whose hold has no known end, or has ended by this node's clock but not by the agreed time.
 const RECHECK_DELAY: Duration = Duration::from_secs(600);
 
+/// The wait of a block for a sync, which usually follows a missed write within this time.
+const SYNC_DELAY: Duration = Duration::from_secs(60);
+
 /// The files that are measured for each page of the queue. Each costs a seek.
 const FILES_SAMPLED: usize = 16;
 
@@ -43,6 +46,8 @@ pub(crate) struct SnapshotHold {
     trash: Option<TrashWindow>,
     /// `None` while a doubt keeps every block.
     permit: Option<Permit>,
+    /// See [`must_await_sync`].
+    pub(super) awaits_sync: bool,
     /// How long a firm hold lasts.
     duration: Duration,
     now: Timestamp,
@@ -87,19 +92,31 @@ impl SnapshotHold {
         let daily_holds = select_daily_holds(stored);
         let trash = TrashWindow::load(cx).await?;
         let permit = veto::find_permit(cx, Deletion::UnreferencedBlock, Scope::Node).await?;
-        Ok(Self { firm_holds, daily_holds, trash, permit, duration, now: now.wall, corrections })
+        let awaits_sync = must_await_sync(cx).await;
+        Ok(Self {
+            firm_holds,
+            daily_holds,
+            trash,
+            permit,
+            awaits_sync,
+            duration,
+            now: now.wall,
+            corrections,
+        })
     }
 
-    /// Deletes blocks that none of these holds keeps. During a doubt, their entries are postponed instead.
+    /// Deletes blocks that none of these holds keeps. During a doubt or before a sync, their entries are postponed instead.
     pub(super) async fn reap_free_blocks(
         &self,
         cx: &Cx,
         entries: Vec<ReapEntry>,
     ) -> Result<Reaped, PeerError> {
-        if let Some(permit) = self.permit {
-            return reap_entries(cx, permit, entries).await;
-        }
-        let due = self.now.after(RECHECK_DELAY);
+        let delay = match self.permit {
+            None => RECHECK_DELAY,
+            Some(_) if self.awaits_sync => SYNC_DELAY,
+            Some(permit) => return reap_entries(cx, permit, entries).await,
+        };
+        let due = self.now.after(delay);
         let ops = entries.into_iter().flat_map(|entry| reschedule_ops(entry, due));
         commit_local(cx, ops.collect()).await?;
         Ok(Reaped::default())
@@ -159,6 +176,12 @@ impl SnapshotHold {
         let is_near = end.is_pending(self.now, self.duration);
         Some(if is_near { end.max(soon) } else { soon })
     }
+}
+
+/// A missed write may be a copy that refers to an unreferenced block, and the other files of that block may have rotted.
+/// A nearly full disk cannot wait: it may be the reason for the missed writes.
+async fn must_await_sync(cx: &Cx) -> bool {
+    cx.ask(control::MayLackWrites).await && cx.ask(control::MeasureShortage).await.bytes == 0
 }
 
 /// What happens to a block whose deletion is due.

@@ -156,6 +156,9 @@ async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome
             Tier::Trashed => trashed::read_excess(cx).await?.max(*shortage),
         };
         let held = SnapshotHold::load(cx).await?;
+        if held.awaits_sync {
+            return Ok(outcome);
+        }
         let mut plan = plan_page(cx, &held, tier, page.entries, bytes_needed).await?;
         if tier == Tier::Trashed {
             add_ledger_change(cx, &held, &mut plan).await?;

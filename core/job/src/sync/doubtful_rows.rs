@@ -22,6 +22,7 @@ use crate::{
     repair::{
         encryption_keys::{VersionName, name_version},
         refs,
+        restoration::request_restoration_op,
     },
 };
 
@@ -135,7 +136,7 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
     if !PUBLISH_ROW.exists(cx).await? {
         return Ok(false);
     }
-    let ops = vec![progress, origin::mark_foreign_op(cx)];
+    let ops = vec![progress, origin::mark_foreign_op(cx), request_restoration_op()];
     let (_, is_last) = release_page(cx, ops, Decision::Publish).await?;
     if is_last {
         cx.ask(control::AskPeersToSync).await;
@@ -143,7 +144,7 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
     Ok(true)
 }
 
-/// Deletes the rows. The offload or the monthly repairs then drop their data. Returns their number.
+/// Deletes the rows. The offload or the operator's repairs then drop their data. Returns their number.
 pub async fn discard_rows(cx: &Cx) -> Result<u64, PeerError> {
     commit_local(cx, vec![PUBLISH_ROW.remove_op()]).await?;
     let mut discarded = 0;

@@ -34,7 +34,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    node::pace::WorkKind,
+    node::{control, pace::WorkKind},
     problem::{self, Problem, Subject, code},
     task::Cx,
     view::{Replicas, View},
@@ -98,6 +98,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         run.record_synced(coverage).await?;
     }
     if run.has_read_quorums {
+        cx.ask(control::ReportQuorumSync).await;
         round.end_sync(cx).await?;
     }
     let version = view.ring.version();

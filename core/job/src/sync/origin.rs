@@ -9,7 +9,9 @@ use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::meta;
 use mews_store::{Op, Stored, table::origin::OriginRow};
 
-use crate::{commit_if, commit_local, rebalance::offload, repair};
+use crate::{
+    commit_if, commit_local, rebalance::offload, repair::restoration::request_restoration_op,
+};
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
 async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
@@ -31,11 +33,8 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
             "sync: the database is from another cluster, or from an earlier release; objects that \
              the other nodes lack are held back"
         );
-        // Its progress counts the layouts of that cluster.
-        let mut ops = vec![mark_foreign_op(cx), offload::forget_progress_op()];
-        // The lists of the references may be in snapshots that the operator has yet to restore on other nodes.
-        ops.extend(repair::postpone_reference_repair_ops());
-        ops
+        // The progress of the offload counts the layouts of that cluster.
+        vec![mark_foreign_op(cx), offload::forget_progress_op(), request_restoration_op()]
     } else {
         vec![meta::ORIGIN.set_op(&OriginRow { cluster: view.cluster, foreign_since: None })]
     };

@@ -9,7 +9,7 @@ use mews_domain::{
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
 use super::{Coverage, SyncRun, doubtful_rows, origin};
-use crate::{commit_local, merge_op, rebalance::offload, watch};
+use crate::{commit_local, merge_op, rebalance::offload, repair::restoration, watch};
 
 /// See [`Witness::compared`].
 pub(super) async fn read_compared_time(cx: &Cx) -> Result<Timestamp, PeerError> {
@@ -64,8 +64,17 @@ impl SyncRun<'_> {
         let suspension = (lost && has_writers).then(|| claim::suspend_claims(self.cx.now().wall));
         let loss = (lost && coverage < Coverage::Quorum)
             .then(|| watch::record_loss(self.now(), LOSS_CAUSE));
-        let ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
+        let mut ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
+        ops.extend(self.request_restoration_after_loss(witness).await?);
         commit_local(self.cx, ops).await
+    }
+
+    /// The losses of other nodes count too, because the block lists of their references may be here.
+    async fn request_restoration_after_loss(&self, own: Witness) -> Result<Vec<Op>, PeerError> {
+        let now = self.now();
+        let losses = self.list_witnesses().map(|other| other.since).chain([own.since]);
+        let latest = losses.filter(|since| *since <= now).max().unwrap_or(NEVER_LOST);
+        restoration::follow_loss_ops(self.cx, latest, now).await
     }
 
     /// See [`View::median_time`](mews_cluster::view::View::median_time).

@@ -221,14 +221,10 @@ fn only_orphaned_blocks_are_quarantined() {
     assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
     host.assert_blocks_sound();
     assert_eq!(host.blocks().len(), 601);
-    assert_eq!(
-        host.disk.list_files().len(),
-        1002,
-        "they are kept for a week, and the marker is there"
-    );
+    assert_eq!(host.disk.list_files().len(), 1002, "they are kept, and the marker is there");
     host.elapse(Duration::from_secs(7 * 24 * 3600));
     assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
-    assert_eq!(host.disk.list_files().len(), 602, "the young one is set aside now");
+    assert_eq!(host.blocks().len(), 600, "the young one is set aside now");
 }
 
 /// With an empty database, or that of another store, every block looks orphaned.
@@ -264,24 +260,6 @@ fn undone_snapshot_restore_loses_no_blocks() {
     host.store = latest;
     host.assert_blocks_sound();
     assert_eq!(host.blocks().len(), 300);
-}
-
-/// The loss may be that of a restore, which the operator can still undo.
-#[test]
-fn orphans_are_kept_until_a_loss_is_confirmed() {
-    let mut host = bare_host(13);
-    host.put_data(POSITION, test_id(1), &(0..20).map(test_block).collect::<Vec<_>>());
-    assert_eq!(host.files.store(&[test_block(20)]), [Ok(())]);
-    host.store.put(Table::Meta, mews_domain::loss::LOSS_KEY, &table::encode(&"lost")).unwrap();
-    let files = host.disk.list_files().len();
-    for _ in 0..3 {
-        host.elapse(Duration::from_secs(8 * 24 * 3600));
-        assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
-    }
-    assert_eq!(host.disk.list_files().len(), files);
-    host.store.delete(Table::Meta, mews_domain::loss::LOSS_KEY).unwrap();
-    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
-    assert_eq!(host.disk.list_files().len(), files - 1);
 }
 
 /// Runs the orphan job with a temporarily changed view. Returns the number of blocks left.

@@ -77,7 +77,7 @@ impl HandingOver for Cluster {
     fn run_jobs_for_hours(&mut self, hours: u64) {
         for _ in 0..hours {
             for index in 0..5 {
-                for job in [Job::Sync, Job::Queue, Job::Fetch, Job::Offload] {
+                for job in [Job::Sync, Job::Queue, Job::Repair, Job::Fetch, Job::Offload] {
                     while self.run(index, job) == JobOutcome::Paused {}
                 }
             }

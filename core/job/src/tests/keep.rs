@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     keep::{KeepRequest, submit_request},
-    repair::{Repair, launch},
+    repair::Repair,
 };
 
 const PRIMARY: [usize; 2] = [0, 1];
@@ -192,7 +192,7 @@ fn overwritten_objects_get_their_old_contents_back_after_the_loss_of_the_primary
     cluster.restart();
     cluster.elapse(3 * PAST_ALL_DELAYS);
     for (at, repair) in SITE.into_iter().flat_map(|at| Repair::ALL.map(|it| (at, it))) {
-        cluster.run_flow(at, move |cx| async move { launch(&cx, repair).await }).unwrap();
+        super::repair::order_repair(&mut cluster, at, repair);
         cluster.run(at, Job::Repair);
         cluster.run(at, Job::Orphans);
     }

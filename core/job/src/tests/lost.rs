@@ -7,12 +7,9 @@ use super::{
     objects::{ENABLE_VERSIONING, lose_rows, send_expecting_success},
     *,
 };
-use crate::{
-    block::{
-        lost::{self, Loss, LostPage},
-        purge,
-    },
-    repair::RepairRow,
+use crate::block::{
+    lost::{self, Loss, LostPage},
+    purge,
 };
 
 /// All pages as one, with the names of the objects.
@@ -104,56 +101,19 @@ fn a_failed_read_makes_the_holder_report_a_block_whose_reference_was_lost() {
     assert_eq!(cluster.hosts[0].count(Table::BlockError), 1);
 }
 
-/// As [`lose_references`], with a witness of the loss.
-fn lose_references_now() -> (Cluster, Hash) {
+#[test]
+fn references_of_young_objects_are_restored_at_once_and_once_for_each_loss() {
     let (mut cluster, block) = lose_references(true);
     let witness = Witness { since: cluster.hosts[0].now.wall, ..Witness::default() };
     cluster.hosts[0].apply_ops(vec![meta::WITNESS.set_op(&witness)]);
-    (cluster, block)
-}
-
-fn repair_each_hour(cluster: &mut Cluster, hours: usize) {
-    for _ in 0..hours {
-        cluster.run_to_end(0, Job::Watch);
-        cluster.run_to_end(0, Job::Repair);
-        cluster.elapse(Duration::from_secs(3600));
-    }
-}
-
-#[test]
-fn references_are_restored_two_days_after_a_loss() {
-    let (mut cluster, block) = lose_references_now();
-    repair_each_hour(&mut cluster, 50);
-    cluster.run_to_end(0, Job::Fetch);
-    assert!(cluster.hosts[0].is_block_intact(block));
-}
-
-#[test]
-fn references_are_restored_after_a_monthly_repair_that_began_too_early() {
-    let (mut cluster, block) = lose_references_now();
-    repair_each_hour(&mut cluster, 47);
-    // The repair has passed all block lists while they were young, and ends two hours later.
-    let began = RepairRow::new(cluster.hosts[0].now.wall);
-    let row = RepairRow { pass: 1, after: vec![0xff; 64], ..began };
-    cluster.hosts[0].merge(Table::Meta, b"repair/block-refs", table::encode(&row));
-    cluster.elapse(Duration::from_secs(2 * 3600));
-    repair_each_hour(&mut cluster, 2);
-    cluster.run_to_end(0, Job::Fetch);
-    assert!(cluster.hosts[0].is_block_intact(block));
-}
-
-#[test]
-fn a_restoration_runs_once_and_does_not_delay_the_monthly_repair() {
-    let read_end = |cluster: &Cluster| {
-        cluster.hosts[0].store.get(Table::Meta, b"repaired/block-refs").unwrap().unwrap()
+    let run_jobs = |cluster: &mut Cluster| {
+        for job in [Job::Sync, Job::Repair, Job::Fetch] {
+            cluster.run(0, job);
+        }
     };
-    let (mut cluster, _) = lose_references_now();
-    repair_each_hour(&mut cluster, 1);
-    let end = read_end(&cluster);
-    repair_each_hour(&mut cluster, 49);
-    assert!(cluster.hosts[0].count(Table::BlockRef) > 0);
-    assert_eq!(read_end(&cluster), end);
+    run_jobs(&mut cluster);
+    assert!(cluster.hosts[0].is_block_intact(block));
     lose_rows(&mut cluster, Table::BlockRef, |_, _| true);
-    repair_each_hour(&mut cluster, 2);
+    run_jobs(&mut cluster);
     assert_eq!(cluster.hosts[0].count(Table::BlockRef), 0);
 }

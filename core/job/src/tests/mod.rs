@@ -37,6 +37,7 @@ mod tombstones;
 mod trash_rows;
 mod trashed_blocks;
 mod unchanged_days;
+mod unclaimed;
 mod unlink;
 mod uploads;
 mod usage;

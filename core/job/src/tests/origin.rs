@@ -134,3 +134,16 @@ fn held_objects_are_listed_by_bucket_and_key() {
     let keys: Vec<&str> = names.iter().map(|name| name.key.as_str()).collect();
     assert_eq!((keys, next), (vec!["key", "new"], None));
 }
+
+#[test]
+fn restored_and_published_objects_get_their_missing_references_at_once() {
+    let mut cluster = restore_into_new_cluster(true);
+    for is_published in [false, true] {
+        super::objects::lose_rows(&mut cluster, Table::BlockRef, |_, _| true);
+        if is_published {
+            cluster.publish_held(2);
+        }
+        cluster.run(2, Job::Repair);
+        cluster.assert_rows(Table::BlockRef, 2);
+    }
+}

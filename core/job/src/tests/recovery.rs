@@ -35,7 +35,6 @@ fn adopt_history(host: &mut Host, history: &Lineage) {
         ring.without_lost(&|node, version| history.is_lost(node, version), &history.members());
     view.complete_version = view.ring.read_version();
     view.is_left_out = history.is_left_out(me);
-    view.keeps_copies = history.lacks_copies_without(me);
 }
 
 /// Three nodes with a copy of everything, which go on without those that are lost.
@@ -91,7 +90,7 @@ fn cluster_after_return() -> Cluster {
 }
 
 #[test]
-fn a_lost_node_hands_over_but_erases_nothing_while_copies_are_missing() {
+fn a_lost_node_hands_over_but_erases_nothing_while_its_loss_is_remembered() {
     let mut cluster = cluster_after_return();
     let version = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
     let row = ObjectRow::new(version, Content::Inline(Meta { size: 1, ..Meta::default() }));
@@ -99,12 +98,38 @@ fn a_lost_node_hands_over_but_erases_nothing_while_copies_are_missing() {
     let value = table::encode(&row);
     let inline = Some(b"x".to_vec().into());
     cluster.hosts[0].apply_ops(vec![Op::Merge { table: Table::Object, key, value, inline }]);
-    for (keeps_copies, rows) in [(true, 1), (true, 1), (false, 0)] {
-        assert!(cluster.hosts[0].view.keeps_copies);
-        cluster.hosts[0].view_mut().keeps_copies = keeps_copies;
+    for (is_left_out, rows) in [(true, 1), (true, 1), (false, 0)] {
+        assert!(cluster.hosts[0].view.is_left_out);
+        cluster.hosts[0].view_mut().is_left_out = is_left_out;
         let JobResult { outcome, offloaded, .. } = cluster.run_to_end(0, Job::Offload);
         assert_eq!((outcome, offloaded.map(|it| it.handed_over)), (JobOutcome::Done, Some(2)));
         assert_eq!([0, 1].map(|index| cluster.hosts[index].count(Table::Object)), [rows, 1]);
+    }
+}
+
+#[test]
+fn a_new_layout_raises_no_question_about_the_kept_copy_of_a_deleted_object() {
+    use super::hand_over::HandingOver;
+    let mut cluster = Cluster::with_old_layout();
+    let object = super::returning_node::inline_object_op(b"key", cluster.now.wall);
+    cluster.hosts.iter_mut().for_each(|host| host.apply_ops(vec![object.clone()]));
+    for version in [2, 3] {
+        cluster.elapse(PAST_ALL_DELAYS);
+        cluster.activate_layouts(&[layout_held_by(version, &[2, 3, 4])]);
+        for host in &mut cluster.hosts {
+            let view = host.view_mut();
+            view.ring = view.ring.clone().with_forced(2);
+        }
+        cluster.hosts[0].view_mut().is_left_out = true;
+        cluster.sync_all();
+        (2..5).for_each(|at| super::repair::finish_repairs(&mut cluster, at));
+        assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+        assert_eq!(cluster.count_held(0), 0);
+        // The holders delete the object, and collect its tombstone.
+        let Op::Merge { table, key, .. } = object.clone() else { panic!("a row") };
+        for host in &mut cluster.hosts[2..] {
+            host.apply_ops(vec![Op::Forget { table, key: key.clone() }]);
+        }
     }
 }
 
@@ -210,4 +235,16 @@ fn layout_recovery_keeps_surviving_partitions_and_empties_lost_ones() {
     history.record_step(Tracker::Read, node_id(1), 2);
     assert!(history.retire_versions());
     assert_eq!(history.oldest(), 2);
+}
+
+#[test]
+fn a_list_that_a_lost_node_hands_over_gets_its_references_at_once() {
+    let mut cluster = cluster_after_return();
+    let data = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
+    cluster.hosts[0].apply_ops(vec![block_list_op(POSITION, data, 0, &test_block(7))]);
+    let hand_over = |cluster: &mut Cluster| cluster.run_to_end(0, Job::Offload).offloaded.unwrap();
+    assert_eq!(hand_over(&mut cluster).handed_over, 0, "no holder misses the block yet");
+    cluster.run(1, Job::Repair);
+    assert_eq!(cluster.hosts[1].count(Table::BlockRef), 1);
+    assert_eq!(hand_over(&mut cluster).handed_over, 2);
 }

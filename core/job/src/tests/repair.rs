@@ -14,22 +14,36 @@ use mews_store::{
 };
 
 use super::*;
-use crate::repair::{Repair, Unrepaired, cancel, launch, list_failures, list_running};
+use crate::repair::{
+    Repair, Unrepaired, cancel, launch, list_failures, list_running,
+    unclaimed::{Freeing, launch_search},
+};
 
 const DAMAGED_ROWS: &str = gc::veto::Doubt::Damage.describe_wait();
+const HELD_ROWS: &str = gc::veto::Doubt::HeldRows.describe_wait();
 
 const THREE_DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
 
+/// `mews repair`, with `--yes` where that applies. Returns false if the repair is running already.
+pub(super) fn order_repair(cluster: &mut Cluster, index: usize, which: Repair) -> bool {
+    let order = move |cx| async move {
+        match which.searches_unclaimed_data() {
+            true => launch_search(&cx, which, Freeing::Confirmed).await,
+            false => launch(&cx, which).await,
+        }
+    };
+    cluster.run_flow(index, order).unwrap()
+}
+
 pub(super) fn run_repair(cluster: &mut Cluster, index: usize, which: Repair) {
-    let launched = cluster.run_flow(index, move |cx| async move { launch(&cx, which).await });
-    assert_eq!(launched, Ok(true));
+    assert!(order_repair(cluster, index, which));
     finish_repairs(cluster, index);
 }
 
 pub(super) fn finish_repairs(cluster: &mut Cluster, index: usize) {
     for _ in 0..10_000 {
         match cluster.run(index, Job::Repair) {
-            JobOutcome::Done | JobOutcome::Stalled(DAMAGED_ROWS) => return,
+            JobOutcome::Done | JobOutcome::Stalled(DAMAGED_ROWS | HELD_ROWS) => return,
             verdict => assert_eq!(verdict, JobOutcome::Paused),
         }
     }

@@ -8,7 +8,7 @@ use mews_cluster::{
 };
 use mews_store::{
     snapshots::SalvageRow,
-    table::{access::BucketRow, origin::OriginRow, upload::UploadRow},
+    table::{access::BucketRow, upload::UploadRow},
 };
 
 use super::{
@@ -17,19 +17,17 @@ use super::{
         BUCKET, blocks_content, completed_upload_ops, data_ops, merge_op, object_op,
         shard_position, two_byte_part,
     },
+    unclaimed::{cluster_with_quarantined_file, count_quarantined, free_quarantined_files},
     *,
 };
-use crate::{
-    gc::veto::Doubt,
-    repair::{Repair, launch},
-};
+use crate::{gc::veto::Doubt, repair::Repair};
 
 const EIGHT_DAYS: Duration = Duration::from_secs(8 * 24 * 3600);
 
 /// The node without a role that has rows to hand over.
 const LEAVING: usize = 3;
 
-fn build_status_with_leaving_node(cluster: &Cluster) -> Status {
+pub(super) fn build_status_with_leaving_node(cluster: &Cluster) -> Status {
     let id = ClusterId([1; 16]);
     let mut history = Lineage::new(id, build_layout(1, 4, |at| vec![0, 1, 2 + at % 2]));
     let draft = history.draft_without(vec![node_id(LEAVING)]).unwrap();
@@ -41,7 +39,12 @@ fn build_status_with_leaving_node(cluster: &Cluster) -> Status {
 }
 
 /// Runs `work` while one node has the doubt.
-fn run_in_doubt(cluster: &mut Cluster, at: usize, doubt: Doubt, work: impl FnOnce(&mut Cluster)) {
+pub(super) fn run_in_doubt(
+    cluster: &mut Cluster,
+    at: usize,
+    doubt: Doubt,
+    work: impl FnOnce(&mut Cluster),
+) {
     let held_key = key::held_row(Table::Object, &key::object(BUCKET, 0, b"held"));
     let record = match doubt {
         Doubt::HeldRows => meta::HELD_ROWS.at(held_key).set_op(&Default::default()),
@@ -63,7 +66,7 @@ fn run_in_doubt(cluster: &mut Cluster, at: usize, doubt: Doubt, work: impl FnOnc
 }
 
 /// Runs the job and the queue on node 0, until all delays have passed.
-fn clean_up(cluster: &mut Cluster, job: Job) {
+pub(super) fn clean_up(cluster: &mut Cluster, job: Job) {
     for _ in 0..5 {
         cluster.run(0, job);
         cluster.run(0, Job::Queue);
@@ -72,11 +75,11 @@ fn clean_up(cluster: &mut Cluster, job: Job) {
 }
 
 fn launch_and_clean_up(cluster: &mut Cluster, repair: Repair) {
-    cluster.run_flow(0, move |cx| async move { launch(&cx, repair).await }).unwrap();
+    super::repair::order_repair(cluster, 0, repair);
     clean_up(cluster, Job::Repair);
 }
 
-fn count_live_references(cluster: &Cluster) -> usize {
+pub(super) fn count_live_references(cluster: &Cluster) -> usize {
     let rows = cluster.hosts[0].store.rows(Table::BlockRef);
     let rows = rows.map(|(_, value)| table::decode::<BlockRefRow>(Table::BlockRef, value).unwrap());
     rows.filter(|row| row.is_live()).count()
@@ -99,7 +102,7 @@ fn interrupted_write_ops() -> Vec<Op> {
     [vec![writing_intent(object_referrer())], data_ops(5)].concat()
 }
 
-fn part_ops() -> Vec<Op> {
+pub(super) fn part_ops() -> Vec<Op> {
     let part = merge_op(key::part(shard_position(), test_id(3), 1), &two_byte_part(5));
     [data_ops(5), vec![part]].concat()
 }
@@ -131,7 +134,7 @@ fn assert_stale_upload_waits(doubt: Doubt) {
 }
 
 /// Node 0 has twenty blocks in use, and one orphan.
-fn cluster_with_orphan() -> Cluster {
+pub(super) fn cluster_with_orphan() -> Cluster {
     let mut cluster = three_replicas();
     cluster.hosts[0].put_data(POSITION, test_id(1), &(0..20).map(test_block).collect::<Vec<_>>());
     assert_eq!(cluster.hosts[0].files.store(&[test_block(20)]), [Ok(())]);
@@ -147,26 +150,17 @@ fn assert_quarantine_waits(doubt: Doubt) {
     assert_eq!(cluster.hosts[0].blocks().len(), 20);
 }
 
-/// The doubt begins after the job has got its first permit.
+/// The doubt is on another node than the file.
 fn assert_orphaned_file_waits(doubt: Doubt) {
-    let mut cluster = cluster_with_orphan();
-    clean_up(&mut cluster, Job::Orphans);
-    cluster.elapse(EIGHT_DAYS);
-    let files = cluster.hosts[0].disk.list_files().len();
-    cluster.hosts[0].trace.clear();
-    cluster.slow_disks = true;
-    let mut job = cluster.begin_job(0, Job::Orphans);
-    while !cluster.hosts[0].trace.iter().any(|line| line.contains("Chore")) {
-        assert!(job.step(&mut cluster), "the job lists the files");
-    }
-    run_in_doubt(&mut cluster, 0, doubt, |cluster| job.run(cluster));
-    assert_eq!(cluster.hosts[0].disk.list_files().len(), files);
-    clean_up(&mut cluster, Job::Orphans);
-    assert_eq!(cluster.hosts[0].disk.list_files().len(), files - 1);
+    let mut cluster = cluster_with_quarantined_file();
+    run_in_doubt(&mut cluster, 2, doubt, free_quarantined_files);
+    assert_eq!(count_quarantined(&cluster.hosts[0]), 1);
+    free_quarantined_files(&mut cluster);
+    assert_eq!(count_quarantined(&cluster.hosts[0]), 0);
 }
 
 /// A client has deleted an object, whose block is on node 0.
-fn cluster_with_deletion() -> Cluster {
+pub(super) fn cluster_with_deletion() -> Cluster {
     let mut cluster = three_replicas();
     for host in &mut cluster.hosts[..3] {
         host.put_data(shard_position(), test_id(5), &[test_block(1)]);
@@ -212,6 +206,8 @@ test_waits! {
     orphaned_data_waits_for_a_salvage: assert_orphaned_data_waits(Salvage),
     orphaned_data_waits_for_an_unconfirmed_loss: assert_orphaned_data_waits(Loss),
     quarantine_waits_for_damaged_rows: assert_quarantine_waits(Damage),
+    orphaned_file_waits_for_held_rows: assert_orphaned_file_waits(HeldRows),
+    orphaned_file_waits_for_a_hand_over: assert_orphaned_file_waits(HandOver),
     orphaned_file_waits_for_damaged_rows: assert_orphaned_file_waits(Damage),
     orphaned_file_waits_for_a_salvage: assert_orphaned_file_waits(Salvage),
     orphaned_file_waits_for_an_unconfirmed_loss: assert_orphaned_file_waits(Loss),
@@ -319,26 +315,4 @@ fn data_stays_while_only_a_restored_node_has_its_object() {
             launch_and_clean_up(it, Repair::Versions)
         });
     }
-}
-
-#[test]
-fn database_of_another_cluster_postpones_the_repair_of_references() {
-    let mut cluster = three_replicas();
-    let mut references = data_ops(5);
-    references.retain(|op| matches!(op, Op::Merge { table: Table::BlockRef, .. }));
-    cluster.apply_on_replicas(references);
-    cluster.run(0, Job::Repair);
-    let has_interval = |cluster: &Cluster| {
-        cluster.hosts[0].store.rows(Table::Meta).any(|(key, _)| key == b"repaired/block-refs")
-    };
-    assert!(has_interval(&cluster));
-    cluster.run_flow(0, |cx| async move { launch(&cx, Repair::BlockRefs).await }).unwrap();
-    let origin = OriginRow { cluster: Some(ClusterId([0xee; 16])), foreign_since: None };
-    cluster.hosts[0].apply_ops(vec![meta::ORIGIN.set_op(&origin)]);
-    cluster.run(0, Job::Sync);
-    assert!(!has_interval(&cluster));
-    clean_up(&mut cluster, Job::Repair);
-    assert_eq!(count_live_references(&cluster), 2);
-    launch_and_clean_up(&mut cluster, Repair::BlockRefs);
-    assert_eq!(count_live_references(&cluster), 0);
 }

@@ -78,7 +78,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
             seen += " Until you accept the loss, the node keeps its earlier snapshots, and \
                      deletions free no space on it.";
         } else {
-            seen += " Until you accept the loss, unfinished uploads and other unused data stay on \
+            seen += " Until you accept the loss, unfinished uploads stay on \
                      the disks. Deletions still free space.";
         }
         problems.push(code::DATA_LOSS.report(Subject::Node, seen).since(at));

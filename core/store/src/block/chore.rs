@@ -20,6 +20,8 @@ pub enum BlockChore {
     Sort(Vec<Hash>),
     /// Sum the sizes of the files of these blocks → [`ChoreReport::Bytes`].
     Measure(Vec<Hash>),
+    /// As `Measure`, for the files that are quarantined as orphans.
+    MeasureOrphans(Vec<Hash>),
     /// Verify one block against its hash. A damaged file is quarantined (set aside). Quarantined files are removed if
     /// the block is intact again → [`ChoreReport::Checked`].
     Verify(Hash),
@@ -103,6 +105,6 @@ pub enum OrphanState {
     Found,
     /// Orphans in quarantine.
     Kept,
-    /// Orphans whose quarantine has ended.
+    /// Orphans that have been in quarantine for long enough to be unlinked.
     Expired,
 }

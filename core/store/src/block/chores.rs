@@ -27,6 +27,9 @@ impl BlockStore {
             }
             BlockChore::Sort(blocks) => Ok(ChoreReport::Files(self.sort_by_position(blocks))),
             BlockChore::Measure(blocks) => self.measure_files(blocks).map(ChoreReport::Bytes),
+            BlockChore::MeasureOrphans(blocks) => {
+                self.measure_orphans(blocks).map(ChoreReport::Bytes)
+            }
             BlockChore::Verify(hash) => self.verify(*hash).map(ChoreReport::Checked),
             BlockChore::VerifyAndSync(hash) => {
                 self.verify_and_sync(*hash).map(ChoreReport::Checked)

@@ -1,4 +1,4 @@
-//! Orphaned block files: no row counts their block. They are quarantined for some days, and then unlinked.
+//! Orphaned block files: no row counts their block. They are quarantined until the operator frees them.
 //!
 //! The database may be the wrong one, and the next start may bring back the right one. So a quarantined file is
 //! restored as soon as its block is needed, and each step checks again that no row counts it.
@@ -86,6 +86,16 @@ impl BlockStore {
             };
         }
         Ok(state)
+    }
+
+    pub(super) fn measure_orphans(&self, blocks: &[Hash]) -> Result<u64, PeerError> {
+        let mut bytes = 0;
+        for file in blocks.iter().flat_map(|block| self.block_file_paths(*block)) {
+            let file = format!("{file}{ORPHAN_SUFFIX}");
+            let entry = self.dirs.disk.stat(&file).map_err(|error| to_peer_error(&file, error))?;
+            bytes += entry.map_or(0, |entry| entry.len);
+        }
+        Ok(bytes)
     }
 
     /// When a file was last written; `None` if it does not exist.

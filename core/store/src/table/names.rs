@@ -61,6 +61,10 @@ key_table! {
         NewDamage = "new-damage",
         /// Exists if a count may have become wrong since the last repair of counters began.
         RecountDue = "recount-due",
+        /// The time at which the references of all block lists are to be restored.
+        RestorationDue = "restoration-due",
+        /// The size of the orphaned files in quarantine.
+        QuarantinedBytes = "quarantined",
         /// Exists if a layout change has continued without a damaged row that no other node has.
         Withheld = "withheld",
         /// The number of held rows.
@@ -153,6 +157,8 @@ key_table! {
         Repaired = "repaired/",
         /// The items that the last run of a repair has left, by its name.
         Unrepaired = "unrepaired/",
+        /// The order and the findings of the last search for unclaimed data, by the name of its repair.
+        Unclaimed = "unclaimed/",
         /// All kept data and its pins.
         Kept = "kept/",
         /// A kept version, by the key of its object.

@@ -59,6 +59,31 @@ impl Command for ReportWithheldRow {
     }
 }
 
+/// Says that the running [`Job::Sync`] has compared each partition of this node with a read quorum.
+#[derive(Debug)]
+pub struct ReportQuorumSync;
+
+impl Command for ReportQuorumSync {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        node.cluster.membership.missed_writes.record_quorum_sync();
+    }
+}
+
+/// Asks whether this node was cut off or has missed a write, and no later sync has reached read quorums.
+#[derive(Debug)]
+pub struct MayLackWrites;
+
+impl Command for MayLackWrites {
+    type Answer = bool;
+
+    fn execute(self, node: &mut Node, now: Now) -> bool {
+        let block_delay = node.view().config.block_delay;
+        node.cluster.membership.missed_writes.may_need_due_block(now.mono, block_delay)
+    }
+}
+
 /// Keeps the state of a job in memory for its next run. The node keeps one value of each type.
 #[derive(Debug)]
 pub struct Remember<T>(pub T);

@@ -114,6 +114,9 @@ impl Jobs {
             if job == Job::Sync && std::mem::take(&mut cluster.membership.needs_sync) {
                 self.catch_up = CatchUpState::NeedsSync;
             }
+            if job == Job::Sync {
+                cluster.membership.missed_writes.record_sync_start(now.mono);
+            }
             if job == Job::Access {
                 cluster.membership.full_copy_sync.record_start();
             }

@@ -350,8 +350,10 @@ impl Membership {
         for known in &gossip.peers {
             self.merge_peer(known, now);
         }
+        if gossip.missed_write {
+            self.record_own_missed_write();
+        }
         let entry = self.peers.get_mut(&peer)?;
-        self.needs_sync |= gossip.missed_write;
         // Only on a new connection: a saturated line misses writes of objects all the time.
         if gossip.missed_write && (entry.digest.is_none() || entry.gossiped_at.is_none()) {
             self.full_copy_sync.distrust_rows();

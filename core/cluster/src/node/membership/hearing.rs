@@ -68,7 +68,7 @@ impl Membership {
     pub(super) fn defer_gossip(&mut self, peer: NodeId, held: DeferredGossip) {
         // The peer says that only once.
         if held.gossip.missed_write {
-            self.needs_sync = true;
+            self.record_own_missed_write();
             self.full_copy_sync.distrust_rows();
         }
         let Some(hearing) = &mut self.hearing else { return };

@@ -16,6 +16,7 @@ mod hearing;
 mod keyring;
 mod lines;
 pub(super) mod links;
+pub(super) mod missed_writes;
 mod news;
 pub(super) mod peers;
 mod peers_file;
@@ -173,6 +174,7 @@ pub(super) struct Membership {
     pub(super) progress: ProgressCounter,
     /// This node may lack rows that others have: it was disconnected from one of them, or a peer says so.
     pub(super) needs_sync: bool,
+    pub(super) missed_writes: missed_writes::MissedWrites,
     pub(super) full_copy_sync: FullCopySync,
     /// When the next refused connection may be logged.
     next_warning_at: Instant,
@@ -216,6 +218,7 @@ impl Membership {
             save_at: None,
             progress: ProgressCounter::default(),
             needs_sync: false,
+            missed_writes: Default::default(),
             full_copy_sync: FullCopySync::default(),
             next_warning_at: now.mono,
             seed,

@@ -142,11 +142,11 @@ fn a_node_that_yields_keeps_its_copies_until_the_cluster_has_as_many_as_before()
     assert_eq!(staged.err(), Some(CommandError::OtherSide(host_id(0))));
     continue_with(&mut net, 0, 2);
     assert_continued(&mut net, &[2], 4);
-    for (hosts, keeps_copies) in [(&[1, 2][..], true), (&[0, 1, 2], false)] {
-        assert!(net.node(0).view().keeps_copies && net.node(0).view().is_left_out);
+    for (hosts, is_left_out) in [(&[1, 2][..], true), (&[0, 1, 2], false)] {
+        assert!(net.node(0).view().is_left_out);
         let version = apply_layout(&mut net, 2, hosts, hosts.len() as u16);
         net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 2], version));
-        assert_eq!(net.node(0).view().keeps_copies, keeps_copies);
+        assert_eq!(net.node(0).view().is_left_out, is_left_out);
     }
 }
 

@@ -11,6 +11,7 @@ mod idle;
 mod layouts;
 mod levels;
 mod mesh;
+mod missed_writes;
 mod missing;
 mod net;
 mod options;

@@ -27,7 +27,7 @@ fn are_all_current(net: &Net) -> bool {
     (0..3).all(|host| assess_access_rows(net, host) == Current)
 }
 
-fn start_three_nodes() -> Net {
+pub(super) fn start_three_nodes() -> Net {
     let mut net = start_quickstart_mesh(3);
     apply_layout(&mut net, 0, &[0, 1, 2], 3);
     net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));

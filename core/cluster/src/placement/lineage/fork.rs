@@ -85,6 +85,11 @@ impl Lineage {
         })
     }
 
+    /// The nodes that are [left out](Self::is_left_out), as far as the kept layouts remember.
+    pub fn list_left_out(&self) -> Vec<NodeId> {
+        self.lost_nodes.keys().copied().filter(|node| self.is_left_out(*node)).collect()
+    }
+
     /// The nodes that are left out, and may have gone on with a quorum of their own.
     pub fn list_lost_by_force(&self) -> BTreeSet<NodeId> {
         let forced = self.lost_nodes.iter().filter(|(_, since)| **since <= self.forced_version);

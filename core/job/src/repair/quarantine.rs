@@ -1,0 +1,84 @@
+//! The last passes of the repair `block-refs`, which delete the files that the [daily search](orphans) has quarantined.
+//!
+//! A file looks orphaned if its reference is lost, although a list on any node may name it. So all storage nodes restore their
+//! references first. Then the holders of each block say whether they need the file.
+
+use mews_base::{id::Hash, level::Feature};
+use mews_store::Batch;
+
+use super::{RepairRun, restoration, unclaimed::StepError};
+use crate::{
+    gc::{orphans, veto::Deletion},
+    rebalance::offload,
+};
+
+const RESTORING: &str =
+    "it deletes quarantined files only after all nodes have restored their references";
+
+const EARLIER_RELEASE: &str = "it deletes quarantined files only after all nodes are upgraded";
+
+impl RepairRun<'_> {
+    /// Counts the orphans on the next page of files.
+    pub(super) async fn count_orphans(&mut self) -> Result<bool, StepError> {
+        let page = orphans::scan_page(self.cx, Hash::from_slice(&self.row.after)).await?;
+        self.row.checked += page.blocks;
+        let files = &mut self.search.files;
+        files.all += page.blocks;
+        files.orphans += page.count_orphans();
+        files.expired += page.expired.len() as u64;
+        Ok(self.row.advance_to(page.last.map(|last| last.0.to_vec())))
+    }
+
+    /// Deletes the expired orphans on the next page of files.
+    pub(super) async fn delete_orphans(&mut self) -> Result<bool, StepError> {
+        let Self { cx, .. } = *self;
+        let files = self.search.files;
+        if files.expired == 0 || !self.search.may_free() {
+            return Ok(false);
+        }
+        if orphans::exceeds_limit(cx.view(), files.orphans, files.all) {
+            self.row.failed = files.expired;
+            return Ok(false);
+        }
+        // The end of a layout lets nodes erase lists that their passes have not reached.
+        if self.search.restored_under != Some(cx.view().ring.oldest()) {
+            self.request_restorations().await?;
+            return Ok(true);
+        }
+        let page = orphans::scan_page(cx, Hash::from_slice(&self.row.after)).await?;
+        if !page.expired.is_empty() {
+            self.delete_unneeded(page.expired).await?;
+        }
+        Ok(self.row.advance_to(page.last.map(|last| last.0.to_vec())))
+    }
+
+    async fn request_restorations(&mut self) -> Result<(), StepError> {
+        let Self { cx, .. } = *self;
+        if !cx.view().supports(Feature::RestorationRequests) {
+            return Err(StepError::Wait(EARLIER_RELEASE));
+        }
+        // A pass during a doubt could miss a list.
+        self.permit_freeing(Deletion::OrphanedFile).await?;
+        for node in cx.view().ring.list_storage_nodes() {
+            let request = vec![restoration::request_restoration_op()];
+            cx.commit(node, Batch::new(cx.now().wall, request)).await?;
+        }
+        self.search.restored_under = Some(cx.view().ring.oldest());
+        Ok(())
+    }
+
+    async fn delete_unneeded(&mut self, expired: Vec<Hash>) -> Result<(), StepError> {
+        let Self { cx, .. } = *self;
+        self.require_agreed_time()?;
+        // In this order: the publication or hand-over that ends a doubt requests another pass.
+        let Some(permit) = self.permit_freeing(Deletion::OrphanedFile).await? else {
+            return Ok(());
+        };
+        if restoration::is_restoring_anywhere(cx).await? {
+            return Err(StepError::Wait(RESTORING));
+        }
+        let unneeded = offload::select_unneeded_blocks(cx, expired).await;
+        self.search.files.deleted += orphans::delete_expired(cx, permit, unneeded).await?;
+        Ok(())
+    }
+}

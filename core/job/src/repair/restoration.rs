@@ -1,0 +1,168 @@
+//! Restores the references that listed blocks lack. That frees nothing, so it runs by itself and waits for no doubt.
+
+use std::time::Duration;
+
+use mews_base::{id::Position, level::Feature, time::Timestamp};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_domain::{
+    meta::{MetaRow, MetaRows},
+    object::listed_block::{ListedBlock, Restoration},
+};
+use mews_store::{
+    Op, Read, StoreError, Stored, Table,
+    table::{
+        self,
+        block::{BlockListRow, BlockRefRow},
+        key,
+        names::{MetaKey, MetaPrefix},
+    },
+};
+
+use super::{Repair, RepairRow, RepairRun, is_first_holder, is_old, is_running};
+use crate::{commit_if, commit_local, malformed_key, parse_position, run_concurrently, scan_from};
+
+const CONCURRENT_BLOCKS: usize = 16;
+
+/// In the monthly pass, only the first holder of a list checks it.
+const MONTHLY_PASS: u8 = 0;
+
+/// In a requested pass, a node checks all its lists, because the other holders may not have them yet.
+pub(super) const REQUESTED_PASS: u8 = 1;
+
+/// The time at which a requested pass begins.
+const DUE_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::RestorationDue);
+
+const AT_ONCE: Timestamp = Timestamp(0);
+
+/// The time of the latest loss of rows, on any node, for which this node has requested a pass.
+pub(super) fn handled_loss_row() -> MetaRow<Timestamp> {
+    MetaRows::new(MetaPrefix::Repaired).named("block-refs/loss")
+}
+
+/// Makes the node that commits this change restore the references of all its lists.
+pub(crate) fn request_restoration_op() -> Op {
+    DUE_ROW.set_op(&AT_ONCE)
+}
+
+/// The changes that request one pass for each loss. A handled time after `now` is from a wrong clock.
+pub(crate) async fn follow_loss_ops(
+    cx: &Cx,
+    lost_at: Timestamp,
+    now: Timestamp,
+) -> Result<Vec<Op>, PeerError> {
+    if !lost_at.is_set() {
+        return Ok(Vec::new());
+    }
+    let handled = handled_loss_row().read_sound(cx).await?;
+    if handled.is_some_and(|handled| (lost_at..=now).contains(&handled)) {
+        return Ok(Vec::new());
+    }
+    Ok(vec![request_restoration_op(), handled_loss_row().set_op(&lost_at)])
+}
+
+/// A new request begins a running pass again, because the pass may be past the new lists. A retry waits for its end.
+pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {
+    let Some(due) = DUE_ROW.read(cx).await? else { return Ok(()) };
+    let due = due.sound().unwrap_or(AT_ONCE);
+    let now = cx.now().wall;
+    if due != AT_ONCE
+        && (due.is_pending(now, find_retry_delay(cx)) || is_running(cx, Repair::References).await?)
+    {
+        return Ok(());
+    }
+    let row = RepairRow { pass: REQUESTED_PASS, ..RepairRow::new(now) };
+    commit_local(cx, vec![Repair::References.progress_row().set_op(&row), DUE_ROW.remove_op()])
+        .await
+}
+
+/// Whether a connected storage node has yet to end a pass, or has left a reference to a retry.
+pub(crate) async fn is_restoring_anywhere(cx: &Cx) -> Result<bool, PeerError> {
+    let view = cx.view();
+    // A node of an earlier release stores a request, and never ends it.
+    if !view.supports(Feature::RestorationRequests) {
+        return Ok(false);
+    }
+    let keys = vec![
+        (Table::Meta, DUE_ROW.key().to_vec()),
+        (Table::Meta, Repair::References.progress_row().key().to_vec()),
+    ];
+    for node in view.ring.list_storage_nodes().into_iter().filter(|node| view.is_up(*node)) {
+        let rows = quorum::read_holder(cx, node, Read::Get(keys.clone())).await?.into_values();
+        if rows != [None, None] {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A dropped reference can be restored only after its tombstone is collected.
+fn find_retry_delay(cx: &Cx) -> Duration {
+    cx.view().config.tombstone_delay / 4
+}
+
+impl RepairRun<'_> {
+    /// Checks the next page of block lists.
+    pub(super) async fn restore_references(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, .. } = *self;
+        let page = scan_from(cx, Table::BlockList, &self.row.after).await?;
+        let mut blocks = Vec::new();
+        // The repair of tables replaces damaged rows.
+        for (row_key, value) in page.rows.iter().filter(|row| !row.1.is_damaged()) {
+            let listed = parse_listed_block(row_key, value)?;
+            if self.row.pass != MONTHLY_PASS || is_first_holder(cx.view(), listed.position) {
+                blocks.push(listed);
+            }
+        }
+        self.row.checked += blocks.len() as u64;
+        let suspects = remove_referenced_here(cx, blocks).await?;
+        let attempts = suspects.into_iter().map(|listed| restore_block(cx, listed));
+        let results = run_concurrently(CONCURRENT_BLOCKS, attempts.collect()).await?;
+        self.row.repaired += results.iter().filter(|it| **it == Restoration::Done).count() as u64;
+        if results.contains(&Restoration::Blocked) {
+            let retry = DUE_ROW.set_op(&cx.now().wall.after(find_retry_delay(cx)));
+            // An existing request stays, because it is due sooner.
+            commit_if(cx, vec![retry], DUE_ROW.guard_encoded(None)).await?;
+        }
+        Ok(self.row.advance_to(page.next))
+    }
+}
+
+fn parse_listed_block(row_key: &[u8], value: &Stored) -> Result<ListedBlock, PeerError> {
+    let malformed = || malformed_key(Table::BlockList, row_key);
+    Ok(ListedBlock {
+        position: parse_position(Table::BlockList, row_key)?,
+        data: key::data_of(row_key).ok_or_else(malformed)?,
+        offset: key::parse_block_list_offset(row_key).ok_or_else(malformed)?,
+        block: table::decode::<BlockListRow>(Table::BlockList, value)?.block,
+    })
+}
+
+/// Leaves out the blocks whose live reference this node holds. Anti-entropy brings such a reference to the other holders.
+async fn remove_referenced_here(
+    cx: &Cx,
+    blocks: Vec<ListedBlock>,
+) -> Result<Vec<ListedBlock>, PeerError> {
+    let view = cx.view();
+    let keys = blocks.iter().map(|it| (Table::BlockRef, key::block_ref(it.block, it.data)));
+    let references = quorum::get_local(cx, keys.collect()).await?;
+    let mut suspects = Vec::new();
+    for (listed, value) in blocks.into_iter().zip(references) {
+        let reference = table::decode_optional(Table::BlockRef, value);
+        let is_live = matches!(reference, Ok(Some(BlockRefRow::Live { .. })));
+        if !is_live || !view.ring.holds(view.node, Position::of_block(listed.block)) {
+            suspects.push(listed);
+        }
+    }
+    Ok(suspects)
+}
+
+async fn restore_block(cx: &Cx, listed: ListedBlock) -> Result<Restoration, PeerError> {
+    let may_be_written = !is_old(cx, listed.data);
+    match listed.restore_reference(cx, may_be_written).await {
+        // One damaged row must not keep the later blocks from their references. The read has reported it.
+        Err(PeerError::Store(StoreError::Damaged { .. })) => Ok(Restoration::Skipped),
+        // That is also the answer while a damaged row keeps a quorum from agreeing.
+        Err(PeerError::Busy) => Ok(Restoration::Blocked),
+        result => result,
+    }
+}
