@@ -377,7 +377,7 @@ impl ConsistencyCheck<'_> {
         for path in host.disk().mem.list_files() {
             let name = path.rsplit('/').next().unwrap_or_default();
             if name.ends_with(".orphan") {
-                // Orphans are kept for a week.
+                // Only the operator ends a quarantine, which `Stress::empty_quarantine` checks.
                 continue;
             }
             let damaged = name.strip_suffix(".corrupted").map(|name| name.trim_end_matches(".zst"));

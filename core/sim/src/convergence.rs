@@ -85,7 +85,7 @@ pub fn compare_replicas(cluster: &Cluster) -> Vec<String> {
 }
 
 /// The blocks that objects may refer to. Excludes the leftovers of aborted writes, which may be lost with a disk: jobs
-/// drop their data after a day, and their references after a month.
+/// drop their data after a day, and the operator their references.
 fn collect_live_blocks(cluster: &Cluster) -> Result<BTreeSet<Hash>, String> {
     let mut listed = BTreeSet::new();
     for host in 0..cluster.hosts.len() {

@@ -87,6 +87,10 @@ pub enum PlantedFault {
     /// At the start, files of blocks that the database does not count are unlinked, even if the database is the wrong
     /// one.
     BlindOrphanGc,
+    /// The searches `versions`, `uploads`, `block-refs` and `orphans` call everything unclaimed.
+    BlindSearches,
+    /// No node restores references after a loss.
+    NoRestoration,
     /// Data with an old intent is dropped without a check of the rows that may refer to it.
     BlindIntentDrop,
     /// Jobs that delete ask only their own node.
@@ -165,7 +169,7 @@ pub enum PlantedFault {
 
 impl PlantedFault {
     /// Faults that show on a single node.
-    pub const SINGLE_NODE: [Self; 23] = [
+    pub const SINGLE_NODE: [Self; 25] = [
         Self::NoDatabaseSync,
         Self::NoJournalSync,
         Self::NoFileSync,
@@ -192,7 +196,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 59] = [
+    pub const CLUSTER: [Self; 61] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -216,6 +220,8 @@ impl PlantedFault {
         Self::ReplacedRowRead,
         Self::RevivedRows,
         Self::BlindOrphanGc,
+        Self::BlindSearches,
+        Self::NoRestoration,
         Self::BlindIntentDrop,
         Self::LocalProofsOnly,
         Self::NoHandOver,
@@ -298,6 +304,8 @@ impl PlantedFault {
             Self::ReplacedRowRead => "replaced",
             Self::RevivedRows => "collected",
             Self::BlindOrphanGc => "orphans",
+            Self::BlindSearches => "blind-searches",
+            Self::NoRestoration => "restoration",
             Self::BlindIntentDrop => "old-intents",
             Self::LocalProofsOnly => "proofs",
             Self::NoHandOver => "hand-over",

@@ -16,6 +16,7 @@ use mews_core::{
         access::BucketRow,
         key,
         lock::Lock,
+        names::MetaKey,
         object::{Content, ObjectRow},
         origin::{ORIGIN_KEY, OriginRow},
         upload::IntentRow,
@@ -54,6 +55,9 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         PlantedFault::NoKeptData => batch.ops.retain(|op| {
             !matches!(op, Op::Merge { table: Table::Meta, key, .. } if key == kept::SWITCH_KEY)
         }),
+        PlantedFault::NoRestoration => batch.ops.retain(|op| {
+            !matches!(op, Op::Merge { table: Table::Meta, key, .. } if key == MetaKey::RestorationDue.bytes())
+        }),
         PlantedFault::ForgedOrigin => batch.ops.iter_mut().for_each(hide_foreign_rows),
         PlantedFault::NoReshardFreeze => batch.ops.iter_mut().for_each(unfreeze_keys),
         PlantedFault::RevivedRows => disable_guards(batch, is_tombstone_gc_guard),
@@ -82,6 +86,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::RepeatedWrite
         | PlantedFault::ReplacedRowRead
         | PlantedFault::BlindOrphanGc
+        | PlantedFault::BlindSearches
         | PlantedFault::BlindIntentDrop
         | PlantedFault::LocalProofsOnly
         | PlantedFault::NoHandOver
@@ -138,6 +143,11 @@ pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Opt
         return Some(Completion::Chore(Ok(ChoreReport::Files(Vec::new()))));
     }
     let Effect::At(_, PeerEffect::Read(read)) = effect else { return None };
+    if fault == PlantedFault::BlindSearches
+        && [Job::Repair.name(), Job::Orphans.name()].contains(&task)
+    {
+        return hide_claims(read).map(|answer| Completion::Read(Ok(answer)));
+    }
     let hides_holds = (fault == PlantedFault::EarlyRelease && task == Job::Queue.name())
         || (fault == PlantedFault::EndlessHold && task == Job::Watch.name());
     if let Read::Scan { table: Table::Meta, from, .. } = read
@@ -169,6 +179,26 @@ pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Opt
         return None;
     };
     Some(Completion::Read(Ok(answer)))
+}
+
+/// An empty answer, if a search for unclaimed data uses this read to find the rows that claim some.
+fn hide_claims(read: &Read) -> Option<Answer> {
+    if let Read::Get(keys) = read
+        && let [(Table::BlockCount, _), (Table::Meta, unlink), ..] = &keys[..]
+        && unlink.starts_with(key::UNLINK_PREFIX)
+    {
+        return Some(Answer::Values(vec![None; keys.len()]));
+    }
+    let Read::Scan { table, from, until, limit } = read else { return None };
+    let position = key::position_of(from)?;
+    let range = (from.clone(), until.clone());
+    let owners = [Table::Claim, Table::Object, Table::Upload, Table::Part, Table::Manifest];
+    let seeks_owners =
+        owners.contains(table) && *limit > 1 && range == key::position_range(position);
+    let seeks_list = *table == Table::BlockList
+        && *limit == 1
+        && key::data_of(from).is_some_and(|data| range == key::data_range(position, data));
+    if seeks_owners || seeks_list { Some(Answer::Rows(Vec::new())) } else { None }
 }
 
 /// Changes a task's answer to its commit, as required by the fault. `is_read` tells whether the task is a read request.

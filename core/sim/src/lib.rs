@@ -33,6 +33,7 @@ mod pages;
 pub mod planted;
 pub mod race;
 mod rebalance;
+mod reference_check;
 pub mod rng;
 pub mod round_trips;
 pub mod scale;

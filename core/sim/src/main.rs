@@ -214,6 +214,9 @@ fn format_stats(stats: &RunStats) -> String {
         (stats.upgrades, "releases installed"),
         (stats.reshards, "buckets resharded"),
         (stats.unavailable, "answers of 503"),
+        (stats.leak_checks, "checks for leaks"),
+        (stats.unclaimed_rows, "unclaimed rows"),
+        (stats.quarantined_files, "quarantined files"),
     ];
     let stats = numbers.iter().filter(|(number, _)| *number > 0);
     stats.map(|(number, what)| format!("{number} {what}")).collect::<Vec<_>>().join(", ")

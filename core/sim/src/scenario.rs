@@ -200,6 +200,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = script.or_else(|| forks::find_script(value));
             let script = script.or_else(|| disks::find_script(value));
             let script = script.or_else(|| holds::find_script(value));
+            let script = script.or_else(|| crate::scripts::cut_off::find_script(value));
             let script = script.or_else(|| rot::find_script(value));
             let script = script.or_else(|| damaged_rows::find_script(value));
             let script = script.or_else(|| crate::operator::scripts::find_script(value));
@@ -270,6 +271,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "down_ms" => plan.downtime_max = millis()?,
         "down_max" => plan.down_hosts_max = size()?,
         "skew_ms" => plan.skew_ms = number()?,
+        "frees_unclaimed" => plan.frees_unclaimed = value == "yes",
         "night" => plan.ends_with_downtime = value == "yes",
         "tombstone_delay_ms" => plan.options.config.tombstone_delay = millis()?,
         "block_delay_ms" => plan.options.config.block_delay = millis()?,

@@ -3,6 +3,7 @@
 
 pub(crate) mod alerts;
 pub(crate) mod bans;
+pub(crate) mod cut_off;
 pub(crate) mod damaged_rows;
 pub(crate) mod disks;
 pub(crate) mod forks;

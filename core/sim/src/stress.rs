@@ -17,6 +17,7 @@ mod rotten_listings;
 mod serving;
 mod start;
 mod trash;
+mod unclaimed;
 mod upgrade;
 
 use std::{collections::BTreeMap, time::Duration};

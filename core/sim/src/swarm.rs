@@ -69,6 +69,8 @@ pub struct RunPlan {
     pub fill_blocks: usize,
     /// Whether the run ends with a month of downtime and a full check. These cost as much as some hundred requests.
     pub ends_with_downtime: bool,
+    /// Whether the operator runs the repairs that free unclaimed data. The checks against leaks need them.
+    pub frees_unclaimed: bool,
     /// If not empty, an [operator](crate::operator) makes these moves, in place of the clients and faults.
     pub moves: Vec<Move>,
     /// If set, a [careful operator](crate::operator::careful) has this day, in place of the clients and faults.
@@ -446,6 +448,7 @@ impl RunPlan {
             down_hosts_max: (least - 1).div_ceil(2).max(1) + rng.index(2),
             fill_blocks: 0,
             ends_with_downtime: rng.one_in(4),
+            frees_unclaimed: true,
             moves: Vec::new(),
             bad_day: None,
             script: None,

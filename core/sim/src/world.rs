@@ -77,6 +77,20 @@ pub struct RunStats {
     pub reshards: u64,
     /// Answers with a temporary error.
     pub unavailable: u64,
+    /// Searches for leftovers before the operator's repairs, and their findings.
+    pub leak_checks: u64,
+    pub unclaimed_rows: u64,
+    pub quarantined_files: u64,
+}
+
+impl RunStats {
+    /// Whether a machine, a line, a disk or a clock has failed. A client that disconnects is no fault.
+    pub(crate) fn has_faults(&self) -> bool {
+        let machines = self.kills + self.power_failures + self.wipes + self.restores + self.losses;
+        let lines = self.resets + self.partitions + self.slowdowns;
+        let disks = self.disk_errors + self.corruptions + self.outages + self.bad_pages;
+        machines + lines + disks + self.skews > 0
+    }
 }
 
 impl std::ops::AddAssign for RunStats {
@@ -108,6 +122,9 @@ impl std::ops::AddAssign for RunStats {
         self.upgrades += more.upgrades;
         self.reshards += more.reshards;
         self.unavailable += more.unavailable;
+        self.leak_checks += more.leak_checks;
+        self.unclaimed_rows += more.unclaimed_rows;
+        self.quarantined_files += more.quarantined_files;
     }
 }
 

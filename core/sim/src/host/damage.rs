@@ -323,6 +323,15 @@ impl Host {
         self.disk.mem.list_files().into_iter().filter_map(parse).collect()
     }
 
+    /// The blocks whose files are set aside as orphans.
+    pub(crate) fn list_quarantined_blocks(&self) -> Vec<Hash> {
+        let parse = |path: String| {
+            let name = path.strip_suffix(".orphan")?.rsplit('/').next()?;
+            Hash::from_hex(name.split('.').next()?)
+        };
+        self.disk.mem.list_files().into_iter().filter_map(parse).collect()
+    }
+
     /// Whether a disk has the bytes of this block, also during an outage.
     pub(crate) fn has_sound_file(&self, block: Hash) -> bool {
         self.read_sound_file(block).is_some()

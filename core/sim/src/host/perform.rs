@@ -101,8 +101,11 @@ impl Host {
             }
             Effect::Local(LocalEffect::Chore(chore)) => {
                 let process = self.process();
-                let skips_recheck = fault == Some(PlantedFault::NoBlockPin)
-                    && matches!(chore, BlockChore::Unlink(_));
+                let skips_recheck = matches!(
+                    (fault, &chore),
+                    (Some(PlantedFault::NoBlockPin), BlockChore::Unlink(_))
+                        | (Some(PlantedFault::BlindSearches), BlockChore::Orphan { .. })
+                );
                 let counted = |hash| Ok(!skips_recheck && is_counted(&process.db, hash)?);
                 let report = process.files.run_chore(&chore, &counted);
                 self.record_deletion(world, &chore);

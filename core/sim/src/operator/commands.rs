@@ -198,6 +198,8 @@ impl Operator<'_> {
             // No address changes here.
             let mut avoided =
                 vec![ChoiceKind::Leave, ChoiceKind::NewAddress, ChoiceKind::DeleteObjects];
+            // Its plan names the nodes whose objects it may destroy.
+            avoided.push(ChoiceKind::FreeUnclaimed);
             let can_restore = remedy.choices.iter().any(|it| it.kind == ChoiceKind::Restore);
             if can_restore || problem.code != code::HELD_ROWS.name {
                 avoided.push(ChoiceKind::Discard);

@@ -189,8 +189,9 @@ impl Operator<'_> {
         self.try_request(host, &ClientRequest::Complete(key.to_owned(), upload, vec![etag]))
     }
 
-    /// Reads each key at any host.
+    /// Reads each key at any host of a settled cluster.
     pub(super) fn check_objects(&mut self) -> Result<(), String> {
+        self.check_references()?;
         for (key, allowed) in self.ledger.list_owed() {
             let hosts = self.list_serving();
             if hosts.is_empty() {

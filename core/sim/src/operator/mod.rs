@@ -20,6 +20,7 @@ pub use moves::Move;
 
 use crate::{
     host::{DatabaseSnapshot, HostSnapshot},
+    reference_check,
     rng::Rng,
     stress::{SYNC_TIME, Stress},
 };
@@ -28,7 +29,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// After this time, the monthly repairs drop all data that they take for orphaned.
+/// After this time, each periodic job has run, and each hold has ended.
 const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
 
 /// The size of each data disk, and the capacity of its node.
@@ -61,15 +62,17 @@ pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
     for next in moves {
         operator.record(next.name());
         operator.make_move(next).map_err(|error| format!("{}: {error}", next.name()))?;
+        operator.repair_at_random();
         operator.wait_at_random()?;
+        operator.check_references_if_settled()?;
         let count = operator.rng.below(4);
         operator.write_objects(count)?;
     }
     operator.record("sets everything right");
     operator.set_everything_right()?;
+    operator.stress.cluster.world.is_split_brain = false;
     operator.check_objects()?;
-    operator.wait(MONTH)?;
-    operator.check_objects().map_err(|error| format!("a month later, {error}"))
+    operator.check_objects_in_a_month()
 }
 
 impl<'a> Operator<'a> {
@@ -118,6 +121,45 @@ impl<'a> Operator<'a> {
         ];
         let time = if self.rng.one_in(30) { MONTH } else { self.rng.pick(&waits) };
         self.wait(time)
+    }
+
+    /// Launches the freeing repairs at a bad moment, but without `--yes`.
+    fn repair_at_random(&mut self) {
+        if !self.stress.plan.frees_unclaimed || !self.stress.rng.one_in(6) {
+            return;
+        }
+        for host in self.list_running() {
+            if let Err(refusal) = self.stress.launch_repairs(host, None) {
+                self.record(&refusal);
+            }
+        }
+    }
+
+    fn check_references_if_settled(&mut self) -> Result<(), String> {
+        if self.list_running() != self.list_hosts() || self.find_obstacle() != Ok(None) {
+            return Ok(());
+        }
+        self.check_references()
+    }
+
+    /// No status shows the restoring of references, which begins some seconds after its cause.
+    fn check_references(&mut self) -> Result<(), String> {
+        if reference_check::check_references(&self.stress.cluster).is_ok() {
+            return Ok(());
+        }
+        self.wait(MINUTE)?;
+        reference_check::check_references(&self.stress.cluster)
+    }
+
+    /// Neither time nor the operator's repairs may take an object from a settled cluster.
+    fn check_objects_in_a_month(&mut self) -> Result<(), String> {
+        self.wait(MONTH)?;
+        if self.stress.plan.frees_unclaimed {
+            self.stress.free_unclaimed_data()?;
+        }
+        // Longer than a quarantine, and than the holds on the blocks of dropped data.
+        self.wait(8 * DAY)?;
+        self.check_objects().map_err(|error| format!("a month later, {error}"))
     }
 
     fn list_hosts(&self) -> Vec<usize> {

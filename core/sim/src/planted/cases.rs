@@ -64,7 +64,7 @@ const fn in_undo(fault: PlantedFault, property: &'static str) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 84] = [
+pub const ALL: [FaultCase; 86] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -191,6 +191,12 @@ pub const ALL: [FaultCase; 84] = [
     in_cluster(
         PlantedFault::ForgedOrigin,
         &[("operator", "yes"), ("moves", "back-up, wait, lose-all-metadata")],
+    ),
+    // Only through the operator's repairs. In `blind-searches.txt`, the same fault does no harm without them.
+    in_cluster(PlantedFault::BlindSearches, &[("operator", "yes"), ("moves", "wait")]),
+    in_cluster(
+        PlantedFault::NoRestoration,
+        &[("operator", "yes"), ("moves", "grow, wait, back-up, lose-all-metadata")],
     ),
     in_script(PlantedFault::BlindBlockCopy, scripts::COPY_WITH_ONE_REPLICA),
     in_script(PlantedFault::NoKeptData, scripts::sites::LOST_PRIMARY_ZONE),

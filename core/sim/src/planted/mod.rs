@@ -16,7 +16,8 @@
 //! | a banned node gets no row | `scripts::theft` | forgotten-ban, hearing |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
 //! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |
-//! | no command destroys the last copy | `operator` | origin |
+//! | no command destroys the last copy | `operator` | origin, blind-searches |
+//! | [`KEEPS_REFERENCES`] | `reference_check` | restoration |
 //! | [`REACHES_THE_GOAL`] | `operator::careful` | forgotten-copies |
 //! | [`ADVISED_AGAIN`] | `operator::careful` | idle-remedy |
 //! | [`NAMES_ITS_LOSSES`] | `operator::careful` | silent-loss |
@@ -88,6 +89,9 @@ pub const BECOMES_WHOLE: &str = "it does not become whole";
 
 /// A copy counts only on evidence that fits the way in which it can be wrong.
 pub const COUNTS_ON_EVIDENCE: &str = "a copy counts without evidence";
+
+/// In a settled cluster, each block of a readable object has a live reference.
+pub const KEEPS_REFERENCES: &str = "a readable object lacks a reference";
 
 /// The remedies lead to the wanted copies and no problem, in a bounded number of steps.
 pub const REACHES_THE_GOAL: &str = "the remedies do not cure the cluster";

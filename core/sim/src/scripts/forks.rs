@@ -77,7 +77,7 @@ fn return_together(stress: &mut Stress) -> Result<(), String> {
     serve_and_end_fork(stress)
 }
 
-/// The references of an old object reach the side that continues before its block list does. The monthly repair runs then.
+/// The references of an old object reach the side that continues before its block list does. The operator repairs then.
 fn repair_during_hand_over(stress: &mut Stress) -> Result<(), String> {
     partition_hosts(stress, SIDES[0], SIDES[1]);
     run_for(stress, MINUTE)?;
@@ -94,7 +94,7 @@ fn repair_during_hand_over(stress: &mut Stress) -> Result<(), String> {
     for (key, value) in stress.cluster.hosts[0].read_rows(Table::BlockRef)? {
         commit_on_host(stress, 2, Op::Merge { table: Table::BlockRef, key, value, inline: None })?;
     }
-    let repair = json!({ "repairType": "blockRefs" });
+    let repair = json!({ "repairType": "blockRefs", "freeUnclaimed": true });
     stress.call_admin(2, Call::LaunchRepairOperation, "node=self", &repair)?;
     run_for(stress, MINUTE)?;
     release_effects(stress);

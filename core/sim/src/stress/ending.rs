@@ -9,11 +9,12 @@ use crate::{
     client::{ClientRequest, xml_texts},
     convergence,
     host::Crash,
+    reference_check,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// The search for orphaned files begins five minutes after a start, and that for references without data earlier.
+/// The search for orphaned files begins five minutes after a start.
 const ORPHAN_SEARCH_TIME: Duration = Duration::from_secs(400);
 
 impl Stress {
@@ -106,11 +107,12 @@ impl Stress {
         // All replicas are equal, so unanswered writes have either left nothing, or have permanently taken effect.
         self.clients.history.mark_converged();
         self.bucket_clients.mark_converged();
-        Ok(())
+        reference_check::check_references(&self.cluster)
     }
 
-    /// All hosts are off for a month. After that, everything on them must be consistent.
+    /// All hosts are off for a month. After that and the operator's repairs, everything on them must be consistent.
     pub(crate) fn check_after_downtime(&mut self) -> Result<(), String> {
+        let had_faults = self.plan.script.is_some() || self.cluster.world.stats.has_faults();
         self.discard_held_rows();
         self.accept_losses();
         self.wait_for_table_repairs()?;
@@ -139,9 +141,17 @@ impl Stress {
         }
         self.wait_for_expiry()?;
         self.converge()?;
+        if !self.plan.frees_unclaimed {
+            self.read_listed_versions()?;
+            return self.read_all();
+        }
+        self.count_unclaimed_data(had_faults)?;
+        self.free_unclaimed_data()?;
+        self.converge()?;
         self.clients.errors.extend(convergence::check_idle_cluster(&self.cluster));
         self.read_listed_versions()?;
-        self.read_all()
+        self.read_all()?;
+        self.empty_quarantine()
     }
 
     /// Whether a fast clock has dated a block file to the end of the downtime. No node can tell such a file from one that

@@ -48,7 +48,7 @@ pub(crate) struct FailingDisks {
     damaged_hosts: BTreeSet<usize>,
     /// The host of each request for a listing, and the evidence at its start.
     pub(super) listings: BTreeMap<u64, (usize, ListingEvidence)>,
-    /// Whether queued cleanup may be lost. Only the monthly repairs find its garbage.
+    /// Whether queued cleanup may be lost. Only the operator's repairs find its garbage.
     pub(super) has_damaged_queue: bool,
     /// Whether the run has waited for daily or monthly jobs.
     pub(super) have_days_passed: bool,

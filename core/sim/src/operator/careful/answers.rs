@@ -170,6 +170,7 @@ impl CarefulOperator<'_> {
             | ChoiceKind::Away
             | ChoiceKind::NewAddress
             | ChoiceKind::RestoreBackup
+            | ChoiceKind::FreeUnclaimed
             | ChoiceKind::Other(_) => 0,
         }
     }

@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use verdict::Readability;
 use wish::Wish;
 
-use super::{DISK_SIZE, MINUTE, MONTH, Operator, SECOND};
+use super::{DISK_SIZE, MINUTE, Operator, SECOND};
 use crate::{host::Installation, rng::Rng, stress::Stress};
 
 /// A store that has grown by joins has this many copies.
@@ -128,8 +128,7 @@ pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
         careful.cure()?;
     }
     if careful.operator.rng.one_in(16) {
-        careful.operator.wait(MONTH)?;
-        careful.operator.check_objects().map_err(|error| format!("a month later, {error}"))?;
+        careful.operator.check_objects_in_a_month()?;
         careful.check_cured_cluster_is_silent()?;
     }
     Ok(())

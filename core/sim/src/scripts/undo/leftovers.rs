@@ -13,7 +13,7 @@ use crate::{
     stress::{SYNC_TIME, holds::DAY},
 };
 
-/// After this time, the monthly repairs are due.
+/// After this time, all unclaimed data is old enough for the repairs.
 const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
 
 /// The search for orphaned files begins five minutes after a start.
@@ -48,12 +48,15 @@ impl Story<'_> {
         self.settle()?;
         self.stress.wait_for_empty_trash()?;
         self.converge()?;
-        // Only such runs may need the monthly repairs, which would hide the leftovers of a plain undo.
+        // Only such runs may need the operator's repairs, which would hide the leftovers of a plain undo.
         let needs_repairs = self.has_interrupted_write || self.has_moved_rows;
         let set_back_clocks = self.stress.list_set_back_clocks();
         self.restart_hosts(Crash::Kill, if needs_repairs { MONTH } else { LONG_DOWNTIME })?;
         self.stress.confirm_clocks_of(set_back_clocks)?;
         self.wait(STARTUP_WORK_TIME)?;
+        if needs_repairs {
+            self.stress.free_unclaimed_data()?;
+        }
         self.converge()?;
         let errors = convergence::check_idle_cluster(&self.stress.cluster);
         if !errors.is_empty() {
