@@ -162,6 +162,13 @@ impl SnapshotHold {
         let Some((trash, deleted_at)) = self.trash.zip(count.unreferenced_at) else { return false };
         let epoch = count.last_epoch.unwrap_or(0);
         let before = self.daily_holds.iter().rfind(|hold| hold.row.first_epoch <= epoch);
+        if before.is_none() && count.last_epoch.is_some() {
+            // All holds began after the deletion, so they bound a date from a clock that was ahead.
+            let first_start = self.daily_holds.iter().map(|hold| hold.row.since).min();
+            if first_start.is_some_and(|start| trash.has_expired(start)) {
+                return false;
+            }
+        }
         trash.keeps(deleted_at, before.map(|hold| hold.at))
     }
 

@@ -62,13 +62,19 @@ impl TrashWindow {
     /// `snapshot_at` is the time of the last daily snapshot before the deletion, while its hold lasts. Epochs find that
     /// snapshot, so it bounds a date from a wrong clock.
     pub(super) fn keeps(self, deleted_at: Timestamp, snapshot_at: Option<Timestamp>) -> bool {
-        let Some(agreed_time) = self.agreed_time else { return true };
+        if self.agreed_time.is_none() {
+            return true;
+        }
         let deleted_at = match snapshot_at {
             Some(snapshot_at) if snapshot_at.is_ahead_of(deleted_at) => snapshot_at.after(DAY),
             None if deleted_at > self.corrected_time.after(DAY) => return false,
             Some(_) | None => deleted_at,
         };
-        agreed_time < deleted_at.after(self.duration)
+        !self.has_expired(deleted_at)
+    }
+
+    pub(super) fn has_expired(self, deleted_at: Timestamp) -> bool {
+        self.agreed_time.is_some_and(|agreed| agreed >= deleted_at.after(self.duration))
     }
 }
 

@@ -194,6 +194,24 @@ fn wrong_clock_expires_no_trashed_block() {
     }
 }
 
+/// When the hold before the deletion ends, such a date no longer looks wrong.
+#[test]
+fn block_that_was_deleted_under_a_clock_some_days_ahead_leaves_the_trash_in_time() {
+    for days_ahead in [3, 5] {
+        let mut host = host_with_trash(0);
+        host.run(Job::Trash);
+        host.put_data(POSITION, data_id(0), &[test_block(0)]);
+        let right = host.now.wall;
+        host.set_date(right.after(DAY * days_ahead));
+        drop_data(&mut host, data_id(0));
+        host.elapse(HOUR);
+        host.run(Job::Queue);
+        host.set_date(right.after(HOUR));
+        let blocks: Vec<usize> = (0..6).map(|_| pass_time(&mut host, DAY).1).collect();
+        assert_eq!(blocks, [1, 1, 1, 1, 0, 0], "{days_ahead} days ahead");
+    }
+}
+
 #[test]
 fn tight_disk_takes_extended_holds_then_the_trash_then_held_blocks() {
     let mut host = host_with_holds_and_trash(5);
