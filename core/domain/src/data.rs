@@ -6,7 +6,7 @@ use mews_base::{
     id::{BucketId, Hash, Position, VersionId},
     time::Stamp,
 };
-use mews_cluster::{quorum, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_store::{
     Guard, Op, Table,
     table::{
@@ -83,6 +83,11 @@ impl fmt::Display for Version {
 }
 
 impl Target {
+    /// See [`quorum::read_unsynced_stamp`].
+    pub async fn read_unsynced_stamp(&self, cx: &Cx) -> Result<Stamp, PeerError> {
+        quorum::read_unsynced_stamp(cx, self.position, &self.row_key, ObjectRow::stamp).await
+    }
+
     /// The location of a key, in the shard that the bucket's row assigns.
     pub fn of(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
         Self::in_shard(bucket, row.shard_of(key), key)

@@ -13,6 +13,7 @@ mod deletion;
 mod deletion_race;
 mod digests;
 mod events;
+mod forced_layout;
 mod hung_disk;
 mod late_commits;
 mod layouts;

@@ -18,22 +18,33 @@ use crate::{
 
 const PART_SIZE_MIN: usize = 5 << 20;
 
-fn create_upload(cluster: &mut Cluster, at: usize) -> String {
+pub(super) fn create_upload(cluster: &mut Cluster, at: usize) -> String {
     let reply = cluster.send(at, Req::new("POST", "/bucket/big?uploads"));
     assert_eq!(reply.status, 200);
     reply.element("UploadId").expect("an id").to_owned()
 }
 
-fn upload_part(cluster: &mut Cluster, at: usize, id: &str, number: u16, body: Vec<u8>) -> Reply {
+pub(super) fn upload_part(
+    cluster: &mut Cluster,
+    at: usize,
+    id: &str,
+    number: u16,
+    body: Vec<u8>,
+) -> Reply {
     cluster.send(at, Req::put(&format!("/bucket/big?partNumber={number}&uploadId={id}"), body))
 }
 
-fn expect_etag(reply: &Reply) -> String {
+pub(super) fn expect_etag(reply: &Reply) -> String {
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     reply.header("etag").expect("an etag").to_owned()
 }
 
-fn complete_upload(cluster: &mut Cluster, at: usize, id: &str, etags: &[String]) -> Reply {
+pub(super) fn complete_upload(
+    cluster: &mut Cluster,
+    at: usize,
+    id: &str,
+    etags: &[String],
+) -> Reply {
     cluster.send(at, build_completion(id, etags))
 }
 

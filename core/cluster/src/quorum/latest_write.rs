@@ -16,13 +16,14 @@ use mews_base::{
     time::Stamp,
 };
 use mews_store::{
-    Applied, Batch, Op, Outcome, Read, Refusable, Stored, Table,
+    Applied, Batch, Op, Outcome, Read, Refusable, Table,
     table::{self, object::ObjectRow},
 };
 
 use super::{
     read::read_and_repair,
     timer::WriteTimer,
+    unsynced::read_unsynced_stamps,
     write::{PendingCommit, write_until_decided},
 };
 use crate::{
@@ -71,23 +72,21 @@ pub async fn read_stamps(
     position: Position,
     row_keys: Vec<Vec<u8>>,
 ) -> Result<Vec<Stamp>, PeerError> {
+    let mut stamps = read_unsynced_stamps(cx, position, &row_keys, ObjectRow::stamp).await?;
     let read = Read::Get(row_keys.into_iter().map(|key| (Table::Object, key)).collect());
     let needed = count_overlap(cx.view().ring.replicas(position));
     let answer = read_and_repair(cx, position, read, needed, &[]).await?;
-    let decode_stamp = |value: Option<Stored>| match value {
-        Some(value) => Ok(table::decode::<ObjectRow>(Table::Object, &value)?.stamp()),
-        None => Ok(Stamp(0)),
-    };
-    answer
-        .expect("no guards, so none is refused")
-        .into_values()
-        .into_iter()
-        .map(decode_stamp)
-        .collect()
+    let values = answer.expect("no guards, so none is refused").into_values();
+    for (stamp, value) in stamps.iter_mut().zip(values) {
+        if let Some(value) = value {
+            *stamp = table::decode::<ObjectRow>(Table::Object, &value)?.stamp().max(*stamp);
+        }
+    }
+    Ok(stamps)
 }
 
 /// The replicas that must have no later row. Writes keep their order even if reads need no quorum.
-fn count_overlap(set: Replicas<'_>) -> usize {
+pub(super) fn count_overlap(set: Replicas<'_>) -> usize {
     set.sync_quorum().min(set.write_quorum())
 }
 

@@ -20,6 +20,7 @@ mod repair;
 mod restore;
 mod slow_lines;
 mod timer;
+mod unsynced;
 mod usage;
 mod write;
 
@@ -45,6 +46,7 @@ pub use restore::restore_local_rows;
 pub use slow_lines::{
     UplinkFull, end_uplink_turn, refresh_line_rates, take_uplink_turn, wait_for_uplink,
 };
+pub use unsynced::read_unsynced_stamp;
 pub use usage::{BucketUsage, read_usage, read_usage_nearby};
 pub use write::{write, write_and_wait_for_all};
 

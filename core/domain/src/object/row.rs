@@ -178,8 +178,8 @@ impl WriteOutcome {
 
 /// The stamp of the current version, tombstones included; 0 if there is none.
 pub async fn read_stamp(cx: &Cx, target: &Target) -> Result<Stamp, ObjectError> {
-    let current = read(cx, target, false).await?;
-    Ok(current.map_or(Stamp(0), |stored| stored.row.stamp()))
+    let seen = read(cx, target, false).await?.map_or(Stamp(0), |stored| stored.row.stamp());
+    Ok(seen.max(target.read_unsynced_stamp(cx).await?))
 }
 
 /// For [`write_after`]: runs while the data arrives. `None` with a single replica, which needs no stamp.

@@ -195,6 +195,7 @@ async fn write_unless_completed(
     if quorum::has_single_replica(cx.view(), target.position) {
         return row::write(cx, target, write, None).await;
     }
+    let unsynced = target.read_unsynced_stamp(cx).await?;
     let current = row::read(cx, target, false).await?.map(|stored| stored.row);
     let is_from_upload =
         current.as_ref().is_some_and(|row| row.content.data_id() == Some(upload.id));
@@ -202,7 +203,7 @@ async fn write_unless_completed(
         return Ok(WriteOutcome::Refused(upload.open_guard(cx.view())));
     }
     let seen = current.map_or(Stamp(0), |row| row.stamp());
-    row::write_after(cx, target, write, None, Some(seen)).await
+    row::write_after(cx, target, write, None, Some(seen.max(unsynced))).await
 }
 
 async fn read_part_list(cx: &Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Error> {

@@ -112,6 +112,10 @@ pub(crate) async fn prepare_part(
     let replaced = parts.first().filter(|(found, ..)| *found == number);
     let (replaced_stamp, replaced_size) =
         replaced.map_or((Stamp(0), 0), |(_, row, _)| (row.finished_at(), row.size));
+    let position = upload.target.position;
+    let part_key = upload.part_ref(number).key;
+    let unsynced = quorum::read_unsynced_stamp(cx, position, &part_key, PartRow::finished_at);
+    let replaced_stamp = replaced_stamp.max(unsynced.await?);
     Ok(PartContext { checksum_kind, replaced_stamp, replaced_size, sse })
 }
 
