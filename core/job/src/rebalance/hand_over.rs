@@ -173,9 +173,9 @@ impl HandOver<'_> {
         let mut incomplete = BTreeSet::new();
         // After a discard, missing rows count as deleted. But another node may have published their object meanwhile.
         let has_met_doubt = progress.has_kept_rows || self.judged_since.is_some();
-        if has_met_doubt && matches!(table, Table::Part | Table::Object) {
-            for named in [Table::BlockList, Table::Manifest] {
-                incomplete.extend(self.find_differing(named, partitions.to_vec()).await?);
+        if has_met_doubt {
+            for named in super::named_data::list_named_tables(table) {
+                incomplete.extend(self.find_differing(*named, partitions.to_vec()).await?);
             }
         }
         Ok(incomplete)

@@ -4,6 +4,7 @@ pub(super) mod hand_over;
 mod left_out;
 mod named_data;
 pub mod offload;
+mod open_uploads;
 mod pending_row;
 mod progress;
 pub(super) mod row_origin;

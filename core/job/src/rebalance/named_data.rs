@@ -1,4 +1,4 @@
-//! Completes objects and parts that the present holders have without their manifests or lists of blocks.
+//! Completes objects, parts and uploads that the present holders have without their manifests, parts or lists of blocks.
 //!
 //! A sync may fetch an object before these rows. If its source is lost at that moment and returns later, that source has their
 //! only copies. They are old and in doubt, so the [hand-over](super::hand_over) does not send them in their own tables. But a row
@@ -10,7 +10,7 @@ use mews_base::id::{Position, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, view::Replicas};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Rows, Stored, Table,
+    Read, Rows, Stored, Table,
     table::{
         self,
         key::{self, RowRange},
@@ -27,6 +27,17 @@ use crate::{PAGE_ROWS, parse_position, rest_after_page};
 
 /// The key of a page of a manifest, and the completion that an object expects there.
 type NamedPage = (Vec<u8>, Option<VersionId>);
+
+/// The tables whose rows belong to a row of this one.
+pub(super) fn list_named_tables(owner: Table) -> &'static [Table] {
+    if matches!(owner, Table::Part | Table::Object) {
+        &[Table::BlockList, Table::Manifest]
+    } else if owner == Table::Upload {
+        &[Table::Part]
+    } else {
+        &[]
+    }
+}
 
 /// The data that some objects or parts name.
 #[derive(Default)]
@@ -57,7 +68,7 @@ impl NamedData {
 }
 
 impl HandOver<'_> {
-    /// Sends the manifests and lists that the holders' objects or parts in this range of one partition name.
+    /// Sends the rows that the holders' objects, parts or uploads in this range of one partition name.
     ///
     /// The holders' rows count, not this node's: an overwrite may have moved an object to the key of a version.
     pub(super) async fn complete_owners(
@@ -71,6 +82,9 @@ impl HandOver<'_> {
         let mut pager = Pager::quorum(self.cx, position, table, range);
         loop {
             match pager.next_page().await {
+                Ok(Some(uploads)) if table == Table::Upload => {
+                    self.complete_uploads(&sets, &uploads, progress).await?;
+                }
                 Ok(Some(owners)) => self.send_named_data(table, &sets, &owners, progress).await?,
                 Ok(None) => return Ok(()),
                 Err(error) => {
@@ -117,7 +131,7 @@ impl HandOver<'_> {
         let table = Table::Manifest;
         let keys = pages.iter().map(|(page_key, _)| (table, page_key.clone())).collect();
         let values = quorum::get_local(self.cx, keys).await?;
-        let mut lists = BTreeSet::new();
+        let mut lists = self.read_holders_lists(pages).await?;
         let mut rows = Rows::new();
         for ((page_key, completion), value) in pages.iter().zip(values) {
             let Some(value) = value else { continue };
@@ -134,8 +148,28 @@ impl HandOver<'_> {
         self.hand_over_page(table, sets, rows, progress).await
     }
 
+    /// The lists that the holders' copies of these pages name. A client may have completed the upload without this node.
+    async fn read_holders_lists(
+        &self,
+        pages: &[NamedPage],
+    ) -> Result<BTreeSet<(Position, VersionId)>, PeerError> {
+        let table = Table::Manifest;
+        let mut lists = BTreeSet::new();
+        for pages in pages.chunk_by(|a, b| key::position_of(&a.0) == key::position_of(&b.0)) {
+            let position = parse_position(table, &pages[0].0)?;
+            let keys = pages.iter().map(|(page_key, _)| (table, page_key.clone())).collect();
+            let values = quorum::read(self.cx, position, Read::Get(keys)).await?.into_values();
+            for value in values.iter().flatten() {
+                // A page that is damaged on a whole quorum names nothing.
+                let Ok(page) = table::decode::<ManifestRow>(table, value) else { continue };
+                lists.extend(page.parts.iter().map(|part| (position, part.part.data)));
+            }
+        }
+        Ok(lists)
+    }
+
     /// Short lists share a page, which saves round trips.
-    async fn send_lists(
+    pub(super) async fn send_lists(
         &self,
         sets: &[Replicas<'_>],
         lists: BTreeSet<(Position, VersionId)>,

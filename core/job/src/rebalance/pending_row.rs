@@ -38,7 +38,7 @@ pub(super) enum RowVerdict {
     /// The row may be the last copy, so the operator decides.
     Hold,
     /// The row is in doubt, and belongs to an object or upload at its position. It stays in its table, and shares that fate.
-    /// If the holders have its owner, [`named_data`](super::named_data) sends a list or a manifest.
+    /// If the holders have its owner, [`named_data`](super::named_data) sends a list, a manifest or a part.
     FollowOwner,
     /// The row is damaged, and no holder has a copy.
     Withhold,

@@ -1,6 +1,7 @@
 //! A sync had fetched an object, but not yet the rows that it names, when its sources were lost. They return days later.
 
 use mews_base::id::BucketId;
+use mews_store::table::upload::{UploadOptions, UploadRow};
 
 use super::{
     hand_over::HandingOver,
@@ -30,9 +31,7 @@ fn return_after_half_a_sync(written: &[Op], synced: &Op) -> Cluster {
     let list = block_list_op(find_position(), test_id(DATA), 0, &test_block(1));
     cluster.write_to_old_quorum(&[list]);
     cluster.write_to_old_quorum(written);
-    for holder in &mut cluster.hosts[2..] {
-        holder.apply_ops(vec![synced.clone()]);
-    }
+    write_to_holders(&mut cluster, synced);
     cluster.apply_forced_layout();
     cluster
 }
@@ -79,9 +78,15 @@ fn hand_over_does_not_send_the_list_of_an_overwritten_object() {
 
 #[test]
 fn a_named_list_survives_an_outage_at_any_call_of_the_hand_over() {
+    let object = build_object(6, DATA);
+    let create_cluster = || return_after_half_a_sync(std::slice::from_ref(&object), &object);
+    interrupt_each_call(create_cluster, &[Table::BlockList]);
+}
+
+/// After a second attempt, a write quorum must have the row of each of these tables.
+fn interrupt_each_call(create_cluster: impl Fn() -> Cluster, tables: &[Table]) {
     for answered in 0.. {
-        let object = build_object(6, DATA);
-        let mut cluster = return_after_half_a_sync(std::slice::from_ref(&object), &object);
+        let mut cluster = create_cluster();
         let mut calls = 0;
         cluster.set_network(move |call| {
             calls += usize::from(call.to != 0);
@@ -94,8 +99,10 @@ fn a_named_list_survives_an_outage_at_any_call_of_the_hand_over() {
         let first_outcome = cluster.run(0, Job::Offload);
         cluster.set_network(|_| Delivery::Answered);
         assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done, "{answered}");
-        let copies: usize = cluster.row_counts(Table::BlockList)[2..].iter().sum();
-        assert!(copies >= 2, "{copies} copies after an outage at call {answered}");
+        for table in tables {
+            let copies: usize = cluster.row_counts(*table)[2..].iter().sum();
+            assert!(copies >= 2, "{copies} copies in {table:?} after an outage at call {answered}");
+        }
         if first_outcome == JobOutcome::Done {
             break;
         }
@@ -116,4 +123,66 @@ fn discarding_held_references_keeps_the_blocks_of_a_synced_object() {
     assert_eq!(discarded, Ok(1));
     cluster.run_jobs_for_hours(3);
     assert!((2..5).all(|index| cluster.hosts[index].is_block_intact(block.hash())));
+}
+
+/// A client has completed the upload at the holders, which had its part but not the part's list.
+#[test]
+fn hand_over_sends_the_old_lists_of_a_manifest_that_only_the_holders_have() {
+    let completion = completion_ops(build_key(), test_id(UPLOAD), test_id(DATA));
+    let mut cluster = return_after_half_a_sync(&[], &completion[0]);
+    write_to_holders(&mut cluster, &completion[1]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::BlockList), [0, 1, 1, 1, 1]);
+}
+
+fn write_to_holders(cluster: &mut Cluster, op: &Op) {
+    for holder in &mut cluster.hosts[2..] {
+        holder.apply_ops(vec![op.clone()]);
+    }
+}
+
+fn build_upload(row: &UploadRow) -> Op {
+    Op::merge(key::upload_of_object(&build_key(), test_id(UPLOAD)), row)
+}
+
+/// The holders have an open upload, but not its part. The list of that part has eight bytes.
+fn return_with_part(size: u64, is_referenced: bool) -> Cluster {
+    let upload = build_upload(&UploadRow::Open(UploadOptions::default()));
+    let part = PartRow { size, ..one_byte_part(test_id(DATA)) };
+    let part = Op::merge(key::part(find_position(), test_id(UPLOAD), 1), &part);
+    let mut cluster = return_after_half_a_sync(&[upload.clone(), part], &upload);
+    if is_referenced {
+        write_to_holders(&mut cluster, &ref_row(test_id(DATA), &test_block(1)));
+    }
+    cluster
+}
+
+#[test]
+fn old_part_of_an_open_upload_is_handed_over_despite_an_outage_at_any_call() {
+    interrupt_each_call(|| return_with_part(8, true), &[Table::Part, Table::BlockList]);
+}
+
+#[test]
+fn hand_over_holds_a_part_of_an_open_upload_that_may_lack_blocks() {
+    for (size, is_referenced) in [(8, false), (16, true)] {
+        let mut cluster = return_with_part(size, is_referenced);
+        cluster.run_to_end(0, Job::Offload);
+        assert_eq!(cluster.count_held(0), 1);
+        assert_eq!(cluster.row_counts(Table::Part)[2..], [0, 0, 0]);
+        let publish = |cx| async move { doubtful_rows::request_publication(&cx).await };
+        assert_eq!(cluster.run_flow(0, publish), Ok(true));
+        cluster.run_to_end(0, Job::Offload);
+        assert_eq!(cluster.count_held(0), 0);
+        assert_eq!(cluster.row_counts(Table::Part)[2..], [1, 1, 1]);
+        assert_eq!(cluster.row_counts(Table::BlockList)[2..], [1, 1, 1]);
+    }
+}
+
+#[test]
+fn hand_over_does_not_send_the_part_of_an_aborted_upload() {
+    let mut cluster = return_with_part(8, true);
+    write_to_holders(&mut cluster, &build_upload(&UploadRow::Closed { etag: None }));
+    cluster.run_to_end(0, Job::Offload);
+    assert_eq!(cluster.count_held(0), 0);
+    assert_eq!(cluster.row_counts(Table::Part)[2..], [0, 0, 0]);
 }
