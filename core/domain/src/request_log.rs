@@ -41,6 +41,17 @@ pub fn record_change(cx: &Cx, action: Action<'_>) {
     }
 }
 
+/// A client that encodes the `?` of a presigned URL sends the query as a part of the path. Such a request counts as unsigned,
+/// and can still succeed, for example as a redirect.
+fn hide_signature_in_target(cx: &Cx) {
+    cx.with_facts(|facts| {
+        if !facts.is_verified || facts.failure.is_some() {
+            facts.bucket = hide_signature(&facts.bucket);
+            facts.key = hide_signature(&String::from_utf8_lossy(&facts.key)).into_bytes();
+        }
+    });
+}
+
 fn record_slow_request(cx: &Cx, operation: &str, status: u16, elapsed: Duration) {
     let key = &cx.with_facts(|facts| String::from_utf8_lossy(&facts.key).into_owned());
     let failure = &if status >= 400 { format!("status {status}") } else { String::new() };
@@ -111,6 +122,7 @@ impl RequestLog {
             bucket.received.add(moved.received);
             bucket.sent.add(moved.sent);
         }
+        hide_signature_in_target(cx);
         // Calls of the Admin API may take long by design. A denied request may name a key that is not its sender's.
         if history::is_slow(elapsed, moved.received + moved.sent)
             && (api != Api::Admin || bucket.is_some())

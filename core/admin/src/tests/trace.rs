@@ -132,6 +132,20 @@ fn following_the_trace_names_missing_nodes_and_repeats_nothing() {
 }
 
 #[test]
+fn the_trace_hides_an_encoded_signature_also_without_a_failure() {
+    let cluster = &mut create_cluster();
+    let redirect = "<WebsiteConfiguration><RedirectAllRequestsTo><HostName>example.org</HostName>\
+                    </RedirectAllRequestsTo></WebsiteConfiguration>";
+    cluster.send(0, Req::put("/bucket?website", redirect));
+    cluster.send(0, Req::put("/bucket/signature%3Dname", "signed"));
+    cluster.send_web(0, Req::get("/a%3FX-Amz-Signature=5ec2e7").host("bucket"));
+    let all = list_requests(cluster, json!({}));
+    assert_eq!(list_field(&all, "status"), json!([200, 200, 301]));
+    let objects = json!([null, "signature=name", "a?X-Amz-Signature=(hidden)"]);
+    assert_eq!(list_field(&all, "object"), objects);
+}
+
+#[test]
 fn key_traffic_sums_valid_signatures_and_does_not_wait_for_a_hung_node() {
     let cluster = &mut create_cluster();
     cluster.send(0, Req::put("/bucket/a", "hello"));

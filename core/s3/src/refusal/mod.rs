@@ -6,7 +6,7 @@ pub(crate) mod diagnose;
 mod explain;
 mod redact;
 
-use mews_base::{secret::hide_signature, time::Timestamp};
+use mews_base::time::Timestamp;
 use mews_cluster::{history::RequestFailure, task::Cx};
 use mews_domain::request_log::REFUSED_LOG;
 pub(crate) use redact::shorten_key_id;
@@ -145,13 +145,7 @@ pub(crate) fn describe_failure(error: &S3Error) -> RequestFailure {
 /// Keeps the first failure of the request for the trace. Later ones follow from the first.
 pub(crate) fn record_failure(cx: &Cx, failure: RequestFailure) {
     cx.with_facts(|facts| {
-        if facts.failure.is_some() {
-            return;
-        }
-        facts.failure = Some(Box::new(failure));
-        // A client that encodes the `?` of a presigned URL sends the query as a part of the path.
-        facts.bucket = hide_signature(&facts.bucket);
-        facts.key = hide_signature(&String::from_utf8_lossy(&facts.key)).into_bytes();
+        facts.failure.get_or_insert_with(|| Box::new(failure));
     });
 }
 
