@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io, time::Duration};
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{LostListRequest, LostObject},
+    api::{LostListRequest, LostObject, UndoOffers},
     call,
 };
 use serde_json::json;
@@ -33,6 +33,7 @@ struct Summary {
     checked: u64,
     unreachable_nodes: BTreeSet<String>,
     doubts: BTreeSet<String>,
+    undo: UndoOffers,
 }
 
 /// `mews lost`.
@@ -56,6 +57,7 @@ pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
         summary.checked += page.checked;
         summary.unreachable_nodes.extend(page.unreachable_nodes);
         summary.doubts.extend(page.doubts);
+        summary.undo.add_page(page.undo);
         if page.next.is_some() {
             let percent = page.thousandths / 10;
             progress
@@ -63,7 +65,9 @@ pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
         }
         Ok(page.next)
     })?;
-    let verdict = client.name_nodes(&summary.describe());
+    let mut lines = vec![client.name_nodes(&summary.describe())];
+    lines.extend(summary.undo.describe().iter().map(|line| terminal::escape(line)));
+    let verdict = lines.join("\n");
     let is_proven = summary.lost == 0 && summary.doubts.is_empty();
     if as_json {
         print(&summary.format_json_end())?;
@@ -91,10 +95,11 @@ impl Summary {
     /// The rest of the document, after its objects.
     fn format_json_end(&self) -> String {
         terminal::escape_json(&format!(
-            "\n], \"checked\": {}, \"unreachableNodes\": {}, \"doubts\": {}}}\n",
+            "\n], \"checked\": {}, \"unreachableNodes\": {}, \"doubts\": {}, \"undo\": {}}}\n",
             self.checked,
             json!(self.unreachable_nodes),
-            json!(self.doubts)
+            json!(self.doubts),
+            json!(self.undo)
         ))
     }
 

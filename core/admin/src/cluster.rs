@@ -72,7 +72,7 @@ pub(super) async fn get_status_with_policies(
     let (status, reports) = backup::read_status_with_backups(cx).await?;
     let backups = backup::describe_backups(&reports, status.now.wall);
     let mut answer = api::GetClusterStatusResponse { backups, ..get_status(&status) };
-    remedy::offer_backups(&mut answer);
+    remedy::offer_restores(&mut answer);
     Ok(answer)
 }
 

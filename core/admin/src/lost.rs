@@ -12,7 +12,7 @@ use mews_cluster::{
 use mews_job::block::lost::{self, Loss, LostPage};
 use mews_store::table::key;
 
-use crate::{cluster, error::AdminError, row};
+use crate::{cluster, error::AdminError, row, undo};
 
 pub(super) async fn list_objects(
     cx: &Cx,
@@ -25,7 +25,17 @@ pub(super) async fn list_objects(
              or use --admin with another node",
         ));
     }
+    let is_first = from.is_empty();
+    let began = cx.now().mono;
     let page = lost::list_lost(cx, from).await?;
+    // Millions of objects may be lost, and the offers should at most double the time of their listing.
+    let undo_time = if is_first || page.next.is_none() {
+        undo::RESCUE_TIME
+    } else {
+        cx.now().mono.since(began).min(undo::RESCUE_TIME)
+    };
+    let names: Vec<_> = page.objects.iter().map(|(name, _)| name.clone()).collect();
+    let undo = undo::find_offers(cx, &names, undo_time).await;
     let status = cluster::read_status(cx).await;
     let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
     let mut unasked = page.failed_nodes.clone();
@@ -45,6 +55,7 @@ pub(super) async fn list_objects(
         checked: page.checked,
         unreachable_nodes: unasked.iter().map(ToString::to_string).collect(),
         doubts,
+        undo,
         thousandths: page.next.as_deref().map_or(1000, key::thousandths_before),
         next: page.next.map(hex::encode),
     })

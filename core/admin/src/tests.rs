@@ -32,6 +32,7 @@ mod sessions;
 mod trace;
 mod undo;
 mod undo_buckets;
+mod undo_lost;
 mod undo_trash;
 mod uploads;
 mod websites;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{HealthStatus, ProblemSeverity};
 
-use super::{BackupResp, GoneNodeResp, LayoutWait, RemedyResp};
+use super::{BackupResp, GoneNodeResp, LayoutWait, RemedyResp, UndoOffers};
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -442,6 +442,9 @@ pub struct ListLostObjectsResponse {
     pub unreachable_nodes: Vec<String>,
     /// Reasons why objects may be lost that are not listed.
     pub doubts: Vec<String>,
+    /// The undos that bring back earlier contents of these objects. Absent before 0.8.0.
+    #[serde(default)]
+    pub undo: UndoOffers,
     /// The progress of the whole check.
     pub thousandths: u16,
     /// Null on the last page.

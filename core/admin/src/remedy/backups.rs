@@ -3,16 +3,25 @@
 use mews_admin_api::api::{self, ChoiceKind};
 use mews_base::shell::quote;
 
+/// The status knows no objects, so it cannot tell whether an undo helps.
+const UNDO_HINT: &str = "`mews lost` shows whether `mews undo` can bring back earlier contents \
+                         of lost objects.";
+
 /// Adds a choice for each backup to the questions about lost data. The operator carries it out, where its folder is.
-pub(crate) fn offer_backups(status: &mut api::GetClusterStatusResponse) {
+/// Also mentions the undo.
+pub(crate) fn offer_restores(status: &mut api::GetClusterStatusResponse) {
     let gives_up = |choice: &api::ChoiceResp| {
         matches!(choice.kind, ChoiceKind::AcceptLoss | ChoiceKind::DeleteObjects)
     };
+    let has_undo = status.undo.as_ref().is_some_and(|undo| undo.is_available);
     for remedy in status.problems.iter_mut().filter_map(|problem| problem.remedy.as_mut()) {
         if remedy.choices.iter().any(gives_up) {
             let mut choices: Vec<_> = status.backups.iter().zip(1..).map(build_choice).collect();
             choices.append(&mut remedy.choices);
             remedy.choices = choices;
+            if has_undo && let Some(question) = &mut remedy.question {
+                *question = format!("{question} {UNDO_HINT}");
+            }
         }
     }
 }
@@ -45,7 +54,7 @@ mod tests {
             "problems": [ask("deleteObjects"), ask("newDisk")],
         });
         let mut status: api::GetClusterStatusResponse = api::read_answer(&status).unwrap();
-        offer_backups(&mut status);
+        offer_restores(&mut status);
         let choices = |at: usize| &status.problems[at].remedy.as_ref().unwrap().choices;
         let commands: Vec<_> = choices(0).iter().map(|it| it.command.as_deref()).collect();
         let here = "mews restore '/mnt/my disk' --lost";

@@ -36,7 +36,7 @@ use crate::{
     error::AdminError,
 };
 pub(crate) use action::{Operation, Plan};
-pub(crate) use backups::offer_backups;
+pub(crate) use backups::offer_restores;
 pub(crate) use cause::follows_from;
 pub(crate) use copies::describe_outcome;
 pub(crate) use objects::NodeRequest;

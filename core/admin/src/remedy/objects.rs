@@ -16,7 +16,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::action::{Operation, Plan};
-use crate::{error::AdminError, lost, per_node};
+use crate::{error::AdminError, lost, per_node, undo};
 
 /// The objects that a plan lists. It names a command for the rest.
 const NAMES_MAX: usize = 100;
@@ -220,6 +220,7 @@ async fn list_kept(cx: &Cx, node: NodeId) -> Result<Listing, AdminError> {
 /// The objects that cannot be read, as far as a short search finds them.
 async fn describe_lost(cx: &Cx) -> Vec<String> {
     let mut lost = Listing::default();
+    let mut offers = api::UndoOffers::default();
     let mut after = None;
     for _ in 0..LOST_PAGES_MAX {
         let page = match lost::list_objects(cx, Some(api::LostListRequest { after })).await {
@@ -227,6 +228,7 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
             Err(error) => return vec![format!("Cannot list the lost objects: {}.", error.message)],
         };
         lost.names.extend(page.objects.iter().map(|it| format!("{}/{}", it.bucket, it.key)));
+        offers.add_page(page.undo);
         after = page.next;
         if after.is_none() {
             break;
@@ -238,7 +240,18 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
         (true, true) => "The first objects that the store lists can be read.",
         (false, _) => "These objects cannot be read:",
     };
-    lost.describe(heading.to_owned(), "There may be more; `mews lost` checks all.")
+    let mut lines = lost.describe(heading.to_owned(), "There may be more; `mews lost` checks all.");
+    lines.extend(offers.describe());
+    lines
+}
+
+/// The undos for the objects of these lost blocks. The preview of a node has their names only as text.
+async fn describe_undos(cx: &Cx, blocks: &[Hash]) -> Result<Vec<String>, AdminError> {
+    let found = Box::pin(purge::preview_purge(cx, blocks)).await?;
+    let mut offers = undo::find_offers(cx, &found.names, undo::RESCUE_TIME).await;
+    let named = found.names.iter().filter(|name| name.upload.is_none()).count();
+    offers.unchecked += found.objects.saturating_sub(named as u64);
+    Ok(offers.describe())
 }
 
 /// Deletes only the objects of blocks that every node has denied having. The node fetches the others again.
@@ -248,10 +261,11 @@ async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
     let blocks = errors.iter().take(PURGE_MAX).filter_map(|it| Hash::from_hex(&it.block_hash));
     let checks = blocks.map(|block| async move {
         let is_lost = purge::find_survival(cx, block).await.is_none();
-        Ok::<_, AdminError>(is_lost.then(|| block.to_string()))
+        Ok::<_, AdminError>(is_lost.then_some(block))
     });
     let lost = flow::try_join_bounded(checks.collect()).await?;
-    let lost: Vec<String> = lost.into_iter().flatten().collect();
+    let hashes: Vec<Hash> = lost.into_iter().flatten().collect();
+    let lost: Vec<String> = hashes.iter().map(ToString::to_string).collect();
     let retry = api::RetryRequest { all: true, block_hashes: Vec::new() };
     let retry = Operation::Call(NodeRequest::new(node, Call::RetryBlockResync, retry));
     let mut plan = if lost.is_empty() {
@@ -277,8 +291,11 @@ async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
                 "The objects are deleted.",
             ),
         };
+        let mut lines = describe_undos(cx, &hashes).await?;
+        lines
+            .extend(listing.describe(heading.to_owned(), "There are more; `mews lost` lists all."));
         Plan {
-            lines: listing.describe(heading.to_owned(), "There are more; `mews lost` lists all."),
+            lines,
             loses_data: true,
             may_not_fit: false,
             given_up: [listing.names, lost].concat(),

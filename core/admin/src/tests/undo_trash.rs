@@ -17,7 +17,7 @@ use super::{
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Store {
-    fn with_trash(nodes: usize) -> Self {
+    pub(super) fn with_trash(nodes: usize) -> Self {
         let mut store = Self::new(nodes);
         store.run_jobs(&[Job::Trash]);
         store
@@ -47,7 +47,7 @@ impl Store {
     }
 
     /// Loses the blocks of a write on all nodes.
-    fn lose_blocks_of(&mut self, write: impl FnOnce(&mut Self)) {
+    pub(super) fn lose_blocks_of(&mut self, write: impl FnOnce(&mut Self)) {
         let before = self.cluster.hosts[0].blocks();
         write(self);
         for host in &self.cluster.hosts {

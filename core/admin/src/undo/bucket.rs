@@ -90,12 +90,16 @@ pub(super) async fn find_source_and_target(
     Ok((source, target))
 }
 
-async fn read_row(cx: &Cx, id: BucketId) -> Result<Option<BucketRow>, PeerError> {
+pub(super) async fn read_row(cx: &Cx, id: BucketId) -> Result<Option<BucketRow>, PeerError> {
     quorum::get_confirmed_row(cx, &id.0).await
 }
 
 /// The bucket that had this name at the time, or else the one that has it now.
-async fn find_by_name(cx: &Cx, text: &str, since: Timestamp) -> Result<BucketId, AdminError> {
+pub(super) async fn find_by_name(
+    cx: &Cx,
+    text: &str,
+    since: Timestamp,
+) -> Result<BucketId, AdminError> {
     if let Some(id) = BucketId::from_hex(text)
         && read_row(cx, id).await?.is_some()
     {

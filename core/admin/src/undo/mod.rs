@@ -13,6 +13,7 @@ mod object;
 mod overwrite;
 mod page;
 mod reach;
+mod rescue;
 mod snapshots;
 
 use mews_admin_api::{
@@ -35,6 +36,7 @@ use self::{
 };
 pub(super) use self::{
     reach::describe_reach,
+    rescue::{RESCUE_TIME, find_offers},
     snapshots::{list_own_snapshots, request_own_snapshot},
 };
 use crate::{authorize::AdminPrincipal, cluster, error::AdminError};

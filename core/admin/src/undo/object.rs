@@ -262,13 +262,13 @@ impl ObjectUndo<'_> {
     }
 }
 
-async fn read_live_row(cx: &Cx, target: &Target) -> Result<Option<ObjectRow>, Omission> {
+pub(super) async fn read_live_row(cx: &Cx, target: &Target) -> Result<Option<ObjectRow>, Omission> {
     let stored = Box::pin(row::read(cx, target, false)).await.map_err(convert_error)?;
     Ok(stored.map(|stored| stored.row).filter(|row| row.content.meta().is_some()))
 }
 
 /// See [`Arrival::hidden_null`].
-async fn find_hidden_null(
+pub(super) async fn find_hidden_null(
     cx: &Cx,
     target: &Target,
     current: Option<&ObjectRow>,

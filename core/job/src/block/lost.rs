@@ -198,7 +198,11 @@ async fn find_loss(
 }
 
 /// Whether each block has a file on a connected node. Asks its holders first, and then all others, as a fetch does.
-async fn find_files(cx: &Cx, mut missing: Vec<Hash>, failed_nodes: &mut BTreeSet<NodeId>) -> bool {
+pub async fn find_files(
+    cx: &Cx,
+    mut missing: Vec<Hash>,
+    failed_nodes: &mut BTreeSet<NodeId>,
+) -> bool {
     let view = cx.view();
     let mut nodes = vec![view.node];
     nodes.extend(view.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node));
