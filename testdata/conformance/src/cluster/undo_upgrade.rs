@@ -1,8 +1,8 @@
-//! `mews undo` for deletions under the previous release, which has no trash.
+//! `mews undo` for deletions under the previous release.
 
-use std::{path::Path, process::Command, time::UNIX_EPOCH};
+use std::{path::Path, process::Command};
 
-use mews_core::{date, level::Level, time::Timestamp};
+use mews_core::level::Level;
 use serde_json::Value;
 
 use super::{ADMIN_TOKEN, Cluster};
@@ -61,14 +61,17 @@ fn undo_works_during_and_after_a_rolling_upgrade() {
     let mews = programs::mews();
     let cluster = &mut Cluster::start(&["a", "b", "c"].map(|zone| (built.join("mewsd"), zone)));
     let folders = ["at-new", "at-old", "old-command", "upgraded"];
-    folders.iter().for_each(|folder| upload(cluster, folder));
+    wait_for_trash(cluster);
+    upload(cluster, "in-snapshot");
     make_snapshots(cluster);
+    delete(cluster, "in-snapshot");
+    folders.iter().for_each(|folder| upload(cluster, folder));
     folders.iter().for_each(|folder| delete(cluster, folder));
 
     cluster.restart_with_binary(0, &programs::mewsd());
     cluster.wait_until_healthy();
-    assert_eq!(undo(cluster, &mews, 0, "at-new")["hasTrash"], false);
-    assert_eq!(undo(cluster, &mews, 1, "at-old")["hasTrash"], false);
+    assert_eq!(undo(cluster, &mews, 0, "at-new")["hasTrash"], true);
+    assert_eq!(undo(cluster, &mews, 1, "at-old")["hasTrash"], true);
     undo(cluster, &old_mews, 0, "old-command");
 
     for (node, daemon) in [(1, programs::mewsd_smol()), (2, programs::mewsd())] {
@@ -76,8 +79,8 @@ fn undo_works_during_and_after_a_rolling_upgrade() {
         cluster.wait_until_healthy();
     }
     cluster.wait_for_level(Level::CURRENT);
-    let plan = undo(cluster, &mews, 2, "upgraded");
-    assert_eq!(plan["gaps"][0]["kind"], "not-kept", "{plan}");
+    undo(cluster, &mews, 2, "upgraded");
+    undo(cluster, &mews, 2, "in-snapshot");
 
     wait_for_trash(cluster);
     for (mews, folder) in [(&mews, "young"), (&old_mews, "also-young")] {
@@ -89,7 +92,7 @@ fn undo_works_during_and_after_a_rolling_upgrade() {
 
 #[test]
 #[ignore = "builds the release before"]
-fn undo_survives_a_downgrade_and_reports_its_gap() {
+fn undo_survives_a_downgrade() {
     let old = PREVIOUS_RELEASE.build().join("mewsd");
     let mews = programs::mews();
     let cluster = &mut Cluster::start(&[(programs::mewsd(), "a")]);
@@ -102,14 +105,14 @@ fn undo_survives_a_downgrade_and_reports_its_gap() {
     cluster.restart_with_binary(0, &old);
     assert_eq!(signed::get(&cluster.nodes[0], "in-trash/10").status, 404);
     delete(cluster, "in-snapshot");
-    let deleted_at = date::to_iso8601(Timestamp(0).after(UNIX_EPOCH.elapsed().expect("past 1970")));
+    wait_for_trash(cluster);
+    upload(cluster, "downgraded");
+    delete(cluster, "downgraded");
     assert!(!cluster.nodes[0].output().contains("ERROR"), "{}", cluster.nodes[0].output());
 
     cluster.restart_with_binary(0, &programs::mewsd());
     wait_for_trash(cluster);
-    let plan = undo(cluster, &mews, 0, "in-snapshot");
-    let gap = &plan["gaps"][0];
-    assert_eq!(gap["kind"], "not-kept", "{plan}");
-    assert!(gap["until"].as_str() >= Some(deleted_at.as_str()), "{deleted_at}: {plan}");
-    undo(cluster, &mews, 0, "in-trash");
+    for folder in ["in-snapshot", "in-trash", "downgraded"] {
+        undo(cluster, &mews, 0, folder);
+    }
 }
