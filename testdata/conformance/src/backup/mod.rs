@@ -3,6 +3,7 @@
 mod continued;
 mod damaged_row;
 mod disks;
+mod lost;
 mod pages;
 mod random;
 mod restore;
