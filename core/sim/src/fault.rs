@@ -169,7 +169,7 @@ pub enum PlantedFault {
 
 impl PlantedFault {
     /// Faults that show on a single node.
-    pub const SINGLE_NODE: [Self; 25] = [
+    pub const SINGLE_NODE: [Self; 23] = [
         Self::NoDatabaseSync,
         Self::NoJournalSync,
         Self::NoFileSync,

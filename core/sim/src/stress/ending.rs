@@ -118,7 +118,8 @@ impl Stress {
         self.wait_for_table_repairs()?;
         let set_back = self.list_set_back_clocks();
         for host in 0..self.cluster.hosts.len() {
-            let how = if self.rng.one_in(2) { Crash::Kill } else { Crash::Power };
+            // A power cut is a fault: it brings unlinked files back.
+            let how = if !had_faults || self.rng.one_in(2) { Crash::Kill } else { Crash::Power };
             self.cluster.crash(host, how);
         }
         self.cluster.stay_down(MONTH);
