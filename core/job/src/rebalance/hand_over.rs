@@ -76,7 +76,7 @@ pub(super) struct HandOver<'a> {
     pub judge: Judge,
     /// Whether the operator has published the held rows: all rows go to the other nodes, deleted or not.
     pub restore: bool,
-    /// The beginning of an earlier pass over all rows, whose held rows the operator has discarded. The holders then had each
+    /// The beginning of an earlier pass over all rows, which held none back, or only discarded ones. The holders then had each
     /// remaining row, or a later one. So a row that they lack now was deleted, and needs no second question.
     pub judged_since: Option<Timestamp>,
 }

@@ -188,7 +188,13 @@ impl SnapshotHold {
 /// A missed write may be a copy that refers to an unreferenced block, and the other files of that block may have rotted.
 /// A nearly full disk cannot wait: it may be the reason for the missed writes.
 async fn must_await_sync(cx: &Cx) -> bool {
-    cx.ask(control::MayLackWrites).await && cx.ask(control::MeasureShortage).await.bytes == 0
+    if !cx.ask(control::MayLackWrites).await {
+        return false;
+    }
+    let block_size = u64::from(cx.view().config.block_size);
+    let metadata_room = cx.ask(control::MeasureMetadataRoom).await;
+    cx.ask(control::MeasureShortage).await.bytes == 0
+        && metadata_room.is_none_or(|room| room >= block_size)
 }
 
 /// What happens to a block whose deletion is due.

@@ -111,6 +111,7 @@ fn restore_heals_lost_versions_in_place_and_writes_encrypted_objects_again() {
     site.expect(&["lost"], 1, "4 of 4");
     site.expect(&["restore", &backup, "--bucket", BUCKET, "--yes"], 0, "Healed 1 lost object.");
     site.expect(&["restore", &backup, "--lost", "--yes"], 0, "Healed 3 lost objects.");
+    site.expect(&["worker", "info", "repair"], 0, "has only counted");
     site.expect(&["lost"], 0, "No object is lost");
     let locked = site.bucket("locked");
     let healed = locked.list_versions();

@@ -135,6 +135,35 @@ fn dead_node_is_replaced_by_one_command_and_one_join() {
 
 #[test]
 #[ignore = "runs a cluster"]
+fn lost_node_makes_repairs_ask_and_keeps_its_data_after_its_return() {
+    let [home, parents, mut office] = start_three_homes();
+    let repair = ["repair", "block-refs", "--node", "*", "--wait"];
+    let counted = "has only counted";
+    assert!(!home.run_ok(&repair).contains(counted));
+    home.expect(&["stats"], "Quarantined files");
+    office.daemon.kill();
+    home.wait_until_down("office");
+    let replace = ["node", "replace", "office", "--yes", "--destroyed", "--address", "127.0.0.1"];
+    let successor = run_join(&[find_token(&home.run_ok(&replace))]);
+    wait_for_copies(3, &[&home, &parents, &successor]);
+
+    home.expect(&repair, counted);
+    assert!(!home.run_ok(&[&repair[..], &["--yes"]].concat()).contains(counted));
+    let (code, shown) = home.answer_at_terminal(&repair, &[]);
+    assert!(shown.contains("declared lost: the old office"), "{shown}");
+    assert!(code == Some(0) && !shown.contains(counted), "{shown}");
+
+    office.daemon.start_again();
+    // The first hand-over begins a minute after the start.
+    std::thread::sleep(std::time::Duration::from_secs(60));
+    let read_text = || String::from_utf8_lossy(&home.output(&["status"]).stdout).into_owned();
+    wait_until("the advice", || read_text().contains("wipe its disks"));
+    let answer = office.json(&["json-api", "GetNodeStatistics", r#"{"node": "self"}"#]);
+    assert_eq!(answer["success"][office.read_status().node]["objects"], 1);
+}
+
+#[test]
+#[ignore = "runs a cluster"]
 fn second_store_at_the_address_of_a_node_is_reported_by_both_sides() {
     let [mut home, parents, _office] = start_three_homes();
     let address = home.daemon.rpc().to_string();
