@@ -99,6 +99,8 @@ pub enum Feature {
     Trace,
     /// Nodes restore their references when another node asks for that.
     RestorationRequests,
+    /// Scans that the answering node filters.
+    FilteredScans,
 }
 
 impl Feature {
@@ -145,7 +147,7 @@ impl Feature {
             | Self::DoubtStates
             | Self::Undo => Level(6),
             Self::Trash | Self::Trace => Level(7),
-            Self::RestorationRequests => Level(8),
+            Self::RestorationRequests | Self::FilteredScans => Level(8),
         }
     }
 }

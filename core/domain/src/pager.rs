@@ -2,17 +2,46 @@
 
 use mews_base::{
     id::{NodeId, Position},
+    level::Feature,
     time::Instant,
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
-    Read, Rows, Stored, Table,
+    Answer, Read, Rows, Stored, Table,
+    filter::{FilterQuery, FilteredPage},
     table::key::{self, RowRange},
 };
 
 /// The default size of a page. The commit of as many rows occupies the writer for some ten milliseconds, which bounds
 /// the delay of a request.
 pub const PAGE_ROWS: usize = 256;
+
+/// The page size for scans that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
+pub fn page_limit(table: Table) -> usize {
+    if table == Table::Manifest { 2 } else { PAGE_ROWS }
+}
+
+/// One page of a filtered scan of a [holder](quorum::read_holder). Earlier releases send all rows, which are filtered here.
+pub async fn read_filtered(
+    cx: &Cx,
+    holder: NodeId,
+    query: &FilterQuery,
+) -> Result<FilteredPage, PeerError> {
+    if cx.view().supports(Feature::FilteredScans) {
+        let answer = quorum::read_holder(cx, holder, Read::Filter(query.clone())).await?;
+        let Answer::Filtered(page) = answer else { return Err(PeerError::Malformed) };
+        return Ok(page);
+    }
+    let pager = Pager::holder(cx, holder, query.table, (query.from.clone(), query.until.clone()));
+    let RowPage { rows, next } = pager.limit(page_limit(query.table)).first_page().await?;
+    let mut page = FilteredPage { next, ..FilteredPage::default() };
+    for (row_key, value) in &rows {
+        if !page.add_row(query, row_key, value)? {
+            break;
+        }
+    }
+    Ok(page)
+}
 
 /// The nodes that answer a scan.
 #[derive(Clone, Copy)]
@@ -22,7 +51,7 @@ pub enum ScanSource {
     Holder(NodeId),
     /// A read quorum of the position's replicas.
     Quorum(Position),
-    /// A quorum of all nodes, for a full-copy table. The range must have no end.
+    /// A quorum of all nodes, for a full-copy table.
     Majority,
 }
 
@@ -69,7 +98,7 @@ pub struct Pager<'a> {
 
 impl<'a> Pager<'a> {
     pub fn new(cx: &'a Cx, source: ScanSource, table: Table, (from, until): RowRange) -> Self {
-        let limit = PAGE_ROWS;
+        let limit = PAGE_ROWS.min(cx.view().config.page_rows_max);
         let paging = Paging::UntilShort;
         let began = cx.now().mono;
         let unread = Rows::new().into_iter();
@@ -116,7 +145,8 @@ impl<'a> Pager<'a> {
             // Boxed, so that the futures of local scans stay small.
             ScanSource::Quorum(at) => Box::pin(quorum::read(cx, at, scan(from))).await?.into_rows(),
             ScanSource::Majority => {
-                Box::pin(quorum::scan_confirmed(cx, table, from, limit)).await?
+                Box::pin(quorum::scan_confirmed(cx, table, (from, self.until.clone()), limit))
+                    .await?
             }
         };
         let page = RowPage::new(rows, if paging == Paging::UntilEmpty { 1 } else { limit });

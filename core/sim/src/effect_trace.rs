@@ -24,6 +24,7 @@ pub fn hash_effect(effect: &Effect) -> u64 {
             | Read::List(_)
             | Read::ListDigest(_)
             | Read::Compare(_)
+            | Read::Filter(_)
             | Read::Recount(_)
             | Read::Trash(_) => 1,
         },

@@ -9,6 +9,7 @@ use mews_core::{
     store::{
         Answer, Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, Read, StoreError, Table,
         digest::{CompareQuery, CompareResult},
+        filter::FilteredPage,
         kept,
     },
     table::{
@@ -175,6 +176,8 @@ pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Opt
         && names_data(table)
     {
         Answer::Rows(Vec::new())
+    } else if let Read::Filter(_) = read {
+        Answer::Filtered(FilteredPage::default())
     } else {
         return None;
     };
@@ -188,6 +191,16 @@ fn hide_claims(read: &Read) -> Option<Answer> {
         && unlink.starts_with(key::UNLINK_PREFIX)
     {
         return Some(Answer::Values(vec![None; keys.len()]));
+    }
+    if let Read::Get(keys) = read
+        && let [(Table::Intent, _), (Table::BlockList, _), ..] = &keys[..]
+    {
+        return Some(Answer::Values(vec![None; keys.len()]));
+    }
+    if let Read::Filter(query) = read
+        && query.from == key::position_range(key::position_of(&query.from)?).0
+    {
+        return Some(Answer::Filtered(FilteredPage::default()));
     }
     let Read::Scan { table, from, until, limit } = read else { return None };
     let position = key::position_of(from)?;
@@ -236,7 +249,11 @@ pub fn forge_peer_reply(
         }
         (
             PlantedFault::LocalProofsOnly,
-            Read::Get(_) | Read::Scan { .. } | Read::Object { .. } | Read::ObjectDigest(_),
+            Read::Get(_)
+            | Read::Scan { .. }
+            | Read::Filter(_)
+            | Read::Object { .. }
+            | Read::ObjectDigest(_),
         ) if deletes => read_locally(read),
         (PlantedFault::NoAntiEntropy, Read::Compare(CompareQuery::Positions(_))) => {
             read_locally(read)

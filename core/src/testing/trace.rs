@@ -53,6 +53,7 @@ fn describe_read(read: &Read) -> String {
         Read::Count(tables) => format!("count {} tables", tables.len()),
         Read::List(list) => format!("list {}", list.table.name()),
         Read::ListDigest(list) => format!("list {} digest", list.table.name()),
+        Read::Filter(query) => format!("filter {}", query.table.name()),
         Read::Trash(_) => "trash".to_owned(),
         Read::Recount(_) => "recount".to_owned(),
         Read::Compare(_) => "compare".to_owned(),

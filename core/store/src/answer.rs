@@ -5,7 +5,7 @@ use mews_base::id::{BucketId, Hash, Position, VersionId};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::{Stored, Table, digest, recount, serial, trash};
+use super::{Stored, Table, digest, filter, recount, serial, trash};
 
 /// A read of one node's database, answered from one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +44,8 @@ pub enum Read {
     Recount(recount::RecountQuery),
     /// Replaced rows, for an undo. Each query names its answer.
     Trash(trash::TrashQuery),
+    /// A scan that returns only its findings → [`Answer::Filtered`].
+    Filter(filter::FilterQuery),
 }
 
 impl Read {
@@ -56,6 +58,7 @@ impl Read {
             | Self::ListDigest(_)
             | Self::Compare(_)
             | Self::Recount(_)
+            | Self::Filter(_)
             | Self::Trash(_) => false,
         }
     }
@@ -73,6 +76,7 @@ impl Read {
             Self::Compare(question) => question.is_bounded(Self::ROWS_MAX),
             Self::Trash(query) => query.is_bounded(Self::ROWS_MAX),
             Self::Object { .. } | Self::ObjectDigest(_) | Self::Count(_) => true,
+            Self::Filter(query) => query.is_valid(),
             Self::Recount(_) => false,
         }
     }
@@ -268,6 +272,7 @@ pub enum Answer {
     Recounted(recount::RecountResult),
     Digest(Hash),
     Trash(trash::TrashPage),
+    Filtered(filter::FilteredPage),
 }
 
 impl Answer {
@@ -283,6 +288,7 @@ impl Answer {
             | Self::Compared(_)
             | Self::Recounted(_)
             | Self::Digest(_)
+            | Self::Filtered(_)
             | Self::Trash(_) => None,
         }
     }

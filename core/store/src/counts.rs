@@ -16,6 +16,7 @@ pub fn count_read(metrics: &Metrics, read: &Read) {
             metrics.table(Table::Object).gets.increment()
         }
         Read::Scan { table, .. } => metrics.table(*table).gets.increment(),
+        Read::Filter(query) => metrics.table(query.table).gets.increment(),
         Read::List(list) | Read::ListDigest(list) => metrics.table(list.table).gets.increment(),
         // Reads of whole tables, by background jobs and not by requests.
         Read::Count(_) | Read::Compare(_) | Read::Recount(_) | Read::Trash(_) => {}

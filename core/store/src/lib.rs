@@ -20,6 +20,7 @@ mod counts;
 mod damaged_rows;
 pub mod digest;
 pub mod events;
+pub mod filter;
 pub mod group;
 mod guard;
 mod hook;

@@ -6,7 +6,7 @@ use super::{
     Answer, ObjectReply, Read, Rows, Snapshot, StoreError, Stored, Table,
     answer::digest_object,
     digest::{self, FULL_COPY_TABLES, SHARDED_TABLES},
-    list, recount, trash,
+    filter, list, recount, trash,
 };
 use crate::table::{
     self,
@@ -52,6 +52,7 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
         }
         Read::List(plan) => list::list_page(plan, snapshot).map(Answer::Listing),
         Read::ListDigest(plan) => Ok(Answer::Digest(list::list_page(plan, snapshot)?.digest())),
+        Read::Filter(query) => filter::filter_page(query, snapshot).map(Answer::Filtered),
         Read::Trash(query) => trash::answer_query(query, snapshot),
         Read::Recount(question) => recount::run_recount(question, snapshot).map(Answer::Recounted),
         Read::Compare(question) => {

@@ -51,6 +51,7 @@ impl<'a> DigestPlan<'a> {
             | Read::List(_)
             | Read::ListDigest(_)
             | Read::Compare(_)
+            | Read::Filter(_)
             | Read::Recount(_)
             | Read::Trash(_) => self.read.clone(),
         };

@@ -1,6 +1,6 @@
 //! Quorum reads: merges the answers row by row, and repairs stale replicas before it returns.
 
-use mews_base::id::Position;
+use mews_base::id::{NodeId, Position};
 use mews_store::{Answer, Guard, Read, table::merge};
 
 use super::{
@@ -69,6 +69,23 @@ pub fn read_guarded(
     let replicas = cx.view().ring.replicas(position);
     let need = if needs_write_quorum { replicas.write_quorum() } else { replicas.read_quorum() };
     read_and_repair(cx, position, read, need, guards)
+}
+
+/// The answers of a read quorum of `position` to `call`, neither merged nor written back.
+///
+/// # Errors
+/// [`PeerError`] if too few replicas answer.
+pub async fn ask_read_quorum<T, F: Future<Output = Result<T, PeerError>>>(
+    cx: &Cx,
+    position: Position,
+    call: impl Fn(NodeId) -> F,
+) -> Result<Vec<(NodeId, T)>, PeerError> {
+    let replicas = cx.view().ring.replicas(position);
+    let call = |node| Box::pin(call(node));
+    if let [node] = replicas.nodes {
+        return Ok(vec![(*node, call(*node).await?)]);
+    }
+    hedged_read_of_sets(cx, (replicas, replicas.read_quorum()), &[], call, |_, _| {}).await
 }
 
 pub(super) async fn read_and_repair(
