@@ -7,11 +7,13 @@
 use bytes::Bytes;
 use mews_base::{
     id::{Position, VersionId},
+    level::Feature,
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_store::{
     Batch, ObjectReply, Op, Outcome, Read, Table,
+    filter::{FilterQuery, RowFilter},
     table::{
         self, key,
         lock::Lock,
@@ -19,12 +21,15 @@ use mews_store::{
     },
 };
 
-use crate::data::{Target, Version};
+use crate::{
+    data::{Target, Version},
+    pager::read_filtered,
+};
 
-/// Version rows in each of the first two reads of a search. A row has about 300 bytes.
-const FIRST_PAGE_ROWS: usize = 100;
+/// Version rows in each read of a search. A row has about 300 bytes.
+const PAGE_ROWS: usize = 100;
 
-/// Version rows in each later read, after the first pages held only tombstones.
+/// Version rows in each read after the second, unless the replicas skip their tombstones.
 const LATER_PAGE_ROWS: usize = 1000;
 
 /// Limits the retries of [`promote_newest_version`]. Each means that another version was deleted or written at the same time.
@@ -258,9 +263,9 @@ async fn read_versions(
     let (mut from, until) = key::prefix_range(key::versions_prefix(row_key));
     let resume = resume.map(|id| key::version(row_key, Some(id))).unwrap_or_default();
     let mut versions = Vec::new();
-    for limit in
-        [FIRST_PAGE_ROWS, FIRST_PAGE_ROWS].into_iter().chain(std::iter::repeat(LATER_PAGE_ROWS))
-    {
+    let skips_tombstones = cx.view().supports(Feature::FilteredScans);
+    for page in 0.. {
+        let limit = if page < 2 || skips_tombstones { PAGE_ROWS } else { LATER_PAGE_ROWS };
         let read = Read::Scan { table: Table::Object, from, until: until.clone(), limit };
         let rows = quorum::read(cx, position, read).await?.into_rows();
         for (_, value) in &rows {
@@ -272,6 +277,23 @@ async fn read_versions(
         }
         let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) else { break };
         from = key::successor(last).max(resume.clone());
+        if skips_tombstones && from != resume {
+            let live = Box::pin(skip_tombstones(cx, position, (from, until.clone()))).await?;
+            let Some(live) = live else { break };
+            from = live;
+        }
     }
     Ok(versions)
+}
+
+/// A key before which a read quorum has only tombstones in this range. `None` if it has only tombstones up to the end.
+async fn skip_tombstones(
+    cx: &Cx,
+    position: Position,
+    range: key::RowRange,
+) -> Result<Option<Vec<u8>>, PeerError> {
+    let query = FilterQuery::new(Table::Object, range, RowFilter::UntilLive);
+    let pages =
+        quorum::ask_read_quorum(cx, position, |node| read_filtered(cx, node, &query)).await?;
+    Ok(pages.into_iter().filter_map(|(_, page)| page.next).min())
 }
