@@ -12,13 +12,7 @@ use mews_cluster::{
     task::{Cx, Reason},
     view::Pace,
 };
-use mews_domain::pager::{PAGE_ROWS, Pager};
-use mews_store::Table;
-
-/// The page size for jobs that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
-pub(crate) fn page_limit(table: Table) -> usize {
-    if table == Table::Manifest { 2 } else { PAGE_ROWS }
-}
+use mews_domain::pager::Pager;
 
 /// Rests after a page, unless it was the last.
 pub(crate) async fn rest_after_page(pager: &Pager<'_>, work: WorkKind) {

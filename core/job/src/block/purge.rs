@@ -12,6 +12,7 @@ use mews_domain::{
 };
 use mews_store::{
     Batch, Guard, Op, Outcome, Stored, Table,
+    filter::list_named_ids,
     table::{
         self,
         block::BlockRefRow,
@@ -22,7 +23,6 @@ use mews_store::{
 };
 
 use crate::{
-    gc::reference_check::{self, IdKind},
     malformed_key, page_limit, parse_block_ref,
     repair::encryption_keys::{VersionName, name_version},
 };
@@ -240,8 +240,7 @@ async fn find_affected_rows(
     for table in [Table::Manifest, Table::Part] {
         let mut pager = scan(table);
         while let Some((row_key, value)) = pager.next_row().await? {
-            let named =
-                reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
+            let named = list_named_ids(table, &row_key, &value)?;
             for id in named.iter().filter(|id| data.contains(id)) {
                 let upload = key::data_of(&row_key);
                 let upload = upload.ok_or_else(|| malformed_key(table, &row_key))?;

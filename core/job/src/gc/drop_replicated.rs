@@ -20,18 +20,20 @@ use mews_domain::{
     pager::{Pager, Paging},
 };
 use mews_store::{
-    Batch, Read, Stored, Table,
+    Batch, Read, Table,
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
         key,
-        object::ObjectRow,
         upload::{IntentRow, RowRef},
     },
 };
 
-use super::veto::{self, CleanupError, Deletion, Doubt, Permit, Scope};
-use crate::{commit_local, commit_quorum, get_row, malformed_key, remove_op, rest_after_page};
+use super::{
+    queue::is_sole_holder,
+    veto::{self, CleanupError, Deletion, Doubt, Permit, Scope},
+};
+use crate::{commit_local, commit_quorum, get_row, remove_op, rest_after_page};
 
 /// Data or an upload: both have rows under an id at a position, and an intent there.
 #[derive(Clone, Copy)]
@@ -46,73 +48,23 @@ impl DataRef<'_> {
         veto::request_permit(self.cx, deletion, Scope::Position(self.position)).await
     }
 
-    /// Drops the data or upload, unless the object row at the key `unless` refers to it.
-    pub(crate) async fn drop_replicated(
-        self,
-        permit: Permit,
-        unless: Option<&[u8]>,
-    ) -> Result<(), PeerError> {
-        if self.needs_drop(permit, unless).await? {
-            self.mark_dropped(permit).await?;
+    /// Drops data that nothing refers to, however many nodes hold it.
+    pub(crate) async fn drop_unreferenced(self, permit: Permit) -> Result<(), PeerError> {
+        if is_sole_holder(self.cx.view(), self.position) {
+            self.drop_data(permit).await
+        } else {
+            self.mark_dropped(permit).await
         }
-        Ok(())
     }
 
-    /// Drops an upload whose object row at `row_key` has been replaced. Returns false if the drop has to wait.
-    ///
-    /// An upload can be completed twice, and the second row may have reached too few replicas for a quorum to see it.
-    /// That row can still spread and become the current version. So the drop waits until no holder that answers has such
-    /// a row. A holder that is down is left out, so that deletions free space without it.
-    pub(crate) async fn drop_replaced_upload(
-        self,
-        permit: Permit,
-        row_key: &[u8],
-    ) -> Result<bool, PeerError> {
-        if !self.needs_drop(permit, Some(row_key)).await? {
-            return Ok(true);
-        }
-        let current = find_current_key(row_key)?;
-        let versions = key::prefix_range(key::versions_prefix(&current));
-        // First the current row: once another row replaces it, it is among the versions.
-        let ranges = [(current.clone(), Some(key::successor(&current))), versions];
-        for holder in self.cx.view().ring.holders(self.position) {
-            for range in ranges.clone() {
-                let rows = match self.list_naming_rows(holder, range).await {
-                    Err(PeerError::Unreachable) => break,
-                    rows => rows?,
-                };
-                if self.may_become_version(holder, rows).await? {
-                    return Ok(false);
-                }
-            }
-        }
-        self.mark_dropped(permit).await?;
-        Ok(true)
-    }
-
-    /// Drops data with a single holder. An intent that is already *dropped* can be collected only after everything
-    /// under it, parts and manifests included.
-    pub(crate) async fn drop_sole(
-        self,
-        permit: Permit,
-        unless: Option<&[u8]>,
-    ) -> Result<(), PeerError> {
-        if self.needs_drop(permit, unless).await? {
-            self.drop_data(permit).await?;
-        }
-        Ok(())
-    }
-
-    /// Whether the data or upload is still to be dropped. If it has been, clears what is left under its id.
-    async fn needs_drop(self, permit: Permit, unless: Option<&[u8]>) -> Result<bool, PeerError> {
+    /// Whether the data or upload is still to be dropped. If it has been, clears what is left under its id: the intent can
+    /// be collected only after these rows, parts and manifests included.
+    pub(crate) async fn needs_drop(self, permit: Permit) -> Result<bool, PeerError> {
         if self.read_local_intent().await? == Some(IntentRow::Dropped) {
             self.remove_local_rows(permit).await?;
             return Ok(false);
         }
-        match unless {
-            Some(row_key) => Ok(!self.is_referenced(row_key).await?),
-            None => Ok(true),
-        }
+        Ok(true)
     }
 
     /// Marks an id as *dropped* on a write quorum. Each replica that merges this, including this node, queues its cleanup.
@@ -169,52 +121,6 @@ impl DataRef<'_> {
     pub(crate) async fn read_local_intent(self) -> Result<Option<IntentRow>, PeerError> {
         let Self { cx, position, id } = self;
         get_row(cx, Table::Intent, &key::intent(position, id)).await
-    }
-
-    /// Whether the object contains this data after all, because its writer has retried with a later version, or another
-    /// version of it does. Several versions have the same data if a completed upload seemed to have failed and was completed
-    /// again.
-    async fn is_referenced(self, row_key: &[u8]) -> Result<bool, PeerError> {
-        let Self { cx, position, id } = self;
-        let is_named = |value: &Stored| -> Result<bool, PeerError> {
-            Ok(table::decode::<ObjectRow>(Table::Object, value)?.content.data_id() == Some(id))
-        };
-        let current = find_current_key(row_key)?;
-        let versions = key::prefix_range(key::versions_prefix(&current));
-        // First the current version: once another one replaces it, it is among the others.
-        let version = key::is_version(row_key).then(|| row_key.to_vec());
-        let null_version = key::version(&current, None);
-        for key in [current].into_iter().chain(version) {
-            // Read as a client does. Then the row that has replaced this version is on a write quorum, and no client sees
-            // this version again. Before, only this node may have known the replacement.
-            let read = Read::Object { key, payload: false };
-            let found = quorum::read_from_write_quorum(cx, position, read).await?;
-            if let Some(found) = found.into_object()
-                && is_named(&Stored::Sound(found.row))?
-            {
-                return Ok(true);
-            }
-        }
-        let mut has_versions = false;
-        let mut pager = Pager::quorum(cx, position, Table::Object, versions.clone());
-        while let Some((_, value)) = pager.next_row().await? {
-            has_versions = true;
-            if is_named(&value)? {
-                return Ok(true);
-            }
-        }
-        let is_null = row_key == null_version || !key::is_version(row_key) && has_versions;
-        if !is_null {
-            return Ok(false);
-        }
-        // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
-        for holder in cx.view().ring.possible_holders(position) {
-            let rows = self.list_naming_rows(holder, versions.clone()).await?;
-            if self.may_become_version(holder, rows).await? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Removes this node's rows under an id that is dropped.
@@ -402,15 +308,6 @@ impl DataRef<'_> {
             }
         }
         Ok(false)
-    }
-}
-
-/// The key of an object's current row, from that key or from the key of one of the object's versions.
-fn find_current_key(row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
-    if key::is_version(row_key) {
-        key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))
-    } else {
-        Ok(row_key.to_vec())
     }
 }
 

@@ -1,5 +1,7 @@
 //! Garbage collection: tombstones, orphaned blocks, and data that no object refers to.
 
+mod claims;
+mod drop_replaced;
 pub(super) mod drop_replicated;
 pub(super) mod drop_single;
 pub(super) mod intents;

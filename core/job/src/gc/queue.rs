@@ -1,25 +1,26 @@
 //! Processes the jobs of the queue that are due, oldest first.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::Duration,
+};
 
 use mews_base::{
     backoff::Backoff,
     id::{Position, VersionId},
-    time::Timestamp,
+    time::{Instant, Timestamp},
 };
 use mews_cluster::{
-    effect::PeerError,
-    flow::{self, Window},
-    node::pace::WorkKind,
-    problem::format_duration,
-    quorum::{self, ClaimQuorum},
-    task::Cx,
-    view::View,
+    effect::PeerError, flow::Window, node::pace::WorkKind, problem::format_duration, quorum,
+    task::Cx, view::View,
 };
-use mews_domain::{data::Target, object::register, pager::Pager, version};
+use mews_domain::{
+    pager::{PAGE_ROWS, Pager},
+    version,
+};
 use mews_store::{
-    Batch, Guard, Op, StoreError, Stored, Table,
-    claim::{self, ClaimRow, ClaimState},
+    Op, StoreError, Table,
     table::{
         self,
         key::{self, RowRange},
@@ -28,19 +29,25 @@ use mews_store::{
 };
 
 use super::{
+    claims::resolve_claims,
+    drop_replaced::{DropGroup, ReplacedData},
     drop_replicated::DataRef,
     tombstones::{self, Tombstone},
     unlink::ReapEntry,
     veto::{CleanupError, Deletion},
 };
 use crate::{
-    JobOutcome, commit_local, get_value, parse_position, remove_op, rest_after_page, scan_meta,
+    JobOutcome, commit_local, parse_position, remove_op, rest_after_page, run_concurrently,
     snapshot::{blocks::reap_unheld_blocks, earlier::adopt_earlier_holds, parked},
-    watch,
+    watch, yield_to_requests,
 };
 
 /// Concurrent jobs: enough to share commits, few enough that their pages (256 rows of some 100 bytes each) stay small.
 const CONCURRENT_ITEMS: usize = 8;
+
+/// The encoded entries that are processed together: some 15,000, in about 10 MiB of memory. Those of one object share a scan
+/// of its versions.
+const BATCH_BYTES: usize = 2 << 20;
 
 /// Retry delay of a job that could not reach a node, or whose disk failed.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -60,6 +67,8 @@ const CLOCK_SLACK: Duration = Duration::from_secs(24 * 3600);
 
 /// A queued job, with the key of its row.
 type QueueEntry = (Vec<u8>, QueueItem);
+
+type QueuedDrop<'a> = (&'a QueueEntry, ReplacedData<'a>);
 
 /// Processes the jobs that are due, and then deletes the trashed and parked blocks that need not stay.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
@@ -92,103 +101,6 @@ async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     Ok(due.and(process_range(cx, misdated).await?))
 }
 
-/// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
-/// promises of those that have ended.
-async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
-    let now = cx.now().wall;
-    let mut is_reachable = true;
-    let mut pager = Pager::local(cx, Table::Claim, key::ALL);
-    while let Some(rows) = pager.next_page().await? {
-        let mut forgotten = if rows.is_empty() { None } else { read_forgotten(cx).await? };
-        let mut store_forgotten = None;
-        let mut removable = Vec::new();
-        for (key, value) in rows {
-            if let Stored::Sound(claim) = &value {
-                match check_claim(cx, &key, claim).await {
-                    Err(PeerError::Store(StoreError::Damaged { .. })) => {
-                        // The claim stays until the repair of tables has restored the row.
-                        continue;
-                    }
-                    Err(error) => return Err(error),
-                    Ok(ClaimState::InProgress) => continue,
-                    // If a quorum is missing, the queue need not wait for each key.
-                    Ok(ClaimState::Unfinished) if is_holder(cx.view(), &key) => {
-                        if is_reachable && let Some(target) = Target::from_row_key(key) {
-                            let quorum = ClaimQuorum::Majority;
-                            let done = register::complete_proposals(cx, &target, quorum).await;
-                            is_reachable = !done.is_err_and(|error| error.is_unavailable());
-                        }
-                        continue;
-                    }
-                    // If it is unfinished, this node is a former holder, and the present ones complete it.
-                    Ok(ClaimState::Unfinished | ClaimState::Finished) => {
-                        let row: ClaimRow = table::decode(Table::Claim, &value)?;
-                        store_forgotten = claim::forget_promise(&mut forgotten, row.promised, now);
-                    }
-                }
-            }
-            removable.push((key, value));
-        }
-        remove_claims(cx, removable, store_forgotten).await?;
-    }
-    Ok(())
-}
-
-/// Removes each of these claims in a batch of its own, because a new claim may have replaced any of them. The batches are
-/// sent together, so that they share a sync.
-///
-/// `store_forgotten` stores the greatest ballot of all these claims. Each batch has it, so their order does not matter.
-async fn remove_claims(
-    cx: &Cx,
-    claims: Vec<(Vec<u8>, Stored)>,
-    store_forgotten: Option<Op>,
-) -> Result<(), PeerError> {
-    let now = cx.now().wall;
-    let mut commits = Vec::new();
-    for (key, value) in claims {
-        let mut ops = vec![remove_op(Table::Claim, key.clone())];
-        if value.is_damaged() {
-            ops.push(claim::suspend_claims(now));
-        } else {
-            ops.extend(store_forgotten.clone());
-        }
-        let unchanged = Guard::Unchanged { table: Table::Claim, key, value };
-        commits.push(cx.commit(cx.view().node, Batch::new(now, ops).with_guard(unchanged)));
-    }
-    flow::try_join_bounded(commits).await?;
-    Ok(())
-}
-
-/// The greatest ballot among the deleted promises. A damaged row counts as none, and is replaced.
-async fn read_forgotten(cx: &Cx) -> Result<Option<VersionId>, PeerError> {
-    let value = scan_meta(cx, claim::FORGOTTEN_BALLOT_KEY, 1).await?.rows.pop();
-    let value = value.map(|(_, value)| value);
-    Ok(claim::decode_forgotten_ballot(value, cx.now().wall))
-}
-
-fn is_holder(view: &View, row_key: &[u8]) -> bool {
-    parse_position(Table::Claim, row_key).is_ok_and(|position| view.ring.holds(view.node, position))
-}
-
-/// The state of the conditional write that made this claim.
-async fn check_claim(cx: &Cx, row_key: &[u8], claim: &[u8]) -> Result<ClaimState, PeerError> {
-    let claim: ClaimRow = table::decode(Table::Claim, claim)?;
-    if claim.at > cx.now().wall.after(claim::WRITE_DURATION_MAX) {
-        // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
-        let key = row_key.to_vec();
-        let ballot = claim.promised.next(claim.promised);
-        commit_local(cx, vec![Op::Claim { key, ballot, proposal: None, writer: None }]).await?;
-        return Ok(ClaimState::InProgress);
-    }
-    if claim.at.after(claim::WRITE_DURATION_MAX) > cx.now().wall {
-        // The object row does not matter yet. An undo leaves hundreds of such claims each second.
-        return Ok(ClaimState::InProgress);
-    }
-    let row = get_value(cx, Table::Object, row_key).await?;
-    let row = row.map(|row| row.require(Table::Object)).transpose()?;
-    Ok(claim.state_at(cx.now().wall, row.as_deref(), cx.view().config.tombstone_delay)?)
-}
-
 /// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
 /// after a short outage, and a long outage costs few retries.
 pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, backoff: Backoff) -> Duration {
@@ -201,6 +113,9 @@ pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, backoff: Backoff) 
 async fn process_range(cx: &Cx, range: RowRange) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
     let mut seen = 0_u64;
+    let mut tombstones = Vec::new();
+    let mut others = Vec::new();
+    let mut batch_bytes = 0;
     let mut pager = Pager::local(cx, Table::Queue, range);
     while let Some(rows) = pager.next_page().await? {
         let before = seen;
@@ -210,9 +125,8 @@ async fn process_range(cx: &Cx, range: RowRange) -> Result<JobOutcome, PeerError
             log::info!("queue: processed {seen} entries in this run, more are due");
         }
         let mut reaps = Vec::new();
-        let mut tombstones = Vec::new();
-        let mut others = Vec::new();
         for (row_key, value) in rows {
+            batch_bytes += row_key.len() + value.as_wire().len();
             match table::decode::<QueueItem>(Table::Queue, &value) {
                 Ok(QueueItem::Reap { block }) => reaps.push((row_key, block)),
                 Ok(QueueItem::Collect { table, key, value, since: waiting_since }) => {
@@ -233,13 +147,50 @@ async fn process_range(cx: &Cx, range: RowRange) -> Result<JobOutcome, PeerError
             }
         }
         reap_blocks(cx, reaps).await?;
-        let others = remove_repeated_promotions(cx, others).await?;
-        process_entries(cx, others).await?;
-        // Last, because a tombstone that waits for one of those jobs would be postponed by up to a day.
-        collect_tombstone_page(cx, tombstones).await?;
         rest_after_page(&pager, WorkKind::Backlog).await;
+        if batch_bytes >= BATCH_BYTES || !pager.has_more() {
+            process_batch(cx, mem::take(&mut others), mem::take(&mut tombstones)).await?;
+            batch_bytes = 0;
+        }
     }
     Ok(verdict)
+}
+
+/// Rests after each [`PAGE_ROWS`] entries.
+struct Pacer {
+    began: Instant,
+    entries: usize,
+}
+
+impl Pacer {
+    fn new(cx: &Cx) -> Self {
+        Self { began: cx.now().mono, entries: 0 }
+    }
+
+    /// Call before the work on these entries, so that no rest follows the last ones.
+    async fn admit_entries(&mut self, cx: &Cx, entries: usize) {
+        if self.entries >= PAGE_ROWS {
+            yield_to_requests(cx, WorkKind::Backlog, self.began, 1).await;
+            *self = Self::new(cx);
+        }
+        self.entries += entries;
+    }
+}
+
+async fn process_batch(
+    cx: &Cx,
+    entries: Vec<QueueEntry>,
+    tombstones: Vec<Tombstone>,
+) -> Result<(), PeerError> {
+    let entries = remove_repeated_promotions(cx, entries).await?;
+    let mut pacer = Pacer::new(cx);
+    process_entries(cx, &entries, &mut pacer).await?;
+    // Last, because a tombstone that waits for one of those jobs would be postponed by up to a day.
+    for page in tombstones.chunks(PAGE_ROWS) {
+        pacer.admit_entries(cx, page.len()).await;
+        collect_tombstone_page(cx, page.to_vec()).await?;
+    }
+    Ok(())
 }
 
 /// Leaves one promotion for each object. Each deletion of a current version queues one, and each reads all tombstones.
@@ -251,8 +202,10 @@ async fn remove_repeated_promotions(
     let (repeated, others): (Vec<QueueEntry>, _) = entries.into_iter().partition(
         |(_, job)| matches!(job, QueueItem::Promote { key } if !objects.insert(key.clone())),
     );
-    let ops = repeated.into_iter().map(|(row_key, _)| remove_op(Table::Queue, row_key));
-    commit_local(cx, ops.collect()).await?;
+    for page in repeated.chunks(PAGE_ROWS) {
+        let ops = page.iter().map(|(row_key, _)| remove_op(Table::Queue, row_key.clone()));
+        commit_local(cx, ops.collect()).await?;
+    }
     Ok(others)
 }
 
@@ -280,15 +233,105 @@ async fn collect_tombstone_page(cx: &Cx, tombstones: Vec<Tombstone>) -> Result<(
     Ok(())
 }
 
-async fn process_entries(cx: &Cx, entries: Vec<QueueEntry>) -> Result<(), PeerError> {
+async fn process_entries(
+    cx: &Cx,
+    entries: &[QueueEntry],
+    pacer: &mut Pacer,
+) -> Result<(), PeerError> {
+    let mut groups: BTreeMap<DropGroup, Vec<QueuedDrop<'_>>> = BTreeMap::new();
+    let mut others = Vec::new();
+    for entry in entries {
+        let Some(data) = ReplacedData::from_job(cx, &entry.1) else {
+            others.push(entry);
+            continue;
+        };
+        match data.find_group() {
+            Ok(group) => groups.entry(group).or_default().push((entry, data)),
+            Err(error) => finish_entry(cx, entry.clone(), Err(error.into())).await?,
+        }
+    }
+    for page in others.chunks(PAGE_ROWS) {
+        pacer.admit_entries(cx, page.len()).await;
+        process_single_entries(cx, page).await?;
+    }
+    // A large group fills the window by itself.
+    let (exclusive, small): (Vec<_>, Vec<_>) = groups
+        .iter()
+        .partition(|(group, drops)| group.is_upload || drops.len() >= CONCURRENT_ITEMS);
+    for page in small.chunks(PAGE_ROWS) {
+        pacer.admit_entries(cx, page.len()).await;
+        let mut runs = Vec::new();
+        for (group, drops) in page {
+            runs.push(async {
+                Box::pin(process_group(cx, group, drops, 1, &mut Pacer::new(cx))).await
+            });
+        }
+        run_concurrently(CONCURRENT_ITEMS, runs).await?;
+    }
+    for (group, drops) in exclusive {
+        // Two jobs on one upload must not run concurrently.
+        let concurrency = if group.is_upload { 1 } else { CONCURRENT_ITEMS };
+        process_group(cx, group, drops, concurrency, pacer).await?;
+    }
+    Ok(())
+}
+
+/// Runs the drops of a group around one scan of their object's versions.
+async fn process_group(
+    cx: &Cx,
+    group: &DropGroup,
+    drops: &[QueuedDrop<'_>],
+    concurrency: usize,
+    pacer: &mut Pacer,
+) -> Result<(), PeerError> {
+    let mut unproven = Vec::new();
+    for page in drops.chunks(PAGE_ROWS) {
+        pacer.admit_entries(cx, page.len()).await;
+        let mut checks = Vec::new();
+        for &(entry, data) in page {
+            checks.push(async move {
+                let result = match data.check_rows(group).await {
+                    Ok(Some(permit)) => return Ok(Some((entry, data, permit))),
+                    Ok(None) => Ok(None),
+                    Err(error) => Err(error),
+                };
+                finish_entry(cx, entry.clone(), result).await.map(|()| None)
+            });
+        }
+        unproven.extend(run_concurrently(concurrency, checks).await?.into_iter().flatten());
+    }
+    if unproven.is_empty() {
+        return Ok(());
+    }
+    let ids = unproven.iter().map(|(_, replaced, _)| replaced.data.id).collect();
+    let findings = &group.scan_versions(cx, &ids).await;
+    for page in unproven.chunks(PAGE_ROWS) {
+        pacer.admit_entries(cx, page.len()).await;
+        let mut runs = Vec::new();
+        for &(entry, data, permit) in page {
+            runs.push(async move {
+                let is_done = match findings {
+                    Ok(findings) => data.drop_unless_named(permit, findings).await,
+                    Err(error) => Err(error.clone()),
+                };
+                let delay = is_done.map(|is_done| if is_done { None } else { Some(RETRY_DELAY) });
+                finish_entry(cx, entry.clone(), delay.map_err(CleanupError::Failed)).await
+            });
+        }
+        run_concurrently(concurrency, runs).await?;
+    }
+    Ok(())
+}
+
+async fn process_single_entries(cx: &Cx, entries: &[&QueueEntry]) -> Result<(), PeerError> {
     let mut window = Window::new(CONCURRENT_ITEMS);
     for (row_key, job) in entries {
-        let is_exclusive = upload_of(&job).is_some();
+        let is_exclusive = upload_of(job).is_some();
         // Two jobs on one upload must not run concurrently.
         while window.is_full() || (is_exclusive && !window.is_empty()) {
             window.next().await.expect("not empty")?;
         }
-        window.push(Box::pin(process_entry(cx, row_key, job)));
+        window.push(Box::pin(process_entry(cx, row_key.clone(), job.clone())));
         if is_exclusive {
             window.next().await.expect("just pushed")?;
         }
@@ -304,9 +347,18 @@ pub(crate) fn is_sole_holder(view: &View, position: Position) -> bool {
     quorum::has_single_source(view, position) && view.ring.holds(view.node, position)
 }
 
-/// Runs a job and removes it from the queue, or postpones it. Fails only if the database does.
 async fn process_entry(cx: &Cx, row_key: Vec<u8>, mut job: QueueItem) -> Result<(), PeerError> {
-    let retry_delay = match run_entry(cx, &mut job).await {
+    let result = run_entry(cx, &mut job).await;
+    finish_entry(cx, (row_key, job), result).await
+}
+
+/// Removes a job that has run from the queue, or postpones it. Fails only if the database does.
+async fn finish_entry(
+    cx: &Cx,
+    (row_key, job): QueueEntry,
+    retry_delay: Result<Option<Duration>, CleanupError>,
+) -> Result<(), PeerError> {
+    let retry_delay = match retry_delay {
         Ok(delay) => delay,
         Err(CleanupError::Vetoed(doubt)) => {
             log::debug!("{job:?} postponed: {}", doubt.describe_wait());
@@ -323,24 +375,18 @@ async fn process_entry(cx: &Cx, row_key: Vec<u8>, mut job: QueueItem) -> Result<
 async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, CleanupError> {
     let at = |position: &Position, id: &VersionId| DataRef { cx, position: *position, id: *id };
     match job {
-        QueueItem::DropData { position, data, unless } => {
+        QueueItem::DropData { position, data, unless: None } => {
             let data = at(position, data);
             let permit = data.request_permit(Deletion::GivenUpData).await?;
-            if is_sole_holder(cx.view(), *position) {
-                data.drop_sole(permit, unless.as_deref()).await?;
-            } else {
-                data.drop_replicated(permit, unless.as_deref()).await?;
+            if data.needs_drop(permit).await? {
+                data.drop_unreferenced(permit).await?;
             }
         }
-        QueueItem::DropUpload { position, upload, unless, aborted } => {
+        QueueItem::DropUpload { position, upload, unless: None, aborted } => {
             let upload = at(position, upload);
             let permit = upload.request_permit(Deletion::GivenUpData).await?;
             if is_sole_holder(cx.view(), *position) {
                 upload.drop_sole_upload(permit).await?;
-            } else if let Some(row_key) = unless {
-                if !upload.drop_replaced_upload(permit, row_key).await? {
-                    return Ok(Some(RETRY_DELAY));
-                }
             } else {
                 upload.drop_aborted(permit, aborted.as_deref()).await?;
             }
@@ -363,6 +409,9 @@ async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, Cle
         }
         QueueItem::Promote { key } => {
             version::promote_with_full_scan(cx, parse_position(Table::Object, key)?, key).await?;
+        }
+        QueueItem::DropData { .. } | QueueItem::DropUpload { .. } => {
+            panic!("the data of replaced rows is dropped by the group")
         }
         QueueItem::Collect { .. } => panic!("tombstones are collected by the page"),
         QueueItem::Reap { .. } => panic!("blocks are reaped by the page"),

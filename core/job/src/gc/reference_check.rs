@@ -9,21 +9,24 @@ use std::collections::BTreeSet;
 
 use mews_base::id::{NodeId, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx};
-use mews_domain::pager::Pager;
+use mews_domain::pager::read_filtered;
 use mews_store::{
-    Read, Stored, Table,
-    claim::ClaimRow,
+    Read, Table,
+    filter::{FilterQuery, RowFilter, list_named_ids},
     find_kept_version,
     table::{
         self,
         access::BucketRow,
         key::{self, RowRange},
-        object::{Content, ObjectRow},
-        upload::{IntentRow, ManifestRow, PartRow, RowRef, UploadRow},
+        object::ObjectRow,
+        upload::{IntentRow, RowRef},
     },
 };
 
-use crate::{gc::drop_replicated::DataRef, malformed_key, page_limit, rest_after_page};
+use crate::{gc::drop_replicated::DataRef, malformed_key, yield_to_requests};
+
+/// A longer list of IDs would be larger than the list of all IDs that a filtered page names.
+const ASKED_IDS_MAX: usize = 8192;
 
 impl DataRef<'_> {
     /// The intent of the data on this holder.
@@ -52,7 +55,7 @@ impl DataRef<'_> {
                 let read = Read::Get(vec![(*table, row_key.clone())]);
                 let values = quorum::read_holder(cx, holder, read).await?.into_values();
                 for value in values.into_iter().flatten() {
-                    for id in list_referenced_ids(*table, row_key, &value, IdKind::Data)? {
+                    for id in list_named_ids(*table, row_key, &value)? {
                         unreferenced.remove(&id);
                     }
                 }
@@ -71,47 +74,28 @@ impl DataRef<'_> {
             }
         }
         for rows in ranges {
-            remove_referenced(cx, holder, rows, IdKind::Data, &mut unreferenced).await?;
+            remove_referenced(cx, holder, rows, &mut unreferenced).await?;
         }
         Ok(unreferenced.is_empty())
     }
 
-    /// The object rows of a holder in this range that name the data or upload, with their keys. Each completion leaves at most two.
-    pub(crate) async fn list_naming_rows(
-        self,
-        holder: NodeId,
-        range: RowRange,
-    ) -> Result<Vec<(Vec<u8>, ObjectRow)>, PeerError> {
-        let mut rows = Vec::new();
-        let mut pager = Pager::holder(self.cx, holder, Table::Object, range);
-        while let Some((row_key, value)) = pager.next_row().await? {
-            let row: ObjectRow = table::decode(Table::Object, &value)?;
-            if row.content.data_id() == Some(self.id) {
-                rows.push((row_key, row));
-            }
-        }
-        Ok(rows)
-    }
-
-    /// Whether one of these rows of a single holder can still spread, and become a version of its object.
+    /// Whether this row of a single holder is a version of its object, or can still spread and become one.
     pub(crate) async fn may_become_version(
         self,
         holder: NodeId,
-        rows: Vec<(Vec<u8>, ObjectRow)>,
+        row_key: &[u8],
+        row: &ObjectRow,
     ) -> Result<bool, PeerError> {
-        for (row_key, row) in rows {
-            let id =
-                key::bucket_of(&row_key).ok_or_else(|| malformed_key(Table::Object, &row_key))?;
-            let keys = vec![(Table::Bucket, id.0.to_vec())];
-            // The holder may merge the later rows before it learns of a change of the bucket's versioning, or after.
-            let mut buckets = self.cx.read(holder, Read::Get(keys.clone())).await?.into_values();
-            buckets.extend(quorum::get_confirmed(self.cx, keys).await?);
-            buckets.dedup();
-            for value in buckets {
-                let bucket = table::decode_optional(Table::Bucket, value)?;
-                if !self.is_superseded(bucket, row_key.clone(), row.clone()).await? {
-                    return Ok(true);
-                }
+        let id = key::bucket_of(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?;
+        let keys = vec![(Table::Bucket, id.0.to_vec())];
+        // The holder may merge the later rows before it learns of a change of the bucket's versioning, or after.
+        let mut buckets = self.cx.read(holder, Read::Get(keys.clone())).await?.into_values();
+        buckets.extend(quorum::get_confirmed(self.cx, keys).await?);
+        buckets.dedup();
+        for value in buckets {
+            let bucket = table::decode_optional(Table::Bucket, value)?;
+            if !self.is_superseded(bucket, row_key.to_vec(), row.clone()).await? {
+                return Ok(true);
             }
         }
         Ok(false)
@@ -144,68 +128,26 @@ impl DataRef<'_> {
     }
 }
 
-/// The kind of ids to look for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IdKind {
-    Data,
-    Uploads,
-}
-
-/// Removes from `ids` those that rows in this range refer to on this holder.
+/// Removes from `ids` those that rows in this range refer to on this holder. Reads each row once, however many IDs there are.
 pub(crate) async fn remove_referenced(
     cx: &Cx,
     holder: NodeId,
     (table, range): (Table, RowRange),
-    kind: IdKind,
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
-    let mut pager = Pager::holder(cx, holder, table, range).limit(page_limit(table));
-    while !ids.is_empty()
-        && let Some(rows) = pager.next_page().await?
-    {
-        for (row_key, value) in &rows {
-            for id in list_referenced_ids(table, row_key, value, kind)? {
-                ids.remove(&id);
-            }
+    let mut query = FilterQuery::new(table, range, RowFilter::AllIds);
+    while !ids.is_empty() {
+        let began = cx.now().mono;
+        if ids.len() <= ASKED_IDS_MAX {
+            query.filter = RowFilter::Ids(ids.clone());
         }
-        rest_after_page(&pager, WorkKind::Maintenance).await;
+        let page = read_filtered(cx, holder, &query).await?;
+        for id in &page.ids {
+            ids.remove(id);
+        }
+        let Some(next) = page.next else { break };
+        query.from = next;
+        yield_to_requests(cx, WorkKind::Maintenance, began, 1).await;
     }
     Ok(())
-}
-
-/// The ids of the data, or of the uploads, that a row refers to.
-pub(crate) fn list_referenced_ids(
-    table: Table,
-    row_key: &[u8],
-    value: &Stored,
-    kind: IdKind,
-) -> Result<Vec<VersionId>, PeerError> {
-    let uploads = kind == IdKind::Uploads;
-    #[allow(clippy::wildcard_enum_match_arm, reason = "callers name the table")]
-    let named = match table {
-        Table::Object => match table::decode::<ObjectRow>(table, value)?.content {
-            Content::Parts(_, parts) => Vec::from_iter(uploads.then_some(parts.upload)),
-            Content::Blocks(_, data) => Vec::from_iter((!uploads).then_some(data.data)),
-            Content::Deleted | Content::Marker | Content::Inline(_) => Vec::new(),
-        },
-        Table::Claim => match table::decode::<ClaimRow>(table, value)?.accepted {
-            Some((_, found)) => {
-                list_referenced_ids(Table::Object, row_key, &Stored::Sound(found.row), kind)?
-            }
-            None => Vec::new(),
-        },
-        Table::Part => vec![table::decode::<PartRow>(table, value)?.data],
-        Table::Manifest => {
-            let parts = table::decode::<ManifestRow>(table, value)?.parts;
-            parts.iter().map(|part| part.part.data).collect()
-        }
-        // A closed upload refers to nothing: the object of a completed one does.
-        Table::Upload => {
-            let (_, id) =
-                key::parse_key_and_id(row_key).ok_or_else(|| malformed_key(table, row_key))?;
-            Vec::from_iter(table::decode::<UploadRow>(table, value)?.is_open().then_some(id))
-        }
-        _ => panic!("rows of {table:?} name no data"),
-    };
-    Ok(named)
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use mews_base::id::VersionId;
+use mews_base::id::{NodeId, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
 use mews_domain::{
     data::intent_op,
@@ -11,6 +11,7 @@ use mews_domain::{
 };
 use mews_store::{
     Batch, Op, Read, Table,
+    filter::list_named_ids,
     table::{
         self, key,
         queue::QueueItem,
@@ -20,7 +21,7 @@ use mews_store::{
 
 use super::{
     drop_replicated::{DataKind, DataRef},
-    reference_check::{IdKind, list_referenced_ids, remove_referenced},
+    reference_check::remove_referenced,
     veto::{CleanupError, Deletion, Permit},
 };
 use crate::{commit_local, commit_quorum, page_limit, remove_op, rest_after_page};
@@ -38,7 +39,7 @@ impl DataRef<'_> {
         let mut left = BTreeSet::from([id]);
         if completed {
             let rows = (Table::Object, key::position_range(position));
-            remove_referenced(cx, cx.view().node, rows, IdKind::Uploads, &mut left).await?;
+            remove_referenced(cx, cx.view().node, rows, &mut left).await?;
         }
         if left.is_empty() {
             return Ok(());
@@ -154,7 +155,7 @@ impl DataRef<'_> {
         let mut pager = Pager::new(cx, source, table, range).limit(page_limit(table));
         let mut used = BTreeSet::new();
         while let Some((row_key, value)) = pager.next_row().await? {
-            used.extend(list_referenced_ids(table, &row_key, &value, IdKind::Data)?);
+            used.extend(list_named_ids(table, &row_key, &value)?);
         }
         Ok(used)
     }
@@ -210,8 +211,24 @@ impl DataRef<'_> {
 
     /// Whether the completed object contains this data, according to any holder.
     async fn is_part_used(self, data: VersionId) -> Result<bool, PeerError> {
-        let used = self.read_used_parts(ScanSource::Quorum(self.position)).await?;
-        Ok(used.contains(&data) || self.read_used_parts_everywhere().await?.contains(&data))
+        let Self { cx, position, .. } = self;
+        let ask = |holder| self.is_part_used_at(holder, data);
+        if quorum::ask_read_quorum(cx, position, ask).await?.iter().any(|(_, is_used)| *is_used) {
+            return Ok(true);
+        }
+        for holder in cx.view().ring.possible_holders(position) {
+            if ask(holder).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn is_part_used_at(self, holder: NodeId, data: VersionId) -> Result<bool, PeerError> {
+        let manifest = (Table::Manifest, key::data_range(self.position, self.id));
+        let mut unused = BTreeSet::from([data]);
+        remove_referenced(self.cx, holder, manifest, &mut unused).await?;
+        Ok(unused.is_empty())
     }
 
     /// Removes the rows of an upload from a table, on a write quorum or only on this node. Queues their data to be dropped,
@@ -232,7 +249,7 @@ impl DataRef<'_> {
         while let Some(rows) = pager.next_page().await? {
             let mut ops = Vec::new();
             for (row_key, value) in rows {
-                let named = list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
+                let named = list_named_ids(table, &row_key, &value)?;
                 for data in named.into_iter().filter(|data| !spared.contains(data)) {
                     let job = QueueItem::DropData { position, data, unless: None };
                     ops.push(Op::Enqueue { due: cx.now().wall, job });
