@@ -8,19 +8,19 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::{
-    id::{Hash, NodeId, Position, VersionId},
-    sort,
-};
+use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::{data::drop_reference_op, pager::Pager};
 use mews_store::{
-    Encoded, Rows, Table,
+    Encoded, Rows, Stored, Table,
     table::{self, block::BlockRefRow, key, upload::IntentRow},
 };
 
 use super::{
-    RepairRun, is_first_holder, is_old, restoration::REQUESTED_PASS, unclaimed::StepError,
+    RepairRun, is_first_holder, is_old,
+    lookup::{Lookup, confirm_items, order_by_reach},
+    restoration::REQUESTED_PASS,
+    unclaimed::StepError,
 };
 use crate::{
     commit_quorum,
@@ -103,17 +103,41 @@ impl RepairRun<'_> {
 }
 
 async fn select_unlisted(cx: &Cx, by_data: BlocksByData) -> Result<BlocksByData, PeerError> {
+    let by_data = remove_listed(cx, by_data).await?;
     let reads = by_data.keys().map(|&(position, id)| find_remains(DataRef { cx, position, id }));
     let remains = run_concurrently(CONCURRENT_READS, reads.collect()).await?;
     let pairs = by_data.into_iter().zip(remains);
     Ok(pairs.filter(|(_, remains)| *remains != DataRemains::List).map(|(data, _)| data).collect())
 }
 
-/// Asks this node first, and absent holders last: the first list ends the search.
+/// Leaves out the data whose first block the nearest holder lists. In a healthy store, that is all data.
+async fn remove_listed(cx: &Cx, by_data: BlocksByData) -> Result<BlocksByData, PeerError> {
+    let view = cx.view();
+    let mut lookups = Vec::new();
+    for &(position, id) in by_data.keys() {
+        let mut nodes = order_by_reach(view, view.ring.replicas(position).nodes.to_vec());
+        nodes.truncate(1);
+        let intent = (Table::Intent, key::intent(position, id));
+        let first_block = (Table::BlockList, key::block_list(position, id, 0));
+        lookups.push(Lookup { nodes, keys: [intent, first_block] });
+    }
+    let confirmed = confirm_items(cx, &lookups, is_finished_list).await?;
+    let pairs = by_data.into_iter().zip(confirmed);
+    Ok(pairs.filter(|(_, is_listed)| !is_listed).map(|(data, _)| data).collect())
+}
+
+fn is_finished_list(rows: &[Option<Stored>]) -> bool {
+    let [intent, Some(_)] = rows else { return false };
+    matches!(
+        table::decode_optional(Table::Intent, intent.as_ref()),
+        Ok(None | Some(IntentRow::Done))
+    )
+}
+
+/// The first list ends the search.
 async fn find_remains(data: DataRef<'_>) -> Result<DataRemains, PeerError> {
     let view = data.cx.view();
-    let mut holders = view.ring.possible_holders(data.position);
-    sort::by_key(&mut holders, |node| (*node != view.node, !view.is_up(*node)));
+    let holders = order_by_reach(view, view.ring.possible_holders(data.position));
     read_remains(data, &holders).await
 }
 

@@ -18,7 +18,10 @@ use mews_store::{
     },
 };
 
-use super::{Repair, RepairRow, RepairRun, is_first_holder, is_old, is_running};
+use super::{
+    Repair, RepairRow, RepairRun, is_first_holder, is_old, is_running,
+    lookup::{Lookup, confirm_items, order_by_reach},
+};
 use crate::{commit_if, commit_local, malformed_key, parse_position, run_concurrently, scan_from};
 
 const CONCURRENT_BLOCKS: usize = 16;
@@ -114,7 +117,7 @@ impl RepairRun<'_> {
             }
         }
         self.row.checked += blocks.len() as u64;
-        let suspects = remove_referenced_here(cx, blocks).await?;
+        let suspects = remove_referenced(cx, blocks, self.row.pass).await?;
         let attempts = suspects.into_iter().map(|listed| restore_block(cx, listed));
         let results = run_concurrently(CONCURRENT_BLOCKS, attempts.collect()).await?;
         self.row.repaired += results.iter().filter(|it| **it == Restoration::Done).count() as u64;
@@ -137,23 +140,31 @@ fn parse_listed_block(row_key: &[u8], value: &Stored) -> Result<ListedBlock, Pee
     })
 }
 
-/// Leaves out the blocks whose live reference this node holds. Anti-entropy brings such a reference to the other holders.
-async fn remove_referenced_here(
+/// Leaves out the blocks with a live reference. One holder is enough, because anti-entropy brings its reference to the others.
+/// The deletion of files relies on a requested pass, which therefore believes only this node or a read quorum.
+async fn remove_referenced(
     cx: &Cx,
     blocks: Vec<ListedBlock>,
+    pass: u8,
 ) -> Result<Vec<ListedBlock>, PeerError> {
     let view = cx.view();
-    let keys = blocks.iter().map(|it| (Table::BlockRef, key::block_ref(it.block, it.data)));
-    let references = quorum::get_local(cx, keys.collect()).await?;
-    let mut suspects = Vec::new();
-    for (listed, value) in blocks.into_iter().zip(references) {
-        let reference = table::decode_optional(Table::BlockRef, value);
-        let is_live = matches!(reference, Ok(Some(BlockRefRow::Live { .. })));
-        if !is_live || !view.ring.holds(view.node, Position::of_block(listed.block)) {
-            suspects.push(listed);
-        }
+    let mut lookups = Vec::new();
+    for listed in &blocks {
+        let replicas = view.ring.replicas(Position::of_block(listed.block));
+        let mut nodes = order_by_reach(view, replicas.nodes.to_vec());
+        let is_one_enough = pass == MONTHLY_PASS || nodes.contains(&view.node);
+        nodes.truncate(if is_one_enough { 1 } else { replicas.read_quorum() });
+        let keys = [(Table::BlockRef, key::block_ref(listed.block, listed.data))];
+        lookups.push(Lookup { nodes, keys });
     }
-    Ok(suspects)
+    let confirmed = confirm_items(cx, &lookups, is_live_reference).await?;
+    let pairs = blocks.into_iter().zip(confirmed);
+    Ok(pairs.filter(|(_, is_live)| !is_live).map(|(listed, _)| listed).collect())
+}
+
+fn is_live_reference(rows: &[Option<Stored>]) -> bool {
+    let [Some(reference)] = rows else { return false };
+    table::decode(Table::BlockRef, reference).is_ok_and(BlockRefRow::is_live)
 }
 
 async fn restore_block(cx: &Cx, listed: ListedBlock) -> Result<Restoration, PeerError> {
