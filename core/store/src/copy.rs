@@ -22,10 +22,12 @@ use super::{
 };
 
 /// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each commit.
-const CHUNK_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
+pub(crate) const FULL_CHUNK_BYTES: usize = 1 << 20;
 
-/// redb's page cache for the copy. The cache is smaller than a chunk, which saves memory but writes many pages twice.
-const CACHE_BYTES: usize = 2 << 20;
+const CHUNK_BYTES: usize = if cfg!(test) { 4 << 10 } else { FULL_CHUNK_BYTES };
+
+/// redb's page cache for the copy. Half of it takes dirty pages. Unless those of a chunk fit, redb writes many pages twice.
+const CACHE_BYTES: usize = 4 * FULL_CHUNK_BYTES;
 
 /// The first row that is not copied yet; `None` after the last table.
 type CopyCursor = Option<(Table, Vec<u8>)>;
@@ -44,6 +46,15 @@ pub fn copy_database(
     backend: impl StorageBackend,
     pause: &mut dyn FnMut(),
 ) -> Result<u64, StoreError> {
+    copy_in_chunks(db, backend, CHUNK_BYTES, pause)
+}
+
+pub(crate) fn copy_in_chunks(
+    db: &Db,
+    backend: impl StorageBackend,
+    chunk_bytes: usize,
+    pause: &mut dyn FnMut(),
+) -> Result<u64, StoreError> {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
     let database = builder.create_with_backend(backend).map_err(engine_error)?;
@@ -53,10 +64,10 @@ pub fn copy_database(
     let mut is_sound = true;
     let rows = loop {
         let mut state = last_state.take().map_or_else(|| follower.take_state(), Ok)?;
-        let mut transaction = database.begin_write().map_err(engine_error)?;
-        transaction.set_quick_repair(true);
+        // Only the commit after this loop saves the allocator's state for a quick repair, because that grows with the file.
+        let transaction = database.begin_write().map_err(engine_error)?;
         update_changed_rows(&transaction, &mut state, &cursor)?;
-        is_sound &= copy_chunk(&transaction, &state.rows, &mut cursor)?;
+        is_sound &= copy_chunk(&transaction, &state.rows, chunk_bytes, &mut cursor)?;
         let rows =
             Table::ALL.into_iter().map(|table| state.rows.count(table)).sum::<Result<u64, _>>()?;
         if cursor.is_none() {
@@ -185,6 +196,7 @@ fn update_changed_rows(
 fn copy_chunk(
     transaction: &WriteTransaction,
     rows: &DbSnapshot,
+    chunk_bytes: usize,
     cursor: &mut CopyCursor,
 ) -> Result<bool, StoreError> {
     let mut bytes = 0;
@@ -194,7 +206,7 @@ fn copy_chunk(
         let source = rows.table(table)?;
         let mut range = rows.damage.guard_read(|| source.range::<&[u8]>(&from[..]..))?;
         while let Some((key, value)) = rows.damage.guard_read(|| read_next_row(&mut range))? {
-            if bytes >= CHUNK_BYTES {
+            if bytes >= chunk_bytes {
                 *cursor = Some((table, key));
                 return Ok(is_sound);
             }

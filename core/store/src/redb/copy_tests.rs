@@ -1,7 +1,7 @@
 //! Copies of a database that is being written.
 
 use super::*;
-use crate::copy::{copy_database, verify_rows};
+use crate::copy::{FULL_CHUNK_BYTES, copy_database, copy_in_chunks, verify_rows};
 
 fn fill_database(count: u64) -> Db {
     let db = open_db(&TestDisk::default());
@@ -148,4 +148,54 @@ fn verification_finds_rot_in_any_step_and_writes_nothing() {
     drop(db);
     flip_bits(&disk, b"row 0499 7");
     assert_eq!(verify_rows(&open_db(&disk), &mut || {}), Ok(false));
+}
+
+/// Records the offset and the length of each write.
+#[derive(Clone, Debug, Default)]
+struct RecordingDisk(TestDisk, Arc<Mutex<Vec<(u64, usize)>>>);
+
+impl StorageBackend for RecordingDisk {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.1.lock().unwrap().push((offset, data.len()));
+        self.0.write(offset, data)
+    }
+}
+
+#[test]
+fn copy_writes_each_page_about_once() {
+    let db = open_db(&TestDisk::default());
+    let ops = (0..40_000).map(|number| Op::Merge {
+        table: Table::Meta,
+        key: format!("{number:050}").into_bytes(),
+        value: vec![1; 100],
+        inline: None,
+    });
+    db.commit(&[Batch::new(Timestamp(1), ops.collect())]).unwrap();
+    let measure_percent = |chunk_bytes| {
+        let disk = RecordingDisk::default();
+        copy_in_chunks(&db, disk.clone(), chunk_bytes, &mut || ()).unwrap();
+        let writes = disk.1.lock().unwrap().clone();
+        let written: usize = writes.iter().map(|(_, len)| len).sum();
+        let distinct: usize = std::collections::BTreeMap::from_iter(writes).values().sum();
+        println!("chunks of {chunk_bytes} bytes: {written} bytes written, {distinct} distinct");
+        100 * written / distinct
+    };
+    let [fitting, oversized] = [FULL_CHUNK_BYTES, 8 * FULL_CHUNK_BYTES].map(measure_percent);
+    assert!(fitting < 110 && oversized > 110, "{fitting} % and {oversized} %");
 }
