@@ -266,6 +266,12 @@ codes! {
         summary: "The job {name} makes no progress on {node}.",
         way: Wait("It continues once all nodes run, and the other problems have ended. `mews \
             status -v` on {node} shows the reason.");
+    SLOW_SCRUB = "slow-scrub": Warning, Hours, Own, Sound,
+        meaning: "The scrub is too slow to read all data within its interval, so bit rot stays \
+            unnoticed for longer.",
+        summary: "The scrub falls behind on {node}.",
+        way: Outside("Give it more hours with `mews settings scrub-hours`, or more days with \
+            `mews settings scrub-interval`.");
 
     // Layouts and releases.
     STAGED_LAYOUT = "staged-layout": Warning, Hours, Absence, Sound,
