@@ -2,7 +2,7 @@
 //!
 //! Each job is a flow of its own, driven like a request. A crash or a stop may interrupt it at any moment, and the next
 //! run continues: every step is idempotent, and leaves rows that lead to the remaining work. A job holds at most a page
-//! of rows in memory, however large the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says,
+//! of rows and a list of files in memory, however large the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says,
 //! which measures how long requests wait.
 //!
 //! [`mews_cluster::node`] schedules the jobs.
@@ -18,6 +18,7 @@ pub mod gc;
 pub mod keep;
 mod lifecycle;
 mod pacing;
+pub mod pass;
 mod quotas;
 pub mod rebalance;
 pub mod repair;
@@ -50,8 +51,9 @@ use mews_store::{
     Stored,
     table::names::{MetaKey, MetaPrefix},
 };
+use mews_domain::pager::page_limit;
 use pacing::{
-    TimeSlice, order_for_turn, page_limit, rest_after_page, run_concurrently, yield_to_requests,
+    TimeSlice, order_for_turn, rest_after_page, run_concurrently, yield_to_requests,
 };
 use rows::{
     commit_if, commit_local, commit_quorum, full_row_read, get_row, get_value, is_database_failure,
@@ -71,12 +73,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
         let outcome = match job {
             Job::Queue => gc::queue::run(cx).await,
             Job::Intents => gc::intents::run(cx).await,
-            Job::Uploads => {
-                // Too costly for `Job::Watch`. This job runs every hour.
-                mews_domain::policy::denials::report_policy_problems(cx).await;
-                mews_domain::expiry::report_expiries(cx).await;
-                lifecycle::abort_uploads::run(cx).await
-            }
+            Job::Uploads => lifecycle::abort_uploads::run(cx).await,
             Job::Lifecycle => lifecycle::run(cx).await,
             Job::Orphans => gc::orphans::run(cx).await,
             Job::Scrub => block::scrub::run(cx).await,

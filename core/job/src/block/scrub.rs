@@ -6,6 +6,8 @@
 //!
 //! After a fetch, the job also makes a quick check of the files (`presence`), because a lost disk cannot wait for the end of a pass.
 
+mod lag;
+
 use std::time::Duration;
 
 use mews_base::{id::Hash, time::Timestamp};
@@ -28,6 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     JobOutcome, TimeSlice, commit_if, get_value, is_referenced, load_progress_row, parse_block,
+    pass::FilePass,
     watch::{ClockState, assess_clock},
     yield_to_requests,
 };
@@ -251,8 +254,16 @@ async fn load_control(cx: &Cx) -> Result<ScrubControl, PeerError> {
     Ok(control)
 }
 
-/// Checks the blocks that are due, for one time slice.
+/// Checks the blocks that are due, for one time slice. Then reports whether the scrub falls behind.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let outcome = check_due_blocks(cx).await?;
+    if !matches!(outcome, JobOutcome::Stalled(_)) {
+        lag::report_lag(cx).await?;
+    }
+    Ok(outcome)
+}
+
+async fn check_due_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
     if view.faulty_dirs.values().any(|state| *state == DiskState::Hung) {
         // Its blocks would all count as bad, and be fetched again.
@@ -275,6 +286,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         Some(row) => row,
         None => {
             log::info!("scrub: starting a new pass");
+            FilePass::Scrub.forget_list(cx).await;
             let row = ScrubRow::new(cx.now().wall);
             PROGRESS_ROW.save(cx, &row).await?;
             row
@@ -301,11 +313,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
             None => break,
         };
         let page = list_next_blocks(cx, &row, target).await?;
-        let sorted = match page.len() {
-            0 | 1 => page.clone(),
-            _ => cx.run_chore(BlockChore::Sort(page.clone())).await?.into_files(),
-        };
-        for block in sorted {
+        for block in FilePass::Scrub.sort_by_position(cx, &page).await {
             let began = cx.now().mono;
             row.checked += 1;
             row.bad_blocks += u64::from(!verify_block(cx, block).await?);

@@ -19,7 +19,8 @@ use super::{
     veto::{CleanupError, Deletion},
 };
 use crate::{
-    JobOutcome, choose_level, is_database_failure, judge_error, malformed_key, rest_after_page,
+    JobOutcome, choose_level, is_database_failure, judge_error, malformed_key, pass::RowPass,
+    rest_after_page,
 };
 
 /// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
@@ -27,8 +28,9 @@ use crate::{
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut dropped = 0_u64;
     let mut verdict = JobOutcome::Done;
-    let mut pager = Pager::local(cx, Table::Intent, key::ALL);
-    while let Some(rows) = pager.next_page().await? {
+    let pass = RowPass::resume(cx, "intents").await?;
+    let mut pager = Pager::local(cx, Table::Intent, pass.trim_range(key::ALL));
+    'slice: while let Some(rows) = pager.next_page().await? {
         for (row_key, value) in rows {
             if waits_for_agreed_time(cx.view(), cx.now(), &value) {
                 verdict = verdict.and(JobOutcome::Waiting);
@@ -61,13 +63,21 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                     verdict = verdict.and(outcome);
                 }
             }
+            // Each drop asks other nodes, so a page can take minutes.
+            if pass.is_slice_over() {
+                pager.next = Some(key::successor(&row_key));
+                break 'slice;
+            }
         }
         rest_after_page(&pager, WorkKind::Maintenance).await;
+        if pass.is_slice_over() {
+            break;
+        }
     }
     if dropped > 0 {
         log::info!("dropped the data of {dropped} interrupted or aborted uploads");
     }
-    Ok(verdict)
+    pass.end_slice(pager.next, verdict).await
 }
 
 /// Whether an intent is another node's, and its age is unknown. The first run after a start often knows too few clocks,

@@ -5,12 +5,13 @@
 //! complete, and sets nothing aside if most blocks are orphans. Files that are set aside come back when their block is
 //! needed (`block::orphans`). No quarantine ends by itself: only the operator's repair calls [`delete_expired`].
 
+mod search;
+
 use std::time::Duration;
 
 use mews_base::id::Hash;
 use mews_cluster::{
     effect::PeerError,
-    node::pace::WorkKind,
     quorum,
     task::Cx,
     view::{CLOCK_JUMP_MAX, View},
@@ -26,17 +27,13 @@ use super::{
     unlink,
     veto::{self, CleanupError, Deletion, Permit, Scope},
 };
-use crate::{JobOutcome, PAGE_ROWS, yield_to_requests};
+use crate::{
+    JobOutcome, PAGE_ROWS,
+    pass::{FilePass, PassMemory},
+};
 
 /// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
 const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// Up to this many orphans may be most of the blocks: a small store was emptied, and crashed after the removal of some
-/// pages of rows and before that of their files.
-const SUSPECT_ORPHANS_MAX: u64 = 1000;
-
-/// Orphans per run: 2 MiB of hashes. The next run takes the others.
-const ORPHANS_PER_RUN: usize = 1 << 16;
 
 /// The size of the quarantined files, as of the last search or deletion.
 const QUARANTINED_BYTES: MetaRow<u64> = MetaRow::new(MetaKey::QuarantinedBytes);
@@ -60,21 +57,24 @@ impl OrphanPage {
     }
 }
 
-#[derive(Default)]
-struct OrphanScan {
-    blocks: u64,
-    orphans: u64,
-    /// The orphans that are not set aside yet.
-    new_orphans: u64,
-    /// The first of the new orphans.
-    found: Vec<Hash>,
-    quarantined_bytes: u64,
+/// Retries the pending unlinks, and then searches for orphans, each for one time slice.
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let dir_changes = Some(cx.view().dir_changes);
+    let unlinked_at = PassMemory::edit(cx, |memory| memory.unlinked_at.take()).await;
+    if unlinked_at != dir_changes && unlink::retry_pending(cx).await? == JobOutcome::Paused {
+        return Ok(JobOutcome::Paused);
+    }
+    let outcome = search_if_allowed(cx).await;
+    if outcome == Ok(JobOutcome::Paused) {
+        PassMemory::edit(cx, |memory| memory.unlinked_at = dir_changes).await;
+    } else {
+        FilePass::Orphans.forget_list(cx).await;
+    }
+    outcome
 }
 
-/// Checks all block files in order of hash. Then sets orphans aside.
-pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+async fn search_if_allowed(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
-    unlink::retry_pending(cx).await?;
     if !view.vouches_for(view.ring.version()) {
         log::info!("orphans: skipped, because this node may still lack rows");
         return Ok(JobOutcome::Done);
@@ -92,33 +92,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         log::warn!("orphans: skipped, because the clock of this node is behind");
         return Ok(JobOutcome::Done);
     }
-    let OrphanScan { blocks, orphans, new_orphans, found, mut quarantined_bytes } =
-        scan_files(cx).await?;
-    view.metrics.blocks.orphans.set(orphans);
-    // Quarantined files stay for any time, and are no problem.
-    if new_orphans > SUSPECT_ORPHANS_MAX && exceeds_limit(view, new_orphans, blocks) {
-        return Err(PeerError::Disk(describe_too_many(view, blocks, new_orphans)));
-    }
-    let mut outcome =
-        if found.len() == ORPHANS_PER_RUN { JobOutcome::Paused } else { JobOutcome::Done };
-    for chunk in found.chunks(PAGE_ROWS) {
-        let began = cx.now().mono;
-        for block in chunk {
-            if let Err(error) = run_orphan_chore(cx, *block, Some(quarantine)).await {
-                log::warn!("cannot set aside orphaned block {block}: {error}");
-                outcome = JobOutcome::Failed;
-            }
-        }
-        quarantined_bytes += measure_quarantined(cx, chunk.to_vec()).await?;
-        yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
-    }
-    if new_orphans > 0 {
-        log::info!("orphans: found {new_orphans} new ones among {blocks} blocks");
-    }
-    if quarantined_bytes != read_quarantined_bytes(cx).await? {
-        QUARANTINED_BYTES.save(cx, &quarantined_bytes).await?;
-    }
-    Ok(outcome)
+    search::run_slice(cx, quarantine).await
 }
 
 /// A damaged number reads as 0 until the next search.
@@ -131,40 +105,14 @@ pub(crate) fn exceeds_limit(view: &View, orphans: u64, blocks: u64) -> bool {
     orphans.saturating_mul(100) / blocks.max(1) > u64::from(view.config.tuning.orphans_max)
 }
 
-fn describe_too_many(view: &View, blocks: u64, orphans: u64) -> String {
-    format!(
-        "{orphans} of {blocks} blocks are orphans, so the metadata database is probably outdated \
-         or wrong. No block was deleted. Stop the daemon and restore the right database, for \
-         example from a snapshot with `mewsd restore`. If the database is right, allow more than \
-         {} % orphans: mews worker set --node {} orphans-max-percent 100",
-        view.config.tuning.orphans_max, view.node
-    )
-}
-
-async fn scan_files(cx: &Cx) -> Result<OrphanScan, PeerError> {
-    let mut after = None;
-    let mut scan = OrphanScan::default();
-    loop {
-        let began = cx.now().mono;
-        let page = scan_page(cx, after).await?;
-        after = page.last;
-        if after.is_none() {
-            return Ok(scan);
-        }
-        scan.blocks += page.blocks;
-        scan.orphans += page.count_orphans();
-        scan.new_orphans += page.found.len() as u64;
-        scan.found.extend(page.found);
-        scan.found.truncate(ORPHANS_PER_RUN);
-        scan.quarantined_bytes +=
-            measure_quarantined(cx, [page.kept, page.expired].concat()).await?;
-        yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
-    }
-}
-
 /// Looks at the next files, and changes nothing.
-pub(crate) async fn scan_page(cx: &Cx, after: Option<Hash>) -> Result<OrphanPage, PeerError> {
-    let files = cx.run_chore(BlockChore::List { after, limit: PAGE_ROWS }).await?.into_files();
+pub(crate) async fn scan_page(
+    cx: &Cx,
+    pass: FilePass,
+    after: Option<Hash>,
+) -> Result<OrphanPage, PeerError> {
+    let files = pass.read_page(cx, after, PAGE_ROWS).await?;
+    let files: Vec<Hash> = files.iter().map(|file| file.block).collect();
     let last = files.last().copied();
     let mut page = OrphanPage { last, blocks: files.len() as u64, ..OrphanPage::default() };
     for block in find_unreferenced(cx, &files).await? {

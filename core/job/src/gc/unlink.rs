@@ -11,7 +11,9 @@ use mews_store::{
 };
 
 use super::veto::{Deletion, Permit};
-use crate::{commit_local, is_database_failure, remove_op, rest_after_page};
+use crate::{
+    JobOutcome, commit_local, is_database_failure, pass::RowPass, remove_op, rest_after_page,
+};
 
 /// The entry of a block in the queue: the key of its row, and the block.
 pub(crate) type ReapEntry = (Vec<u8>, Hash);
@@ -71,22 +73,27 @@ async fn commit_reaps(cx: &Cx, entries: &[ReapEntry]) -> Result<Vec<Hash>, PeerE
 }
 
 /// Repeats the unlinks that have failed, unless a directory is still out of reach.
-pub(super) async fn retry_pending(cx: &Cx) -> Result<(), PeerError> {
+pub(super) async fn retry_pending(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if cx
         .view()
         .faulty_dirs
         .values()
         .any(|state| matches!(state, DiskState::Missing | DiskState::Hung))
     {
-        return Ok(());
+        return Ok(JobOutcome::Done);
     }
-    let mut pager = Pager::local(cx, Table::Meta, key::prefix_range(UNLINK_PREFIX));
+    let pass = RowPass::resume(cx, "unlinks").await?;
+    let range = pass.trim_range(key::prefix_range(UNLINK_PREFIX));
+    let mut pager = Pager::local(cx, Table::Meta, range);
     while let Some(rows) = pager.next_page().await? {
         let hashes = rows.iter().filter_map(|(row_key, _)| row_key.strip_prefix(UNLINK_PREFIX));
         unlink_files(cx, hashes.filter_map(Hash::from_slice).collect()).await?;
         rest_after_page(&pager, WorkKind::Backlog).await;
+        if pass.is_slice_over() {
+            break;
+        }
     }
-    Ok(())
+    pass.end_slice(pager.next, JobOutcome::Done).await
 }
 
 /// The rows of the blocks that may still have a file stay.

@@ -24,6 +24,7 @@ use crate::{
     gc::veto::{self, CleanupError, Deletion, Scope},
     is_database_failure, judge_error,
     lifecycle::confirm_rules,
+    pass::RowPass,
     rest_after_page,
 };
 
@@ -33,7 +34,14 @@ const UPLOADS_PER_PAGE: usize = 64;
 /// Aborts every such upload. Each holder of an upload does, and the first is enough.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
-    let mut pager = Pager::local(cx, Table::Upload, key::ALL).limit(UPLOADS_PER_PAGE);
+    let pass = RowPass::resume(cx, "uploads").await?;
+    if pass.is_first_slice() {
+        // Too costly for `Job::Watch`. This job runs every hour.
+        mews_domain::policy::denials::report_policy_problems(cx).await;
+        mews_domain::expiry::report_expiries(cx).await;
+    }
+    let mut pager =
+        Pager::local(cx, Table::Upload, pass.trim_range(key::ALL)).limit(UPLOADS_PER_PAGE);
     while let Some(rows) = pager.next_page().await? {
         let mut open: BTreeMap<BucketId, Vec<Upload>> = BTreeMap::new();
         for (row_key, value) in rows {
@@ -59,14 +67,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         let buckets = read_buckets(cx, open.keys().copied().collect(), &mut verdict).await?;
         for (bucket, row) in buckets {
             for upload in open.remove(&bucket).unwrap_or_default() {
-                let Some(reason) = find_abort_reason(cx, &row, &upload).await? else {
-                    continue;
-                };
-                match abort_upload(cx, &row, &upload).await {
-                    Ok(true) => {
-                        log::info!("aborted a multipart upload in bucket {bucket}: {reason}")
-                    }
-                    Ok(false) => {}
+                match abort_if_due(cx, &row, &upload).await {
+                    Ok(()) => {}
                     Err(CleanupError::Vetoed(doubt)) => {
                         verdict = verdict.and(JobOutcome::Stalled(doubt.describe_wait()));
                     }
@@ -84,8 +86,20 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
             }
         }
         rest_after_page(&pager, WorkKind::Maintenance).await;
+        if pass.is_slice_over() {
+            break;
+        }
     }
-    Ok(verdict)
+    pass.end_slice(pager.next, verdict).await
+}
+
+async fn abort_if_due(cx: &Cx, bucket: &BucketRow, upload: &Upload) -> Result<(), CleanupError> {
+    if let Some(reason) = find_abort_reason(cx, bucket, upload).await?
+        && abort_upload(cx, bucket, upload).await?
+    {
+        log::info!("aborted a multipart upload in bucket {}: {reason}", upload.target.bucket);
+    }
+    Ok(())
 }
 
 /// Returns false if the upload is closed already.

@@ -15,6 +15,7 @@ use crate::{
     commit_local,
     gc::veto::{self, Deletion, Scope},
     malformed_key,
+    pass::PassMemory,
 };
 
 const BLOCKS_PER_RECOUNT: usize = 64;
@@ -23,11 +24,22 @@ const POSITIONS_PER_STEP: usize = 256;
 
 /// Launches the repair of counters if a count may be wrong. A running repair may have passed that count, so a new one follows.
 pub(super) async fn launch_due_recount(cx: &Cx) -> Result<(), PeerError> {
-    if !meta::RECOUNT_DUE.exists(cx).await? || is_running(cx, Repair::Counters).await? {
+    if !meta::RECOUNT_DUE.exists(cx).await?
+        || is_running(cx, Repair::Counters).await?
+        || is_replacing_rows(cx).await?
+    {
         return Ok(());
     }
     let begin = Repair::Counters.progress_row().set_op(&RepairRow::new(cx.now().wall));
     commit_local(cx, vec![begin, meta::RECOUNT_DUE.remove_op()]).await
+}
+
+/// Each row that the repair of tables replaces requests a recount, and one at its end serves all. The recount does not wait
+/// for a repair that fails, because a replica may be away for weeks.
+async fn is_replacing_rows(cx: &Cx) -> Result<bool, PeerError> {
+    let row = Repair::Tables.progress_row().read_sound(cx).await?;
+    Ok(row.is_some_and(|row| row.repaired > 0)
+        && PassMemory::recall(cx).await.paused_repairs.contains(&Repair::Tables))
 }
 
 impl RepairRun<'_> {

@@ -1,17 +1,25 @@
 //! Repairs of block files: missing ones, and those in the wrong directory.
 
-use mews_base::id::Hash;
-use mews_cluster::effect::PeerError;
-use mews_store::block::chore::{BlockChore, ChoreReport};
+use mews_base::{id::Hash, sort};
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_store::block::chore::{BlockChore, ChoreReport, ListedFile};
 
-use super::RepairRun;
-use crate::block::presence;
+use super::{Repair, RepairRun, read_unrepaired};
+use crate::{block::presence, pass::FilePass};
 
-/// Files that are moved between two rests. Each is read and written as a whole, and each step lists a whole folder.
+/// Files that are moved between two rests. Each is read and written as a whole.
 const MOVES_PER_STEP: usize = 64;
 
 /// Failed moves that a rebalance logs as errors.
 const ERRORS_LOGGED: u64 = 10;
+
+/// With one data directory, no file can move. A pass would only end the report of an earlier failure.
+pub(super) async fn needs_rebalance(cx: &Cx) -> Result<bool, PeerError> {
+    let dirs = cx.run_chore(BlockChore::IdentifyDirs).await?.into_dirs();
+    Ok(dirs.markers.len() > 1
+        || !cx.view().faulty_dirs.is_empty()
+        || read_unrepaired(cx, Repair::Rebalance).await?.is_some())
+}
 
 impl RepairRun<'_> {
     /// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
@@ -26,9 +34,11 @@ impl RepairRun<'_> {
     pub(super) async fn rebalance_page(&mut self) -> Result<bool, PeerError> {
         let cx = self.cx;
         let after = Hash::from_slice(&self.row.after);
-        let files =
-            cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await?.into_files();
-        for file in &cx.run_chore(BlockChore::Sort(files.clone())).await?.into_files() {
+        let pass = FilePass::Repair(Repair::Rebalance);
+        let mut files = pass.read_page(cx, after, MOVES_PER_STEP).await?;
+        let last = files.last().map(|last| last.block.0.to_vec());
+        sort::by_key(&mut files, |file| file.position);
+        for ListedFile { block: file, .. } in &files {
             self.row.checked += 1;
             match cx.run_chore(BlockChore::Rebalance(*file)).await {
                 Ok(ChoreReport::Moved(moved)) => self.row.repaired += u64::from(moved),
@@ -43,6 +53,6 @@ impl RepairRun<'_> {
                 }
             }
         }
-        Ok(self.row.advance_to(files.last().map(|last| last.0.to_vec())))
+        Ok(self.row.advance_to(last))
     }
 }

@@ -7,6 +7,7 @@
 mod counts;
 pub mod encryption_keys;
 mod files;
+mod lookup;
 mod objects;
 mod orphaned_data;
 mod quarantine;
@@ -35,7 +36,10 @@ pub(super) use rows::{describe_row, read_damage_count};
 use serde::{Deserialize, Serialize};
 use unclaimed::{SearchRow, StepError};
 
-use crate::{JobOutcome, TimeSlice, commit_local, remove_op, scan_meta, watch, yield_to_requests};
+use crate::{
+    JobOutcome, TimeSlice, commit_local, pass::PassMemory, remove_op, scan_meta, watch,
+    yield_to_requests,
+};
 
 mews_base::named_enum! {
     /// The names appear on the command line and in the keys of their rows.
@@ -267,9 +271,8 @@ fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<
     ops
 }
 
-/// Continues the launched repairs for one time slice.
+/// Continues the launched repairs in turn, until one has used up its time slice.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
-    let slice = TimeSlice::begin(cx);
     launch_due(cx).await?;
     restoration::launch_requested_pass(cx).await?;
     counts::launch_due_recount(cx).await?;
@@ -277,16 +280,11 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         launch(cx, Repair::Tables).await?;
     }
     let mut verdict = JobOutcome::Done;
-    let mut repairs = list_running(cx).await?;
-    // The repair of tables reads every row, which may take days. The others run first: they stop at a damaged row
-    // themselves.
-    sort::by_key(&mut repairs, |(repair, _)| {
-        // Missing copies and references are more urgent than unclaimed data.
-        (*repair == Repair::Tables, repair.searches_unclaimed_data())
-    });
-    for (repair, row) in repairs {
+    for (repair, row) in list_in_turn(cx).await? {
         let mut run = RepairRun { cx, row, search: SearchRow::default() };
-        match run.continue_repair(slice, repair).await {
+        let outcome = run.continue_repair(TimeSlice::begin(cx), repair).await;
+        record_turn(cx, repair, outcome == Ok(JobOutcome::Paused)).await;
+        match outcome {
             Ok(JobOutcome::Paused) => return Ok(JobOutcome::Paused),
             Ok(outcome) => verdict = verdict.and(outcome),
             // A repair that fails does not block the others, and continues from the same position.
@@ -301,6 +299,33 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         }
     }
     Ok(verdict)
+}
+
+/// The running repairs. Those that have used up a slice come last, in the order of these slices.
+async fn list_in_turn(cx: &Cx) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
+    let mut repairs = list_running(cx).await?;
+    let running: Vec<Repair> = repairs.iter().map(|(repair, _)| *repair).collect();
+    let tidy = |memory: &mut PassMemory| {
+        memory.retain_repairs(&running);
+        memory.paused_repairs.clone()
+    };
+    let paused = PassMemory::edit(cx, tidy).await;
+    sort::by_key(&mut repairs, |(repair, _)| {
+        let turn = paused.iter().position(|other| other == repair);
+        // The repair of tables takes longest. Missing copies and references are more urgent than unclaimed data.
+        (turn, *repair == Repair::Tables, repair.searches_unclaimed_data())
+    });
+    Ok(repairs)
+}
+
+async fn record_turn(cx: &Cx, repair: Repair, is_paused: bool) {
+    let record = |memory: &mut PassMemory| {
+        memory.paused_repairs.retain(|other| *other != repair);
+        if is_paused {
+            memory.paused_repairs.push(repair);
+        }
+    };
+    PassMemory::edit(cx, record).await;
 }
 
 /// A running repair. Each step advances its row.
@@ -413,7 +438,12 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
         match value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)) {
             Some(_) if !is_trusted => {}
             Some(Ok(ended)) if ended <= now && ended.is_set() == now.is_set() => {
-                if now >= ended.after(every) {
+                if now < ended.after(every) {
+                    continue;
+                }
+                if repair == Repair::Rebalance && !files::needs_rebalance(cx).await? {
+                    repair.ended_row().save(cx, &now).await?;
+                } else {
                     launch(cx, repair).await?;
                 }
             }

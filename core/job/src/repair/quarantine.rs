@@ -6,11 +6,14 @@
 use mews_base::{id::Hash, level::Feature};
 use mews_store::Batch;
 
-use super::{RepairRun, restoration, unclaimed::StepError};
+use super::{Repair, RepairRun, restoration, unclaimed::StepError};
 use crate::{
     gc::{orphans, veto::Deletion},
+    pass::FilePass,
     rebalance::offload,
 };
+
+const PASS: FilePass = FilePass::Repair(Repair::BlockRefs);
 
 const RESTORING: &str =
     "it deletes quarantined files only after all nodes have restored their references";
@@ -20,7 +23,7 @@ const EARLIER_RELEASE: &str = "it deletes quarantined files only after all nodes
 impl RepairRun<'_> {
     /// Counts the orphans on the next page of files.
     pub(super) async fn count_orphans(&mut self) -> Result<bool, StepError> {
-        let page = orphans::scan_page(self.cx, Hash::from_slice(&self.row.after)).await?;
+        let page = orphans::scan_page(self.cx, PASS, Hash::from_slice(&self.row.after)).await?;
         self.row.checked += page.blocks;
         let files = &mut self.search.files;
         files.all += page.blocks;
@@ -45,7 +48,7 @@ impl RepairRun<'_> {
             self.request_restorations().await?;
             return Ok(true);
         }
-        let page = orphans::scan_page(cx, Hash::from_slice(&self.row.after)).await?;
+        let page = orphans::scan_page(cx, PASS, Hash::from_slice(&self.row.after)).await?;
         if !page.expired.is_empty() {
             self.delete_unneeded(page.expired).await?;
         }

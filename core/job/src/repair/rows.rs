@@ -7,6 +7,7 @@ use mews_store::{
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     table::{
         self, key,
+        names::MetaKey,
         object::{Content, ObjectRow},
         upload::IntentRow,
     },
@@ -97,6 +98,10 @@ impl RepairRun<'_> {
             true
         } else if table == Table::Meta && row_key == trashed::LEDGER_ROW.key() {
             trashed::replace_damaged_ledger(cx).await?;
+            true
+        } else if table == Table::Meta && row_key == MetaKey::OrphanSearch.bytes() {
+            // The search would start over by itself, but it waits while any row is damaged.
+            remove_if_damaged(cx, table, row_key).await?;
             true
         } else if STATE_TABLES.contains(&table) {
             false

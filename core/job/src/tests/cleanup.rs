@@ -164,6 +164,8 @@ fn intent_completed_during_cleanup_keeps_its_data() {
     let seed = host.seed.child();
     let (task, slot) = create_task(Job::Intents, host.view.clone(), seed);
     let mut running = host.start_task(task);
+    // The job reads its saved position first.
+    running.advance(&mut host, 0);
     running.advance(&mut host, 0);
     // The page has been read; the writer's last batch overtakes the job's.
     host.apply_ops(vec![intent_op(POSITION, test_id(1), IntentRow::Done)]);

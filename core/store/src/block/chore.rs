@@ -1,6 +1,6 @@
 //! Maintenance of the own node's block files, as effects. Background jobs issue them and decide what to do.
 
-use std::time::Duration;
+use std::{fmt, sync::Arc, time::Duration};
 
 use mews_base::{id::Hash, time::Timestamp};
 
@@ -9,15 +9,12 @@ use super::presence::DirIdentities;
 /// A piece of maintenance, small enough to be paced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockChore {
-    /// The next blocks after `after`, in order of hash, that have a file (even in quarantine) → [`ChoreReport::Files`].
+    /// List the blocks that have a file, even in quarantine → [`ChoreReport::Listed`].
     List {
-        /// The end of the last page; `None` to begin.
-        after: Option<Hash>,
-        limit: usize,
+        from: Hash,
+        /// The list ends with the folder in which it reaches this length.
+        enough: usize,
     },
-    /// Sort blocks by the position of their files on the disks, so that a hard disk reads them in one sweep →
-    /// [`ChoreReport::Files`].
-    Sort(Vec<Hash>),
     /// Sum the sizes of the files of these blocks → [`ChoreReport::Bytes`].
     Measure(Vec<Hash>),
     /// As `Measure`, for the files that are quarantined as orphans.
@@ -56,6 +53,7 @@ pub enum BlockChore {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChoreReport {
     Files(Vec<Hash>),
+    Listed(FileList),
     Checked(BlockHealth),
     /// The state before any action.
     Orphan(OrphanState),
@@ -67,8 +65,13 @@ pub enum ChoreReport {
 impl ChoreReport {
     /// Panics on a report of another kind, as do the methods below: it would be a bug.
     pub fn into_files(self) -> Vec<Hash> {
-        let Self::Files(files) = self else { self.panic_wrong_report("List") };
+        let Self::Files(files) = self else { self.panic_wrong_report("Search or Unlink") };
         files
+    }
+
+    pub fn into_list(self) -> FileList {
+        let Self::Listed(list) = self else { self.panic_wrong_report("List") };
+        list
     }
 
     pub fn into_health(self) -> BlockHealth {
@@ -84,6 +87,54 @@ impl ChoreReport {
     fn panic_wrong_report(&self, chore: &str) -> ! {
         panic!("the block store answered {chore} with {self:?}")
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedFile {
+    pub block: Hash,
+    /// A hard disk reads its files fastest in this order. It is from the folder, because a `stat` would cause a seek itself.
+    pub position: u64,
+}
+
+/// All block files in a range of hashes.
+#[derive(Clone, PartialEq, Eq)]
+pub struct FileList {
+    pub from: Hash,
+    /// The start of the next list; `None` after the last folder.
+    pub next: Option<Hash>,
+    /// In order of hash.
+    pub files: Arc<[ListedFile]>,
+}
+
+impl FileList {
+    /// A list without files, up to the end of the folder.
+    pub fn skip_folder(from: Hash) -> Self {
+        let next = from.0[0].checked_add(1).map(|folder| pad_to_hash(&[folder]));
+        Self { from, next, files: Arc::default() }
+    }
+
+    pub fn covers(&self, block: Hash) -> bool {
+        self.from <= block && self.next.is_none_or(|next| block < next)
+    }
+
+    pub fn find_position(&self, block: Hash) -> Option<u64> {
+        let at = self.files.binary_search_by_key(&block, |file| file.block).ok()?;
+        Some(self.files[at].position)
+    }
+}
+
+/// Traces print the list for each page.
+impl fmt::Debug for FileList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "FileList({:?}..{:?}, {} files)", self.from, self.next, self.files.len())
+    }
+}
+
+/// The first hash with this prefix.
+pub(super) fn pad_to_hash(prefix: &[u8]) -> Hash {
+    let mut hash = [0; 32];
+    hash[..prefix.len()].copy_from_slice(prefix);
+    Hash(hash)
 }
 
 /// The result of verifying one block.

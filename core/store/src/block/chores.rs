@@ -7,12 +7,15 @@ use mews_base::{error::PeerError, id::Hash, sort};
 
 use super::{
     BlockEncoding, LoadForm,
-    chore::{BlockChore, BlockHealth, ChoreReport},
+    chore::{BlockChore, BlockHealth, ChoreReport, FileList, ListedFile, pad_to_hash},
     dirs::{leaf_number, parse_file_name, parse_folder_name},
     disk::{Disk, DiskError},
     encoding::{self, BLOCK_MAX},
     files::{BlockStore, DataFsync, OnDamage, ReferenceCheck, to_peer_error},
 };
+
+/// Bounds a list to 5 MiB. A folder has so many files on a node with 33 million blocks. A larger one takes several lists.
+const LISTED_FILES_MAX: usize = if cfg!(test) { 4 } else { 1 << 17 };
 
 impl BlockStore {
     /// Only [`BlockChore::Orphan`] and [`BlockChore::Unlink`] call `is_referenced`.
@@ -22,10 +25,9 @@ impl BlockStore {
         is_referenced: ReferenceCheck,
     ) -> Result<ChoreReport, PeerError> {
         match chore {
-            BlockChore::List { after, limit } => {
-                self.list_blocks(*after, *limit).map(ChoreReport::Files)
+            BlockChore::List { from, enough } => {
+                self.list_files(*from, *enough).map(ChoreReport::Listed)
             }
-            BlockChore::Sort(blocks) => Ok(ChoreReport::Files(self.sort_by_position(blocks))),
             BlockChore::Measure(blocks) => self.measure_files(blocks).map(ChoreReport::Bytes),
             BlockChore::MeasureOrphans(blocks) => {
                 self.measure_orphans(blocks).map(ChoreReport::Bytes)
@@ -85,67 +87,55 @@ impl BlockStore {
         Ok(failed)
     }
 
-    /// Hashes in order. Only the page is in memory, however large a folder is.
-    fn list_blocks(&self, after: Option<Hash>, limit: usize) -> Result<Vec<Hash>, PeerError> {
-        let mut page = BTreeSet::new();
-        // Adds the files of a folder to the page, and returns its subfolders.
-        let scan = |page: &mut BTreeSet<Hash>, folder: String, prefix: &[u8]| {
+    fn list_files(&self, from: Hash, enough: usize) -> Result<FileList, PeerError> {
+        let mut found = BTreeMap::new();
+        let mut next = self.scan_folders(from, enough.clamp(1, LISTED_FILES_MAX), &mut found)?;
+        if found.len() > LISTED_FILES_MAX {
+            next = found.pop_last().map(|(block, _)| block);
+        }
+        let files = found.into_iter().map(|(block, position)| ListedFile { block, position });
+        Ok(FileList { from, next, files: files.collect() })
+    }
+
+    /// Collects the positions of files, up to one more than a list holds. Returns the start of the first unread folder.
+    fn scan_folders(
+        &self,
+        from: Hash,
+        enough: usize,
+        found: &mut BTreeMap<Hash, u64>,
+    ) -> Result<Option<Hash>, PeerError> {
+        // Adds the files of a folder, and returns its subfolders.
+        let scan = |found: &mut BTreeMap<Hash, u64>, folder: String, prefix: &[u8]| {
             let mut subfolders = Vec::new();
-            let scanned = self.dirs.disk.scan(&folder, &mut |name, _| {
+            let scanned = self.dirs.disk.scan(&folder, &mut |name, position| {
                 subfolders.extend(parse_folder_name(name));
                 // A file in the wrong folder is not ours: no lookup would find it by its name.
-                let is_new = |hash: &Hash| hash.0.starts_with(prefix) && Some(*hash) > after;
-                page.extend(parse_file_name(name).filter(is_new));
-                if page.len() > limit {
-                    page.pop_last();
+                let is_new = |hash: &Hash| hash.0.starts_with(prefix) && *hash >= from;
+                found.extend(parse_file_name(name).filter(is_new).map(|hash| (hash, position)));
+                if found.len() > LISTED_FILES_MAX + 1 {
+                    found.pop_last();
                 }
             });
             scanned.map(|()| subfolders).map_err(|error| to_peer_error(&folder, error))
         };
-        let first_leaf = after.map_or(0, leaf_number);
-        for first in first_leaf.to_be_bytes()[0]..=u8::MAX {
+        for first in from.0[0]..=u8::MAX {
+            if found.len() >= enough {
+                return Ok(Some(pad_to_hash(&[first])));
+            }
             let mut leaves = BTreeSet::new();
             for (index, dir) in self.dirs.dirs.iter().enumerate() {
-                let seconds = scan(&mut page, dir.branch_path(first), &[first])?.into_iter();
+                let seconds = scan(found, dir.branch_path(first), &[first])?.into_iter();
                 leaves.extend(seconds.map(|second| (u16::from_be_bytes([first, second]), index)));
             }
-            for (leaf, dir) in leaves.split_off(&(first_leaf, 0)) {
-                if page.len() == limit && page.last().is_none_or(|last| leaf_number(*last) < leaf) {
-                    break;
+            for (leaf, dir) in leaves.split_off(&(leaf_number(from), 0)) {
+                let start = pad_to_hash(&leaf.to_be_bytes());
+                if found.len() >= enough && found.range(start..).next().is_none() {
+                    return Ok(Some(start));
                 }
-                scan(&mut page, self.dirs.dirs[dir].leaf_path(leaf), &leaf.to_be_bytes())?;
-            }
-            if page.len() == limit {
-                break;
+                scan(found, self.dirs.dirs[dir].leaf_path(leaf), &leaf.to_be_bytes())?;
             }
         }
-        Ok(page.into_iter().collect())
-    }
-
-    /// Takes the positions from the folders, because a `stat` of each file would cause the seeks that this is to save.
-    /// Blocks with an unknown position come first.
-    fn sort_by_position(&self, blocks: &[Hash]) -> Vec<Hash> {
-        let mut positions: BTreeMap<Hash, Option<(usize, u64)>> =
-            blocks.iter().map(|hash| (*hash, None)).collect();
-        for (index, dir) in self.dirs.dirs.iter().enumerate() {
-            for folder in blocks.iter().map(|hash| dir.folder_path(*hash)).collect::<BTreeSet<_>>()
-            {
-                let scanned = self.dirs.disk.scan(&folder, &mut |name, position| {
-                    if let Some(known) =
-                        parse_file_name(name).and_then(|hash| positions.get_mut(&hash))
-                    {
-                        *known = Some((index, position));
-                    }
-                });
-                // The work on its blocks meets the same error, and reports it.
-                if let Err(error) = scanned {
-                    log::debug!("{folder}: {error}");
-                }
-            }
-        }
-        let mut sorted = blocks.to_vec();
-        sort::by_key(&mut sorted, |hash| positions[hash]);
-        sorted
+        Ok(None)
     }
 
     fn verify(&self, hash: Hash) -> Result<BlockHealth, PeerError> {

@@ -115,6 +115,10 @@ key_table! {
         Scrub = "scrub",
         /// The operator's commands to the scrub.
         ScrubControl = "scrub-control",
+        /// The speed of a scrub that is behind its schedule.
+        ScrubLag = "scrub-lag",
+        /// The progress of the search for orphaned files.
+        OrphanSearch = "orphan-search",
         /// The progress of the lifecycle job.
         Lifecycle = "lifecycle",
         /// The progress of the hand-over to new holders.
@@ -151,6 +155,8 @@ key_table! {
         EventQueue = "events ",
         /// The state of deliveries, by webhook.
         Webhook = "webhook ",
+        /// The key at which a pass over rows continues, by the name of the pass.
+        Pass = "pass/",
         /// The progress of a running repair, by its name.
         Repair = "repair/",
         /// The time at which a repair last ended, by its name.

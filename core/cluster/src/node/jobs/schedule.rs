@@ -5,7 +5,7 @@
 //! wait for their authority, events and alerts because webhooks may be slow, resharding and the comparison
 //! of keys because requests wait for them, the watch because the status does, and kept data because a recovery does.
 //! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
-//! waited longest runs first.
+//! waited longest runs first, and pauses after a time slice.
 
 use std::{ops::Range, time::Duration};
 
@@ -171,6 +171,10 @@ impl Schedule {
         outcome: JobOutcome,
     ) -> Duration {
         let JobState { timing, interval, rerun, retries, status } = self.state_mut(job);
+        if outcome == JobOutcome::Paused && is_judged_by_pass(job) {
+            status.due = Some(now);
+            return Duration::ZERO;
+        }
         status.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
         let wait = match outcome {
             JobOutcome::Stalled(_) => {
@@ -250,6 +254,11 @@ impl Schedule {
     }
 }
 
+/// Whether only the last slice of a pass has its outcome. The other slices end no problem, and reset no backoff.
+fn is_judged_by_pass(job: Job) -> bool {
+    matches!(job, Job::Intents | Job::Uploads | Job::Orphans)
+}
+
 fn shares_slot(a: &JobState, b: &JobState) -> bool {
     slot_number(a.timing.job) == slot_number(b.timing.job)
 }
@@ -287,6 +296,16 @@ fn slot_number(job: Job) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slices_of_a_failing_pass_keep_its_failures_and_its_backoff() {
+        let now = Instant::default();
+        let mut schedule = Schedule::new(now, &Config::default());
+        let outcomes = [JobOutcome::Failed, JobOutcome::Paused, JobOutcome::Failed];
+        let waits = outcomes.map(|outcome| schedule.end_run(now, Job::Orphans, outcome));
+        assert_eq!(waits, [MINUTE, Duration::ZERO, 2 * MINUTE]);
+        assert_eq!(schedule.state_mut(Job::Orphans).status.failures, 2);
+    }
 
     #[test]
     fn a_waiting_job_backs_off_without_failing() {

@@ -2,11 +2,23 @@
 
 use super::*;
 
+fn list_files(files: &BlockStore, from: Hash, enough: usize) -> crate::block::chore::FileList {
+    files.run_chore(&BlockChore::List { from, enough }, &no_refs).unwrap().into_list()
+}
+
 fn list_page(files: &BlockStore, after: Option<Hash>, limit: usize) -> Vec<Hash> {
-    match files.run_chore(&BlockChore::List { after, limit }, &no_refs).unwrap() {
-        ChoreReport::Files(hashes) => hashes,
-        other => panic!("{other:?}"),
+    let mut page = Vec::new();
+    let mut next = after.or(Some(Hash([0; 32])));
+    while let Some(from) = next
+        && page.len() < limit
+    {
+        let list = list_files(files, from, limit);
+        assert!(list.files.len() <= 4 && list.files.iter().all(|file| list.covers(file.block)));
+        page.extend(list.files.iter().map(|file| file.block).filter(|it| Some(*it) != after));
+        next = list.next;
     }
+    page.truncate(limit);
+    page
 }
 
 fn files_in(disk: &MemDisk, dir: &str) -> usize {
@@ -234,8 +246,6 @@ fn blocks_are_sorted_by_their_position_on_the_disk() {
     let in_disk_order: Vec<Hash> = test_blocks(0..9).iter().map(Payload::hash).collect();
     let mut hashes = in_disk_order.clone();
     hashes.sort_unstable();
-    assert_eq!(
-        files.run_chore(&BlockChore::Sort(hashes), &no_refs),
-        Ok(ChoreReport::Files(in_disk_order))
-    );
+    hashes.sort_by_key(|block| list_files(&files, *block, 1).find_position(*block));
+    assert_eq!(hashes, in_disk_order);
 }

@@ -1,0 +1,225 @@
+//! Long passes take turns, resume after a restart, and list each folder once.
+
+use mews_base::id::BucketId;
+use mews_store::{
+    COUNTER_REPAIR_KEY, RECOUNT_DUE_KEY, Writer as _,
+    block::disk::Disk,
+    table::{access::BucketRow, upload::UploadRow},
+};
+
+use super::*;
+use crate::{
+    block::scrub::{ScrubRequest, store_command},
+    pacing::SLICE_LENGTH,
+    repair::{Repair, launch, list_running},
+};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Runs a job on a machine so slow that a slice ends after its first step.
+pub(super) fn run_slowly(host: &mut Host, job: Job) -> JobOutcome {
+    let (task, slot) = create_task(job, host.view.clone(), host.seed.child());
+    let mut running = host.start_task(task);
+    let slow_until = host.now.mono.after(50 * SLICE_LENGTH);
+    while running.step(host) {
+        if host.now.mono < slow_until {
+            host.elapse(SLICE_LENGTH);
+        }
+    }
+    slot.get().unwrap().outcome
+}
+
+/// Returns the number of slices, and the outcome of the last.
+fn finish_slowly(host: &mut Host, job: Job) -> (usize, JobOutcome) {
+    let mut slices = (1..1000).map(|count| (count, run_slowly(host, job)));
+    slices.find(|(_, outcome)| *outcome != JobOutcome::Paused).unwrap()
+}
+
+/// Creates files in one folder, whose contents do not match their names.
+fn add_files(host: &mut Host, folder: u8, count: u16) -> Vec<Hash> {
+    let path = format!("data/blocks/{folder:02x}");
+    host.disk.create_dir(&path).unwrap();
+    let create = |number: u16| {
+        let mut block = Hash([folder; 32]);
+        block.0[1..3].copy_from_slice(&number.to_be_bytes());
+        host.disk.create(&format!("{path}/{block}"), b"x").unwrap();
+        block
+    };
+    let blocks = (0..count).map(create).collect();
+    host.disk.sync_dirs(&[path, "data/blocks".to_owned(), "data".to_owned()]).unwrap();
+    blocks
+}
+
+fn add_counted_files(host: &mut Host, folder: u8, count: u16) {
+    let row = BlockRefRow::Live { owner: Some(POSITION) };
+    let blocks = add_files(host, folder, count).into_iter();
+    host.apply_ops(blocks.map(|it| Op::merge(key::block_ref(it, test_id(1)), &row)).collect());
+}
+
+fn take_list_count(host: &mut Host) -> usize {
+    host.trace.drain(..).filter(|line| line.starts_with("Chore List")).count()
+}
+
+fn launch_repair(host: &mut Host, repair: Repair) {
+    host.run_flow(move |cx| async move { launch(&cx, repair).await }).unwrap();
+}
+
+fn has_meta(host: &Host, key: &[u8]) -> bool {
+    host.store.get(Table::Meta, key).unwrap().is_some()
+}
+
+#[test]
+fn interleaved_passes_list_a_folder_once_each() {
+    let mut host = bare_host(1);
+    add_counted_files(&mut host, 255, 600);
+    launch_repair(&mut host, Repair::Rebalance);
+    launch_repair(&mut host, Repair::BlockRefs);
+    host.run_flow(|cx| async move { store_command(&cx, ScrubRequest::Start).await }).unwrap();
+    let mut jobs = vec![Job::Scrub, Job::Orphans, Job::Repair];
+    while !jobs.is_empty() {
+        jobs.retain(|job| run_slowly(&mut host, *job) == JobOutcome::Paused);
+    }
+    assert_eq!(take_list_count(&mut host), 4);
+}
+
+#[test]
+fn orphan_search_ends_despite_a_restart_after_each_slice() {
+    let mut host = bare_host(2);
+    add_counted_files(&mut host, 7, 600);
+    for folder in [0, 9, 255] {
+        add_files(&mut host, folder, 300);
+    }
+    host.elapse(2 * HOUR);
+    let last = (0..30).position(|_| {
+        // A power failure would undo some renames, which the next search repeats.
+        host.disk.sync_dirs(&["00", "09", "ff"].map(|it| format!("data/blocks/{it}"))).unwrap();
+        host.crash();
+        run_slowly(&mut host, Job::Orphans) == JobOutcome::Done
+    });
+    assert!(last > Some(5), "{last:?}");
+    assert_eq!((host.blocks().len(), host.view.metrics.blocks.orphans.get()), (600, 900));
+    assert!(!has_meta(&host, MetaKey::OrphanSearch.bytes()));
+}
+
+#[test]
+fn orphan_search_covers_all_files_after_a_long_downtime() {
+    let mut host = bare_host(3);
+    add_counted_files(&mut host, 7, 600);
+    assert_eq!(run_slowly(&mut host, Job::Orphans), JobOutcome::Paused);
+    add_files(&mut host, 1, 1);
+    host.crash();
+    host.elapse(2 * HOUR);
+    assert_eq!(host.blocks().len(), 601);
+    assert_eq!(finish_slowly(&mut host, Job::Orphans).1, JobOutcome::Done);
+    assert_eq!(host.blocks().len(), 600);
+}
+
+#[test]
+fn counts_from_a_snapshot_do_not_excuse_too_many_orphans() {
+    let mut host = bare_host(4);
+    add_counted_files(&mut host, 7, 1280);
+    for _ in 0..5 {
+        assert_eq!(run_slowly(&mut host, Job::Orphans), JobOutcome::Paused);
+    }
+    add_files(&mut host, 9, 1100);
+    host.crash();
+    host.elapse(2 * HOUR);
+    assert_eq!(finish_slowly(&mut host, Job::Orphans).1, JobOutcome::Failed);
+    assert_eq!(host.blocks().len(), 2380);
+}
+
+#[test]
+fn damaged_progress_of_the_orphan_search_needs_no_salvage() {
+    let mut cluster = fully_replicated(1);
+    cluster.hosts[0].store.put(Table::Meta, MetaKey::OrphanSearch.bytes(), b"").unwrap();
+    repair::run_repair(&mut cluster, 0, Repair::Tables);
+    // New damage causes a second pass.
+    repair::finish_repairs(&mut cluster, 0);
+    assert!(!has_meta(&cluster.hosts[0], mews_store::DAMAGED_COUNT_KEY));
+}
+
+#[test]
+fn pass_over_intents_keeps_a_failure_until_its_end() {
+    for restarts in [false, true] {
+        let mut host = bare_host(5);
+        host.store.put(Table::Intent, &key::intent(POSITION, test_id(0)), b"?").unwrap();
+        let done = (1..600).map(|number| intent_op(POSITION, test_id(number), IntentRow::Done));
+        host.apply_ops(done.collect());
+        assert_eq!(run_slowly(&mut host, Job::Intents), JobOutcome::Paused);
+        if restarts {
+            host.crash();
+        }
+        let slices = if restarts { 2 + 3 } else { 2 };
+        assert_eq!(finish_slowly(&mut host, Job::Intents), (slices, JobOutcome::Failed));
+    }
+}
+
+#[test]
+fn uploads_are_aborted_in_slices() {
+    let mut host = bare_host(6);
+    let bucket = BucketId([1; 16]);
+    let row = BucketRow { shards: 1, deleted: true, ..BucketRow::default() };
+    host.apply_ops(vec![Op::merge(bucket.0.to_vec(), &row)]);
+    for number in 0..130 {
+        let upload = key::upload(bucket, 0, b"key", test_id(number));
+        host.apply_ops(vec![Op::merge(upload, &UploadRow::Open(Default::default()))]);
+    }
+    assert_eq!(finish_slowly(&mut host, Job::Uploads), (3, JobOutcome::Done));
+    let is_open =
+        |value: &[u8]| table::decode::<UploadRow>(Table::Upload, value).unwrap().is_open();
+    assert!(!host.store.rows(Table::Upload).any(|(_, value)| is_open(value)));
+}
+
+#[test]
+fn pending_unlinks_are_retried_in_slices() {
+    let mut host = bare_host(7);
+    for block in add_files(&mut host, 7, 300) {
+        host.store.put(Table::Meta, &key::pending_unlink(block), &table::encode(&())).unwrap();
+    }
+    for left in [300 - PAGE_ROWS, 0] {
+        assert_eq!(run_slowly(&mut host, Job::Orphans), JobOutcome::Paused);
+        assert_eq!(host.blocks().len(), left);
+    }
+}
+
+#[test]
+fn repairs_take_turns() {
+    let mut host = bare_host(8);
+    add_counted_files(&mut host, 7, 600);
+    host.run(Job::Repair);
+    for repair in [Repair::Blocks, Repair::Rebalance, Repair::Tables] {
+        launch_repair(&mut host, repair);
+    }
+    for _ in 0..6 {
+        assert_eq!(run_slowly(&mut host, Job::Repair), JobOutcome::Paused);
+    }
+    let running = host.run_flow(|cx| async move { list_running(&cx).await }).unwrap();
+    let progress: Vec<_> = running.iter().map(|(_, row)| (row.pass, row.checked)).collect();
+    assert_eq!(progress, [(0, 512), (0, 128), (2, 0)]);
+}
+
+#[test]
+fn recount_waits_for_the_end_of_a_repair_that_replaces_rows() {
+    let mut host = bare_host(9);
+    add_counted_files(&mut host, 7, 600);
+    host.run(Job::Repair);
+    let row = crate::repair::RepairRow { repaired: 1, ..Default::default() };
+    host.store.put(Table::Meta, mews_store::TABLE_REPAIR_KEY, &table::encode(&row)).unwrap();
+    for _ in 0..3 {
+        assert_eq!(run_slowly(&mut host, Job::Repair), JobOutcome::Paused);
+        assert!(!has_meta(&host, COUNTER_REPAIR_KEY));
+        host.store.put(Table::Meta, RECOUNT_DUE_KEY, &table::encode(&())).unwrap();
+    }
+    while host.run(Job::Repair) == JobOutcome::Paused {}
+    run_slowly(&mut host, Job::Repair);
+    assert!(has_meta(&host, COUNTER_REPAIR_KEY));
+}
+
+#[test]
+fn single_data_directory_has_no_monthly_rebalance() {
+    let mut host = bare_host(10);
+    host.run(Job::Repair);
+    host.elapse(31 * 24 * HOUR);
+    while host.run(Job::Repair) == JobOutcome::Paused {}
+    assert_eq!(take_list_count(&mut host), 0);
+}
