@@ -71,6 +71,8 @@ type ClusterHook = Box<dyn FnOnce(&mut Cluster)>;
 /// Counters of the calls between nodes.
 #[derive(Debug, Default)]
 pub struct Traffic {
+    /// Bytes of all requests and responses, without framing.
+    pub bytes: u64,
     /// Bytes of loaded blocks on the line, by sender and receiver.
     pub blocks: BTreeMap<(usize, usize), u64>,
     /// Blocks that writers have sent.
@@ -182,6 +184,15 @@ impl Cluster {
         };
         cluster.set_layouts(&[layout], layout.version);
         cluster
+    }
+
+    /// An independent copy of the nodes, with a sound network. See [`Host::fork`].
+    pub fn fork(&mut self) -> Self {
+        let layout = self.layouts.values().next().expect("a layout");
+        let empty = Self::without_rows(self.hosts.len(), layout);
+        let hosts = self.hosts.iter_mut().map(Host::fork).collect();
+        let layouts = self.layouts.clone();
+        Self { hosts, layouts, now: self.now, seed: self.seed.child(), ..empty }
     }
 
     /// Puts these versions of the layout in force on every node.
@@ -337,7 +348,10 @@ impl Cluster {
             }
         }
         drop(running);
-        Arc::into_inner(slot).and_then(OnceLock::into_inner).expect("a request is answered")
+        let reply = Arc::into_inner(slot).and_then(OnceLock::into_inner);
+        let reply = reply.expect("a request is answered");
+        self.traffic.bytes += reply.len() as u64;
+        reply
     }
 }
 
@@ -549,6 +563,7 @@ impl Session {
             _ => None,
         };
         let sent = rpc::build_call(node, effect, self.running.task.origin());
+        cluster.traffic.bytes += sent.message.len() as u64;
         let call = PeerCall { from: self.node_index, to, effect: what, question };
         let is_down = [to, self.node_index].iter().any(|node| cluster.down.contains(node));
         let delivery = if is_down { Delivery::Unreachable } else { (cluster.network)(&call) };

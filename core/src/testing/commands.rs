@@ -1,4 +1,4 @@
-//! A host has no `Node`, so it answers the commands of tasks itself.
+//! A host answers most commands of tasks itself. The others go to a `Node` that knows no cluster.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,21 +11,21 @@ use crate::{
     view::{AccessRows, Config},
 };
 
-/// Returns the answer of the first closure that takes the command's type.
+/// Returns the answer of the first closure that takes the command's type. Without one, its value is the command.
 macro_rules! answer_by_type {
-    ($command:ident, $($answer:expr),* $(,)?) => {
+    ($command:ident, $($answer:expr),* $(,)?) => {{
         $(let $command = match $command.answer_with($answer) {
             Ok(answer) => return answer,
             Err(other) => other,
         };)*
-        panic!("neither a request of S3 nor a job asks for this: {:?}", $command)
-    };
+        $command
+    }};
 }
 
 impl Host {
     pub(super) fn answer_command(&mut self, command: AnyCommand) -> AnyAnswer {
         let now = self.now.mono;
-        answer_by_type!(
+        let other = answer_by_type!(
             command,
             |LookUp(key)| self.lookups.admit_lookup(now, key.as_deref().map(str::as_bytes)),
             |RecordAbsent(key)| self.lookups.record_absent(now, key.as_bytes()),
@@ -95,6 +95,10 @@ impl Host {
             |AskPeersToSync| (),
             |DistrustFullCopies| self.view_mut().access_rows = AccessRows::Unconfirmed,
         );
+        let mut node = self.node.take().unwrap_or_else(|| Box::new(self.create_node()));
+        let answer = other.execute(&mut node, self.now);
+        self.node = Some(node);
+        answer
     }
 
     /// A new single node with the ID of this host.

@@ -32,6 +32,7 @@ impl Host {
     pub fn crash(&mut self) {
         self.disk.crash(&mut self.seed);
         self.files = open_files(&self.disk, true);
+        self.node = None;
         self.view_mut().boot += 1;
     }
 

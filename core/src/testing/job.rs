@@ -10,8 +10,10 @@ use super::{
 };
 use crate::{
     job::{self, Job, JobOutcome, JobResult, ResultSlot},
+    node::Service as _,
     rpc::Origin,
     seed::Seed,
+    service::Service,
     task::{Cx, Task},
     view::View,
 };
@@ -120,7 +122,7 @@ impl Cluster {
     fn start_job(&mut self, at: usize, job: Job) -> (Session, ResultSlot) {
         let view = self.hosts[at].view.clone();
         let origin = Origin { background: true, ..Origin::from_ring(&view.ring) };
-        let (task, slot) = job::create_task(job, view, self.seed.child());
+        let (task, slot) = Service::default().create_job_task(job, view, self.seed.child());
         (self.start_task(at, task, BodyReader::new(Bytes::new(), None), origin), slot)
     }
 }

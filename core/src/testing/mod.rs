@@ -86,6 +86,10 @@ pub struct Host {
     pub trace: Vec<String>,
     /// The rows that reads have touched.
     pub rows_read: u64,
+    /// The disk of the block store after [`Host::open_counted_dirs`].
+    counting_disk: Arc<counting::CountingDisk>,
+    /// Answers the commands that the host does not know.
+    node: Option<Box<crate::node::Node>>,
     pub faults: Faults,
     pub authority: TestAuthority,
     /// The last report of `Job::Watch`.
@@ -163,6 +167,8 @@ impl Host {
             view: Arc::new(View::single(node, 1, config)),
             store: MapStore::default(),
             files: disk::open_files(&disk, false),
+            counting_disk: Arc::new(counting::CountingDisk::new(&disk)),
+            node: None,
             disk,
             snapshots: Vec::new(),
             snapshot_rows: BTreeMap::new(),
@@ -189,6 +195,23 @@ impl Host {
         };
         host.elapse(Duration::ZERO);
         host
+    }
+
+    /// An independent copy of the node's view, rows, files and snapshots. It counts listed entries.
+    pub fn fork(&mut self) -> Self {
+        let disk = Arc::new(self.disk.durable_copy());
+        let mut copy = Self {
+            view: Arc::clone(&self.view),
+            store: self.store.clone(),
+            counting_disk: Arc::new(counting::CountingDisk::new(&disk)),
+            disk,
+            snapshots: self.snapshots.clone(),
+            snapshot_rows: self.snapshot_rows.clone(),
+            now: self.now,
+            ..Self::without_rows(self.view.node, self.seed.child())
+        };
+        copy.open_counted_dirs(&["data"]);
+        copy
     }
 
     pub fn view_mut(&mut self) -> &mut View {

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{BodyReader, CommitFault, Host, Reply, trace};
+use super::{BodyReader, CommitFault, Host, Reply, counting::count_read, trace};
 use crate::{
     block::files::BlockPin,
     effect::{
@@ -229,7 +229,7 @@ impl RunningTask {
             Effect::At(_, PeerEffect::ReadSnapshot { id, read }) => {
                 Completion::Read(match host.snapshot_rows.get(&id) {
                     Some(rows) if host.snapshots.contains(&id) => {
-                        read::answer_read(&read, rows).map_err(PeerError::Store)
+                        count_read(&read, rows, &mut host.rows_read).map_err(PeerError::Store)
                     }
                     Some(_) | None => Err(PeerError::Missing),
                 })

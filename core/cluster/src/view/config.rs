@@ -183,6 +183,8 @@ pub struct Config {
     pub index_shards: u16,
     /// The tombstones that a replica skips for one page of a listing, at most.
     pub list_skips_max: usize,
+    /// Only tests lower this, so that the scans of a small store have many pages.
+    pub page_rows_max: usize,
     /// `None` only in the simulator, where most runs have no moves.
     pub resharding: Option<Resharding>,
     pub sync: SyncLimits,
@@ -251,6 +253,7 @@ impl Default for Config {
             index_shards: 16,
             // Some 15 MB of rows, which a board reads well within the timeout of a call.
             list_skips_max: 1 << 17,
+            page_rows_max: usize::MAX,
             resharding: Some(Resharding::default()),
             block_delay: Duration::from_secs(600),
             tombstone_delay: Duration::from_secs(24 * 3600),
