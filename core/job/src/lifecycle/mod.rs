@@ -190,8 +190,16 @@ impl LifecyclePass<'_> {
     /// Also sets the place of the next page. Reads the bucket again for each page, so that a changed rule applies
     /// from then on.
     async fn process_page(&mut self, place: LifecycleCursor) -> Result<(), PeerError> {
-        let pager = Pager::local(self.cx, Table::Bucket, (place.bucket.0.to_vec(), None));
-        let buckets = pager.limit(BUCKETS_PER_READ).first_page().await?;
+        let cx = self.cx;
+        let read_buckets = |limit| {
+            let range = (place.bucket.0.to_vec(), None);
+            Pager::local(cx, Table::Bucket, range).limit(limit).first_page()
+        };
+        // Most pages continue in the same bucket, and need no other.
+        let mut buckets = read_buckets(1).await?;
+        if buckets.next.is_some() && LifecycleBucket::find_first(&buckets).is_none() {
+            buckets = read_buckets(BUCKETS_PER_READ).await?;
+        }
         let Some(bucket) = LifecycleBucket::find_first(&buckets) else {
             let last = buckets.rows.last().and_then(|(key, _)| BucketId::from_slice(key));
             let last = last.filter(|_| buckets.next.is_some());
