@@ -14,6 +14,7 @@ mod deletion_race;
 mod digests;
 mod events;
 mod forced_layout;
+mod growth;
 mod hung_disk;
 mod late_commits;
 mod layouts;
