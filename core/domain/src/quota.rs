@@ -2,11 +2,9 @@
 
 pub mod findings;
 
-use mews_base::id::BucketId;
 use mews_cluster::{
     effect::PeerError,
-    flow,
-    quorum::{self, BucketUsage},
+    quorum::{self, BucketShards, BucketUsage},
     task::Cx,
 };
 use mews_store::{
@@ -28,10 +26,7 @@ pub fn limit_metadata(max_size: u64) -> u64 {
 }
 
 /// The buckets of an owner with their index shards, by this node's rows.
-pub async fn list_owned(
-    cx: &Cx,
-    key: &AccessKeyRow,
-) -> Result<Vec<(BucketId, Vec<u16>)>, PeerError> {
+pub async fn list_owned(cx: &Cx, key: &AccessKeyRow) -> Result<Vec<BucketShards>, PeerError> {
     let owned = key.buckets.iter().filter(|(_, granted)| granted.value.owner);
     let ids = Vec::from_iter(owned.map(|(id, _)| *id));
     let mut buckets = Vec::new();
@@ -53,30 +48,14 @@ pub async fn read_key_usage(cx: &Cx, key: &AccessKeyRow) -> Result<BucketUsage, 
 /// node does not hold.
 pub async fn sum_usage(
     cx: &Cx,
-    buckets: &[(BucketId, Vec<u16>)],
+    buckets: &[BucketShards],
     source: RowSource,
 ) -> Result<BucketUsage, PeerError> {
-    let mut sum = BucketUsage::default();
-    for buckets in buckets.chunks(flow::CONCURRENT_CALLS) {
-        let mut reads = Vec::new();
-        for (id, shards) in buckets {
-            reads.push(Box::pin(async move {
-                match source {
-                    RowSource::Local => quorum::read_usage_nearby(cx, *id, shards).await,
-                    RowSource::Quorum => quorum::read_usage(cx, *id, shards).await,
-                }
-            }));
-        }
-        for usage in flow::try_join_all(reads).await? {
-            sum = BucketUsage {
-                objects: sum.objects.saturating_add(usage.objects),
-                bytes: sum.bytes.saturating_add(usage.bytes),
-                uploads: sum.uploads.saturating_add(usage.uploads),
-                parts: sum.parts.saturating_add(usage.parts),
-                versions: sum.versions.saturating_add(usage.versions),
-                metadata: sum.metadata.saturating_add(usage.metadata),
-            };
+    match source {
+        RowSource::Local => quorum::read_usage_or_bound(cx, buckets, &|_| false).await,
+        RowSource::Quorum => {
+            let usages = quorum::read_usages(cx, buckets).await?;
+            Ok(usages.into_iter().fold(BucketUsage::default(), quorum::add_usage))
         }
     }
-    Ok(sum)
 }

@@ -60,10 +60,11 @@ impl<T: ?Sized> ClusterSetting<T> {
     /// The rows in the order of their names, deleted ones included.
     pub fn list<'a>(&self, cx: &'a Cx, source: RowSource) -> SettingRows<'a> {
         let prefix = self.key("");
-        let (source, range) = match source {
-            RowSource::Local => (ScanSource::Node(cx.view().node), key::prefix_range(&prefix[..])),
-            RowSource::Quorum => (ScanSource::Majority, (prefix.clone(), None)),
+        let source = match source {
+            RowSource::Local => ScanSource::Node(cx.view().node),
+            RowSource::Quorum => ScanSource::Majority,
         };
+        let range = key::prefix_range(&prefix[..]);
         SettingRows { pager: Pager::new(cx, source, Table::Setting, range), prefix }
     }
 }
@@ -123,7 +124,7 @@ pub struct SettingRows<'a> {
 }
 
 impl SettingRows<'_> {
-    /// Sets the number of rows in a page. A scan of a majority has no end, so its last page also transfers other settings.
+    /// Sets the number of rows in a page.
     pub fn limit(self, limit: usize) -> Self {
         Self { pager: self.pager.limit(limit), prefix: self.prefix }
     }

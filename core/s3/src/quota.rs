@@ -23,7 +23,7 @@ use mews_domain::{
     data::Target,
     limits::{BUCKETS_PER_QUOTA_MAX, PUT_SIZE_MAX},
     object::row,
-    quota::{limit_metadata, list_owned, read_key_usage},
+    quota::{limit_metadata, list_owned},
 };
 use mews_store::{
     Table,
@@ -73,6 +73,14 @@ impl Addition {
     }
 }
 
+/// Whether the size of an [`Addition`] is final.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Length {
+    Known,
+    /// The body may fill all the room, so an upper bound of the usage would cut it off too early.
+    Open,
+}
+
 /// A quota that applies to a request.
 struct Quota {
     holder: QuotaHolder,
@@ -87,12 +95,19 @@ impl Quota {
         Some(Self { holder: QuotaHolder::Key(id.to_owned()), limits, key: Some(Arc::clone(key)) })
     }
 
-    async fn read_usage(&self, cx: &Cx, call: &S3Call) -> Result<BucketUsage, PeerError> {
+    /// The usage, or an upper bound of it that `fits`.
+    async fn read_usage(
+        &self,
+        cx: &Cx,
+        call: &S3Call,
+        fits: &(dyn Fn(BucketUsage) -> bool + Sync),
+    ) -> Result<BucketUsage, PeerError> {
         let bucket = call.bucket();
-        match &self.key {
-            Some(key) => read_key_usage(cx, key).await,
-            None => quorum::read_usage_nearby(cx, bucket.id, &bucket.row.all_shards()).await,
-        }
+        let buckets = match &self.key {
+            Some(key) => list_owned(cx, key).await?,
+            None => vec![(bucket.id, bucket.row.all_shards())],
+        };
+        quorum::read_usage_or_bound(cx, &buckets, fits).await
     }
 
     fn exceeded_error(&self, call: &S3Call, reason: &str) -> S3Error {
@@ -139,14 +154,19 @@ impl<'a> QuotaCheck<'a> {
         Ok(Self { call, quotas })
     }
 
-    /// The first [check](Self::check) of a request, which also charges its turnover.
+    /// The first [check](Self::check) of a request with a body, which also charges its turnover. Returns the size that
+    /// the body may reach.
     pub(crate) async fn admit(
         &self,
         cx: &Cx,
         target: &Target,
         added: Addition,
     ) -> Result<u64, S3Error> {
-        self.admit_copy(cx, target, added, added.size()).await
+        let is_known = crate::body::has_binding_length(&self.call.request);
+        let length = if is_known { Length::Known } else { Length::Open };
+        let room = self.check_room(cx, target, added, length).await?;
+        self.charge_addition(cx, target, added, added.size()).await?;
+        Ok(room)
     }
 
     /// [`Self::admit`] for an addition of which only `stored` bytes are stored anew. It shares the rest with its source.
@@ -156,24 +176,44 @@ impl<'a> QuotaCheck<'a> {
         target: &Target,
         added: Addition,
         stored: u64,
-    ) -> Result<u64, S3Error> {
-        let room = self.check(cx, target, added).await?;
+    ) -> Result<(), S3Error> {
+        self.check(cx, target, added).await?;
+        self.charge_addition(cx, target, added, stored).await
+    }
+
+    async fn charge_addition(
+        &self,
+        cx: &Cx,
+        target: &Target,
+        added: Addition,
+        stored: u64,
+    ) -> Result<(), S3Error> {
         // Several replicas keep a replaced part until its upload ends.
         let kept = added
             .replaced_part()
             .filter(|_| !quorum::has_single_replica(cx.view(), target.position));
         let references = added.size().saturating_sub(stored) / SHARED_BYTES_PER_ROW_BYTE;
-        self.charge(cx, stored, weigh_tombstone(target) + kept.unwrap_or(0) + references).await?;
-        Ok(room)
+        self.charge(cx, stored, weigh_tombstone(target) + kept.unwrap_or(0) + references).await
     }
 
     /// Fails if the addition would exceed a quota. Does not count the object that it replaces, unless that stays as a
-    /// version. Returns the greatest size that would pass.
+    /// version.
     pub(crate) async fn check(
         &self,
         cx: &Cx,
         target: &Target,
         added: Addition,
+    ) -> Result<(), S3Error> {
+        self.check_room(cx, target, added, Length::Known).await.map(drop)
+    }
+
+    /// Returns a size that would pass: with an open length, the greatest.
+    async fn check_room(
+        &self,
+        cx: &Cx,
+        target: &Target,
+        added: Addition,
+        length: Length,
     ) -> Result<u64, S3Error> {
         if self.quotas.is_empty() {
             return Ok(u64::MAX);
@@ -184,7 +224,10 @@ impl<'a> QuotaCheck<'a> {
             let replaced = replaced.and_then(|stored| count_freed_bytes(bucket, &stored.row));
             let mut room = u64::MAX;
             for quota in &self.quotas {
-                let usage = quota.read_usage(cx, self.call).await?;
+                let accepts_bound = length == Length::Known || quota.limits.max_size.is_none();
+                let fits =
+                    |bound| accepts_bound && find_room(quota.limits, bound, None, added).is_ok();
+                let usage = quota.read_usage(cx, self.call, &fits).await?;
                 let found = find_room(quota.limits, usage, replaced, added);
                 let wanted = usage.parts.saturating_add(added.size());
                 let refused_bytes = if found.is_err() { Some(wanted) } else { None };
@@ -203,7 +246,7 @@ impl<'a> QuotaCheck<'a> {
         };
         let mut room = Quotas::default();
         for quota in &self.quotas {
-            let usage = quota.read_usage(cx, self.call).await?;
+            let usage = quota.read_usage(cx, self.call, &|_| false).await?;
             let bytes = usage.bytes.saturating_add(usage.parts);
             room.max_objects = narrow(room.max_objects, quota.limits.max_objects, usage.objects);
             room.max_size = narrow(room.max_size, quota.limits.max_size, bytes);
@@ -215,7 +258,8 @@ impl<'a> QuotaCheck<'a> {
     pub(crate) async fn check_metadata(&self, cx: &Cx) -> Result<(), S3Error> {
         for quota in &self.quotas {
             let Some(max) = quota.limits.max_size else { continue };
-            let usage = Box::pin(quota.read_usage(cx, self.call)).await?;
+            let fits = |bound| check_metadata(max, bound).is_ok();
+            let usage = Box::pin(quota.read_usage(cx, self.call, &fits)).await?;
             check_metadata(max, usage)
                 .map_err(|reason| quota.exceeded_error(self.call, &reason))?;
         }
@@ -290,7 +334,7 @@ pub(crate) async fn admit(
     target: &Target,
     added: Addition,
 ) -> Result<(), S3Error> {
-    QuotaCheck::load(cx, call).await?.admit(cx, target, added).await.map(drop)
+    QuotaCheck::load(cx, call).await?.admit_copy(cx, target, added, added.size()).await
 }
 
 /// Whether there is room for tombstones or delete markers of this weight, even if they delete nothing. No deletion is

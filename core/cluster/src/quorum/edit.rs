@@ -7,9 +7,7 @@ use mews_store::{
     table::{self, merge::Row},
 };
 
-use super::{
-    FULL_COPY_PAGE, get_confirmed, has_single_full_copy, scan_confirmed, write_full_copy_everywhere,
-};
+use super::{get_confirmed, has_single_full_copy, write_full_copy_everywhere};
 use crate::{
     effect::PeerError,
     task::{Cx, Reason},
@@ -38,32 +36,6 @@ async fn get_row_with_bytes<R: Row>(
     let Some(value) = get_confirmed(cx, keys).await?.pop().flatten() else { return Ok(None) };
     let row = table::decode(R::TABLE, &value).map_err(PeerError::Store)?;
     Ok(Some((row, value)))
-}
-
-/// All rows of a full-copy table that pass `keep`, as a majority of the nodes has them, in order of their keys.
-///
-/// # Errors
-/// [`PeerError`] if too few nodes answer, or a row cannot be read.
-pub async fn list_confirmed_rows<R: Row>(
-    cx: &Cx,
-    keep: impl Fn(&R) -> bool,
-) -> Result<Vec<(Vec<u8>, R)>, PeerError> {
-    let mut all = Vec::new();
-    let mut from = Vec::new();
-    loop {
-        let rows = scan_confirmed(cx, R::TABLE, from, FULL_COPY_PAGE).await?;
-        let last = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == FULL_COPY_PAGE);
-        for (key, value) in rows {
-            let row = table::decode(R::TABLE, &value).map_err(PeerError::Store)?;
-            if keep(&row) {
-                all.push((key, row));
-            }
-        }
-        match last {
-            Some(last) => from = table::key::successor(&last),
-            None => return Ok(all),
-        }
-    }
 }
 
 /// Changes a row as a majority of the nodes has it. The first callback maps the stored row, if any, to the one to

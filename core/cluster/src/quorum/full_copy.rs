@@ -3,7 +3,7 @@
 use mews_base::id::{NodeId, Position};
 use mews_store::{
     Answer, Batch, Op, Outcome, Read, Rows, StoreError, Stored, Table, digest::FULL_COPY_TABLES,
-    redb::is_page_damage,
+    redb::is_page_damage, table::key::RowRange,
 };
 
 use super::{
@@ -101,17 +101,17 @@ async fn get_confirmed_page(
     Ok(values)
 }
 
-/// At most `limit` rows of a full-copy table, starting at this key, as a quorum of all nodes has them.
+/// At most `limit` rows in a range of a full-copy table, as a quorum of all nodes has them.
 ///
 /// # Errors
 /// [`PeerError`] if too few nodes answer.
 pub async fn scan_confirmed(
     cx: &Cx,
     table: Table,
-    from: Vec<u8>,
+    (from, until): RowRange,
     limit: usize,
 ) -> Result<Rows, PeerError> {
-    let read = Read::Scan { table, from, until: None, limit };
+    let read = Read::Scan { table, from, until, limit };
     if has_single_full_copy(cx.view()) {
         return Ok(read_local(cx, read).await?.into_rows());
     }

@@ -7,6 +7,7 @@
 mod ballot;
 mod blocks;
 mod claim;
+mod confirmed_rows;
 mod digests;
 mod edit;
 mod full_copy;
@@ -30,7 +31,8 @@ pub use claim::{
     ClaimOutcome, ClaimQuorum, GrantedClaim, Proposal, ProposalOutcome, claim_key, propose_row,
     write_back_latest,
 };
-pub use edit::{edit_row, get_confirmed_row, list_confirmed_rows};
+pub use confirmed_rows::{ConfirmedRows, list_confirmed_rows};
+pub use edit::{edit_row, get_confirmed_row};
 pub use full_copy::{
     FULL_COPY_PAGE, distrust_full_copies, get_confirmed, get_local, read_holder, read_local,
     scan_confirmed, write_full_copy_at, write_full_copy_everywhere, write_full_copy_to_majority,
@@ -40,14 +42,16 @@ pub use latest_write::{
 };
 pub use list::{list_among, list_bucket};
 pub use load::{load_block, load_from_sources, size_load_window};
-pub use read::{read, read_from_write_quorum, read_guarded};
+pub use read::{ask_read_quorum, read, read_from_write_quorum, read_guarded};
 pub use repair::build_object_ops;
 pub use restore::restore_local_rows;
 pub use slow_lines::{
     UplinkFull, end_uplink_turn, refresh_line_rates, take_uplink_turn, wait_for_uplink,
 };
 pub use unsynced::read_unsynced_stamp;
-pub use usage::{BucketUsage, read_usage, read_usage_nearby};
+pub use usage::{
+    BucketShards, BucketUsage, add_usage, read_usage, read_usage_or_bound, read_usages,
+};
 pub use write::{write, write_and_wait_for_all};
 
 use mews_base::id::Position;

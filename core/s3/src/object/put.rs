@@ -239,7 +239,7 @@ impl ObjectPut<'_> {
 
     async fn check_received_size(&self, cx: &Cx, len: u64) -> Result<(), S3Error> {
         self.check_form_size(len)?;
-        self.quotas.check(cx, self.target, Addition::Object(len)).await.map(drop)
+        self.quotas.check(cx, self.target, Addition::Object(len)).await
     }
 
     fn check_form_size(&self, len: u64) -> Result<(), S3Error> {

@@ -256,7 +256,7 @@ async fn admit_object(
     stored: u64,
 ) -> Result<(), S3Error> {
     let quotas = QuotaCheck::load(cx, call).await?;
-    quotas.admit_copy(cx, target, Addition::Object(size), stored).await.map(drop)
+    quotas.admit_copy(cx, target, Addition::Object(size), stored).await
 }
 
 async fn write_row(
