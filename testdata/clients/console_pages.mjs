@@ -60,9 +60,14 @@ for (const count of COUNTS) {
 console.log("ok empty a bucket");
 
 const readNumber = (route, name) => Number(new URL(route.request().url()).searchParams.get(name));
-for (const count of COUNTS) {
+// Releases before 0.8.0 refuse the larger pages.
+for (const [max, count] of [PAGE, 10 * PAGE].flatMap((max) => [max - 1, max, 2 * max + 1].map((count) => [max, count]))) {
   const all = listNumbers(0, count);
-  await page.route(/ListKeysInfo/, (route) => route.fulfill({ json: all.slice(readNumber(route, "offset")).slice(0, PAGE) }));
+  await page.route(/ListKeysInfo/, (route) => {
+    const limit = readNumber(route, "limit");
+    if (limit > max) return route.fulfill({ status: 400, json: { code: "InvalidRequest", message: "the limit is too high" } });
+    return route.fulfill({ json: all.slice(readNumber(route, "offset")).slice(0, limit) });
+  });
   deepEqual(await page.evaluate(async () => (await import("./api.js")).getAll("ListKeysInfo")), all);
   await page.unrouteAll();
 }

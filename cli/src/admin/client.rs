@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::Path, sync::OnceLock, time::Duration};
 
 use mews_admin_api::{
-    api::{ErrorCode, ErrorResponse, NodeEndpoint, Refusal},
+    api::{ErrorCode, ErrorResponse, GetBucketInfoResponse, NodeEndpoint, Refusal},
     call::{self, Call, NoBody, TypedCall},
     node_names::{self, NodeNames},
     outcome::{self, Outcome},
@@ -55,8 +55,8 @@ pub struct Client {
 /// The items in a page of `ListKeys` and `ListBuckets`.
 pub const LIST_PAGE_SIZE: usize = 10_000;
 
-/// The items in a page of `ListKeysInfo` and `ListBucketsInfo`.
-pub const INFO_PAGE_SIZE: usize = 1000;
+/// The items in a default page of `ListBucketsInfo`.
+const INFO_PAGE_SIZE: usize = 1000;
 
 /// The default port of the S3 API, in Mews and in Garage.
 const S3_PORT: u16 = 3900;
@@ -184,6 +184,20 @@ impl Client {
         self.send_for_pages(C::CALL, page).map(Json::new)
     }
 
+    /// All of `ListBucketsInfo`, in the largest pages: each page makes the node scan its buckets and keys.
+    pub fn get_bucket_infos(&self) -> Result<Json<Vec<GetBucketInfoResponse>>, Failure> {
+        let limit = LIST_PAGE_SIZE.to_string();
+        let all =
+            match self.collect_pages(Call::ListBucketsInfo, &[("limit", &limit)], LIST_PAGE_SIZE) {
+                // Releases before 0.8.0 refuse that limit.
+                Err(Failure::Api { status: 400, .. }) => {
+                    self.send_for_pages(Call::ListBucketsInfo, INFO_PAGE_SIZE)
+                }
+                all => all,
+            };
+        all.map(Json::new)
+    }
+
     /// A call with a body. `Into` admits a `T` where the body is an `Option<T>`.
     pub fn post<C: TypedCall>(
         &self,
@@ -231,11 +245,16 @@ impl Client {
 
     /// [`Self::get_all`] without its types.
     pub fn send_for_pages(&self, call: Call, page: usize) -> Result<Value, Failure> {
-        // Earlier releases have no pages, and refuse the parameter.
-        let mut all = as_list(&self.send(call, &[], None)?).to_vec();
+        self.collect_pages(call, &[], page)
+    }
+
+    fn collect_pages(&self, call: Call, query: &Query, page: usize) -> Result<Value, Failure> {
+        // Earlier releases have no pages, and refuse an offset.
+        let mut all = as_list(&self.send(call, query, None)?).to_vec();
         let mut is_full = all.len() == page;
         while is_full {
-            let more = self.send(call, &[("offset", &all.len().to_string())], None)?;
+            let offset = all.len().to_string();
+            let more = self.send(call, &[query, &[("offset", &offset)]].concat(), None)?;
             is_full = as_list(&more).len() == page;
             all.extend_from_slice(as_list(&more));
         }
@@ -482,6 +501,16 @@ mod tests {
                 assert!(request.contains(&format!("offset={} ", number * 5)), "{request}");
             }
         }
+    }
+
+    #[test]
+    fn bucket_list_falls_back_to_the_pages_of_earlier_releases() {
+        let error = r#"{"code":"InvalidRequest","message":"too high"}"#;
+        let refusal: &str = response_with_body(error).replacen("200", "400", 1).leak();
+        let (addr, server) = start_server(vec![vec![refusal], vec![response_with_body("[]")]]);
+        assert!(client_at(&format!("http://{addr}")).get_bucket_infos().is_ok());
+        let requests = server.join().unwrap();
+        assert!(requests[0].contains("limit=10000") && !requests[1].contains("limit"));
     }
 
     #[test]

@@ -283,12 +283,22 @@ export async function endpoints(options) {
   };
 }
 
-/** All entries of a list, which comes in pages. */
-export async function getAll(name, options) {
+async function getPages(name, limit, options) {
   const all = [];
   for (;;) {
-    const page = await get(name, { offset: all.length }, options);
+    const page = await get(name, { offset: all.length, limit }, options);
     all.push(...page);
-    if (page.length < 100) return all;
+    if (page.length < limit) return all;
+  }
+}
+
+/** All entries of a list, in the largest pages: each page makes the node scan its buckets and keys. */
+export async function getAll(name, options) {
+  try {
+    return await getPages(name, 10000, options);
+  } catch (error) {
+    // Behind a load balancer, a node before release 0.8.0 may answer.
+    if (error.status !== 400) throw error;
+    return getPages(name, 1000, options);
   }
 }

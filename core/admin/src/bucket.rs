@@ -1,6 +1,6 @@
 //! Calls about buckets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_admin_api::api::{
     self, CreateBucketRequest, ErrorCode, NewPublicRead, NewQuotas, UpdateBucketRequest,
@@ -80,55 +80,109 @@ fn describe_cors_rule(rule: &CorsRule) -> api::CorsRuleResponse {
     }
 }
 
-async fn list_buckets_and_keys(
-    cx: &Cx,
-) -> Result<(BTreeMap<BucketId, BucketRow>, KeysById), AdminError> {
-    let (buckets, keys) = flow::join(bucket::list_all(cx), key::list_all(cx)).await;
-    Ok((buckets?, keys?))
-}
-
 pub(super) async fn list(
     cx: &Cx,
-    page: Pagination,
+    mut page: Pagination,
 ) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
-    let (buckets, keys) = list_buckets_and_keys(cx).await?;
-    let keys = group_by_bucket(&keys);
-    let line = |(id, bucket): (&BucketId, &BucketRow)| {
-        let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
-            let alias = move |name: &str| api::BucketLocalAlias {
-                access_key_id: (*key_id).clone(),
-                alias: name.to_owned(),
-            };
-            key.local_aliases(*id).map(alias)
-        });
-        api::ListBucketsResponseItem {
-            id: id.to_string(),
-            created: date::to_iso8601(bucket.created),
-            global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
-            local_aliases: local.collect(),
-            public_access: Some(describe_public_access(cx.view(), bucket)),
+    let mut items = BTreeMap::new();
+    bucket::visit_all(cx, &mut |id, bucket| {
+        if page.admit_next() {
+            items.insert(id, summarize_bucket(cx.view(), id, &bucket));
         }
-    };
-    Ok(page.select(buckets.iter()).map(line).collect())
+    })
+    .await?;
+    key::visit_all(cx, &mut |key_id, key| {
+        for (name, alias) in &key.aliases {
+            let Some(item) = alias.value.and_then(|id| items.get_mut(&id)) else { continue };
+            let access_key_id = key_id.clone();
+            item.local_aliases.push(api::BucketLocalAlias { access_key_id, alias: name.clone() });
+        }
+    })
+    .await?;
+    Ok(items.into_values().collect())
+}
+
+/// Without its local aliases.
+fn summarize_bucket(view: &View, id: BucketId, bucket: &BucketRow) -> api::ListBucketsResponseItem {
+    api::ListBucketsResponseItem {
+        id: id.to_string(),
+        created: date::to_iso8601(bucket.created),
+        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+        local_aliases: Vec::new(),
+        public_access: Some(describe_public_access(view, bucket)),
+    }
 }
 
 pub(super) async fn list_info(
     cx: &Cx,
-    page: Pagination,
+    mut page: Pagination,
 ) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
-    let (buckets, keys) = list_buckets_and_keys(cx).await?;
-    let mut keys = group_by_bucket(&keys);
-    let buckets = Vec::from_iter(page.select(buckets.iter()));
-    let usages = buckets.iter().map(|(id, bucket)| read_usage(cx, **id, bucket)).collect();
-    let usages = flow::try_join_bounded(usages).await?;
-    let mut infos = Vec::new();
-    for ((id, bucket), usage) in buckets.into_iter().zip(usages) {
+    let mut buckets = Vec::new();
+    bucket::visit_all(cx, &mut |id, bucket| {
+        if page.admit_next() {
+            buckets.push((id, bucket));
+        }
+    })
+    .await?;
+    let shards: Vec<_> = buckets.iter().map(|(id, bucket)| (*id, bucket.all_shards())).collect();
+    let ids = buckets.iter().map(|(id, _)| *id).collect();
+    let (usages, keys) = flow::join(quorum::read_usages(cx, &shards), find_keys(cx, ids)).await;
+    let usages = usages?;
+    let mut keys = keys?;
+    let mut counts = Vec::new();
+    for ((id, bucket), usage) in buckets.iter().zip(&usages) {
         // The parts of each open upload are a call.
         let calls = usize::try_from(usage.uploads).unwrap_or(usize::MAX);
-        let keys = keys.remove(id).unwrap_or_default();
-        infos.push((calls, build_info(cx, *id, bucket, usage, keys)));
+        counts.push((calls, count_open_uploads(cx, *id, bucket, *usage)));
     }
-    flow::try_join_weighted(infos).await
+    let open = flow::try_join_weighted(counts).await?;
+    let infos = buckets.into_iter().zip(usages).zip(open).map(|(((id, bucket), usage), open)| {
+        build_info(cx, id, &bucket, usage, open, keys.remove(&id).unwrap_or_default())
+    });
+    Ok(infos.collect())
+}
+
+/// For each of these buckets, the keys that have permissions or a local alias for it.
+async fn find_keys(
+    cx: &Cx,
+    buckets: BTreeSet<BucketId>,
+) -> Result<BTreeMap<BucketId, Vec<api::GetBucketInfoKey>>, AdminError> {
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    key::visit_all(cx, &mut |key_id, key| {
+        for id in key::list_buckets(&key).intersection(&buckets) {
+            found.entry(*id).or_default().extend(describe_grant(*id, &key_id, &key));
+        }
+    })
+    .await?;
+    Ok(found)
+}
+
+fn describe_grant(id: BucketId, key_id: &str, key: &AccessKeyRow) -> Option<api::GetBucketInfoKey> {
+    let granted = key.permissions(id);
+    let local: Vec<_> = key.local_aliases(id).map(str::to_owned).collect();
+    let prefixes = key.prefix_permissions(id);
+    if granted == Permissions::default() && local.is_empty() && prefixes.is_empty() {
+        return None;
+    }
+    Some(api::GetBucketInfoKey {
+        access_key_id: key_id.to_owned(),
+        name: key.name.value.clone(),
+        permissions: row::describe_permissions(granted),
+        bucket_local_aliases: local,
+        prefixes: row::describe_prefixes(&prefixes),
+    })
+}
+
+async fn count_open_uploads(
+    cx: &Cx,
+    id: BucketId,
+    bucket: &BucketRow,
+    usage: BucketUsage,
+) -> Result<OpenUploadTotals, AdminError> {
+    if usage.uploads == 0 {
+        return Ok(OpenUploadTotals::default());
+    }
+    Ok(Box::pin(upload::count_open_uploads(cx, id, bucket)).await?)
 }
 
 async fn read_usage(cx: &Cx, id: BucketId, bucket: &BucketRow) -> Result<BucketUsage, AdminError> {
@@ -153,40 +207,25 @@ pub(super) async fn read_info(
     id: BucketId,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
     let bucket = bucket::get(cx, id).await?;
-    let keys = key::list_all(cx).await?;
+    let keys = find_keys(cx, [id].into()).await?.remove(&id).unwrap_or_default();
     let usage = read_usage(cx, id, &bucket).await?;
-    build_info(cx, id, &bucket, usage, keys.iter().collect()).await
+    let open = count_open_uploads(cx, id, &bucket, usage).await?;
+    Ok(build_info(cx, id, &bucket, usage, open, keys))
 }
 
-async fn build_info(
+fn build_info(
     cx: &Cx,
     id: BucketId,
     bucket: &BucketRow,
     usage: BucketUsage,
-    keys: KeysOfBucket<'_>,
-) -> Result<api::GetBucketInfoResponse, AdminError> {
-    let open = match usage.uploads {
-        0 => OpenUploadTotals::default(),
-        _ => Box::pin(upload::count_open_uploads(cx, id, bucket)).await?,
-    };
-    let key = |(key_id, key): (&String, &AccessKeyRow)| {
-        let granted = key.permissions(id);
-        let local = key.local_aliases(id).map(str::to_owned).collect::<Vec<_>>();
-        let prefixes = key.prefix_permissions(id);
-        let is_named = !local.is_empty() || !prefixes.is_empty();
-        (granted != Permissions::default() || is_named).then(|| api::GetBucketInfoKey {
-            access_key_id: key_id.clone(),
-            name: key.name.value.clone(),
-            permissions: row::describe_permissions(granted),
-            bucket_local_aliases: local,
-            prefixes: row::describe_prefixes(&prefixes),
-        })
-    };
+    open: OpenUploadTotals,
+    keys: Vec<api::GetBucketInfoKey>,
+) -> api::GetBucketInfoResponse {
     let website = bucket.website.value.as_ref().map(website::describe_website);
     let Quotas { max_size, max_objects } = bucket.quotas.value;
     let public = bucket.public_read.value.as_ref();
     let cors: Vec<_> = bucket.cors.value.iter().map(describe_cors_rule).collect();
-    Ok(api::GetBucketInfoResponse {
+    api::GetBucketInfoResponse {
         id: id.to_string(),
         created: date::to_iso8601(bucket.created),
         global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
@@ -194,7 +233,7 @@ async fn build_info(
         website_config: website,
         cors_rules: (!cors.is_empty()).then_some(cors),
         lifecycle_rules: lifecycle::to_json(&bucket.lifecycle.value),
-        keys: keys.into_iter().filter_map(key).collect(),
+        keys,
         objects: usage.objects,
         bytes: usage.bytes,
         versions: usage.versions,
@@ -216,7 +255,7 @@ async fn build_info(
             enabled: public.is_some(),
             prefixes: public.iter().flat_map(|public| &public.prefixes).cloned().collect(),
         },
-    })
+    }
 }
 
 pub(super) async fn create(

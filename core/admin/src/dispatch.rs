@@ -15,7 +15,7 @@ use crate::{
     backup, bucket, certificate, cluster,
     error::AdminError,
     fork, health, history, inspect, invitation, key, keyring, layout, lost, permission,
-    query::AdminQuery,
+    query::{AdminQuery, INFO_LIST_DEFAULT, LIST_MAX},
     record_pages, recovery, remedy, share, space, ticket, token, trace,
     typed_call::{Answer, ServedCall},
     undo, upload,
@@ -143,10 +143,10 @@ pub(super) async fn dispatch_call(
             call.encode(token::delete(cx, &request.principal, query).await?)
         }
         ClusterCall::ListKeys(call) => {
-            call.encode(key::list(cx, query.page(key::LIST_MAX)?).await?)
+            call.encode_large(key::list(cx, query.page(LIST_MAX)?).await?)?
         }
         ClusterCall::ListKeysInfo(call) => {
-            call.encode(key::list_info(cx, query.page(key::INFO_LIST_MAX)?).await?)
+            call.encode_large(key::list_info(cx, query.page(INFO_LIST_DEFAULT)?).await?)?
         }
         ClusterCall::GetKeyInfo(call) => {
             call.encode(key::get(cx, &request.principal, query).await?)
@@ -161,10 +161,10 @@ pub(super) async fn dispatch_call(
         }
         ClusterCall::DeleteKey(call) => call.encode(key::delete(cx, id()?).await?),
         ClusterCall::ListBuckets(call) => {
-            call.encode(bucket::list(cx, query.page(key::LIST_MAX)?).await?)
+            call.encode_large(bucket::list(cx, query.page(LIST_MAX)?).await?)?
         }
         ClusterCall::ListBucketsInfo(call) => {
-            call.encode(bucket::list_info(cx, query.page(key::INFO_LIST_MAX)?).await?)
+            call.encode_large(bucket::list_info(cx, query.page(INFO_LIST_DEFAULT)?).await?)?
         }
         ClusterCall::GetBucketInfo(call) => call.encode(bucket::get(cx, query).await?),
         ClusterCall::CreateBucket(call) => {

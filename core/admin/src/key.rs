@@ -1,6 +1,6 @@
 //! Access keys.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use mews_admin_api::{
     api::{self, ImportKeyRequest, KeyFlags, UpdateKeyRequest},
@@ -24,11 +24,8 @@ use crate::{
     row,
 };
 
-/// Maximum entries per page of ListKeys and ListBuckets.
-pub(super) const LIST_MAX: usize = 10_000;
-
-/// Maximum entries per page of ListKeysInfo and ListBucketsInfo.
-pub(super) const INFO_LIST_MAX: usize = 1000;
+/// The global aliases of existing buckets.
+type BucketAliases = BTreeMap<BucketId, Vec<String>>;
 
 const OVERLAP_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
@@ -55,11 +52,17 @@ fn parse_settings(view: &View, update: UpdateKeyRequest) -> Result<KeySettings, 
 
 pub(super) async fn list(
     cx: &Cx,
-    page: Pagination,
+    mut page: Pagination,
 ) -> Result<Vec<api::ListKeysResponseItem>, AdminError> {
-    let keys = key::list_all(cx).await?;
     let now = cx.now().wall;
-    Ok(page.select(keys.iter()).map(|(id, key)| summarize_key(id, key, now)).collect())
+    let mut items = Vec::new();
+    key::visit_all(cx, &mut |id, key| {
+        if page.admit_next() {
+            items.push(summarize_key(&id, &key, now));
+        }
+    })
+    .await?;
+    Ok(items)
 }
 
 fn summarize_key(id: &str, key: &AccessKeyRow, now: Timestamp) -> api::ListKeysResponseItem {
@@ -74,16 +77,34 @@ fn summarize_key(id: &str, key: &AccessKeyRow, now: Timestamp) -> api::ListKeysR
 
 pub(super) async fn list_info(
     cx: &Cx,
-    page: Pagination,
+    mut page: Pagination,
 ) -> Result<Vec<api::GetKeyInfoResponse>, AdminError> {
-    let keys = key::list_all(cx).await?;
+    let mut aliases = BucketAliases::new();
+    bucket::visit_all(cx, &mut |id, row| drop(aliases.insert(id, list_aliases(&row)))).await?;
+    let now = cx.now().wall;
     let mut infos = Vec::new();
-    for (id, key) in page.select(keys.iter()) {
-        // With a quota, the usage of each bucket is a call.
-        let calls = if key.quotas.value == Quotas::default() { 1 } else { key.buckets.len() };
-        infos.push((calls, build_info(cx, id, key, false)));
+    let mut with_quota = Vec::new();
+    key::visit_all(cx, &mut |id, key| {
+        if !page.admit_next() {
+            return;
+        }
+        infos.push(describe_key(&id, &key, &aliases, now));
+        if key.quotas.value != Quotas::default() {
+            with_quota.push((infos.len() - 1, key));
+        }
+    })
+    .await?;
+    for keys in with_quota.chunks(flow::CONCURRENT_CALLS) {
+        let mut reads = Vec::new();
+        for (index, key) in keys {
+            let read = async move { Ok::<_, AdminError>((*index, read_usage(cx, key).await)) };
+            reads.push((key.buckets.len(), read));
+        }
+        for (index, usage) in flow::try_join_weighted(reads).await? {
+            infos[index].usage = usage;
+        }
     }
-    flow::try_join_weighted(infos).await
+    Ok(infos)
 }
 
 pub(super) async fn get(
@@ -111,38 +132,65 @@ async fn build_info(
     secret: bool,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
     let buckets = bucket::get_existing(cx, key::list_buckets(key).into_iter().collect()).await?;
-    let bucket = |(id, bucket): (&BucketId, &BucketRow)| api::KeyInfoBucketResponse {
-        id: id.to_string(),
-        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
-        local_aliases: key.local_aliases(*id).map(str::to_owned).collect(),
-        permissions: row::describe_permissions(key.permissions(*id)),
-        prefixes: row::describe_prefixes(&key.prefix_permissions(*id)),
+    let aliases = buckets.into_iter().map(|(id, row)| (id, list_aliases(&row))).collect();
+    let usage = read_usage(cx, key).await;
+    Ok(api::GetKeyInfoResponse {
+        secret_access_key: secret.then(|| key.current_secret().to_owned()),
+        usage,
+        ..describe_key(id, key, &aliases, cx.now().wall)
+    })
+}
+
+fn list_aliases(bucket: &BucketRow) -> Vec<String> {
+    bucket.global_aliases().map(str::to_owned).collect()
+}
+
+/// `None` without a quota.
+async fn read_usage(cx: &Cx, key: &AccessKeyRow) -> Option<api::KeyUsage> {
+    if key.quotas.value == Quotas::default() {
+        return None;
+    }
+    // A key must stay manageable while its buckets are unavailable.
+    let usage = quota::read_key_usage(cx, key).await.ok()?;
+    Some(api::KeyUsage {
+        objects: usage.objects,
+        bytes: usage.bytes.saturating_add(usage.parts),
+        metadata_bytes: usage.metadata,
+    })
+}
+
+/// Without its secret and its usage.
+fn describe_key(
+    id: &str,
+    key: &AccessKeyRow,
+    aliases: &BucketAliases,
+    now: Timestamp,
+) -> api::GetKeyInfoResponse {
+    let describe_bucket = |id: BucketId| {
+        Some(api::KeyInfoBucketResponse {
+            id: id.to_string(),
+            global_aliases: aliases.get(&id)?.clone(),
+            local_aliases: key.local_aliases(id).map(str::to_owned).collect(),
+            permissions: row::describe_permissions(key.permissions(id)),
+            prefixes: row::describe_prefixes(&key.prefix_permissions(id)),
+        })
     };
     let Quotas { max_size, max_objects } = key.quotas.value;
-    let usage = match max_size.or(max_objects) {
-        // A key must stay manageable while its buckets are unavailable.
-        Some(_) => quota::read_key_usage(cx, key).await.ok(),
-        None => None,
-    };
-    Ok(api::GetKeyInfoResponse {
+    api::GetKeyInfoResponse {
         access_key_id: id.to_owned(),
-        secret_access_key: secret.then(|| key.current_secret().to_owned()),
+        secret_access_key: None,
         previous_secret_expiration: key
-            .previous_secret(cx.now().wall)
+            .previous_secret(now)
             .map(|(_, expires)| date::to_iso8601(*expires)),
         name: key.name.value.clone(),
         created: date::to_iso8601(key.created),
         expiration: key.expiration.value.map(date::to_iso8601),
-        expired: key.is_expired(cx.now().wall),
+        expired: key.is_expired(now),
         permissions: KeyFlags { create_bucket: key.create_bucket.value },
-        buckets: buckets.iter().map(bucket).collect(),
+        buckets: key::list_buckets(key).into_iter().filter_map(describe_bucket).collect(),
         quotas: api::NewQuotas { max_size, max_objects },
-        usage: usage.map(|usage| api::KeyUsage {
-            objects: usage.objects,
-            bytes: usage.bytes.saturating_add(usage.parts),
-            metadata_bytes: usage.metadata,
-        }),
-    })
+        usage: None,
+    }
 }
 
 pub(super) async fn create(

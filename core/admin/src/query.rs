@@ -5,6 +5,12 @@ use percent_encoding::percent_decode;
 
 use crate::error::AdminError;
 
+/// The most buckets or keys in a page, with about 2 kB of memory each. Each page scans the node's own tables.
+pub(super) const LIST_MAX: usize = 10_000;
+
+/// The default page of ListKeysInfo and ListBucketsInfo. Released clients take a page of another size for the last.
+pub(super) const INFO_LIST_DEFAULT: usize = 1000;
+
 /// The parameters that a call takes, each at most once, and none empty. Anything else is an error: to ignore it would
 /// hide a mistake of the client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,8 +76,8 @@ impl AdminQuery {
         }
     }
 
-    /// The page of a list that `offset` and `limit` select, with at most `max` entries.
-    pub fn page(&self, max: usize) -> Result<Pagination, AdminError> {
+    /// The page of a list that `offset` and `limit` select, with `default` entries if there is no `limit`.
+    pub fn page(&self, default: usize) -> Result<Pagination, AdminError> {
         let number = |name: &str| {
             let number = self.get(name).map(|text| text.parse::<usize>());
             number
@@ -79,9 +85,9 @@ impl AdminQuery {
                 .map_err(|_| AdminError::invalid(format!("`{name}` must be a whole number")))
         };
         let offset = number("offset")?.unwrap_or_default();
-        let limit = number("limit")?.unwrap_or(max);
-        if limit > max {
-            return Err(AdminError::invalid(format!("`limit` must be at most {max}")));
+        let limit = number("limit")?.unwrap_or(default);
+        if limit > LIST_MAX {
+            return Err(AdminError::invalid(format!("`limit` must be at most {LIST_MAX}")));
         }
         Ok(Pagination { offset, limit })
     }
@@ -99,8 +105,15 @@ pub(super) struct Pagination {
 }
 
 impl Pagination {
-    pub fn select<T>(self, all: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
-        all.skip(self.offset).take(self.limit)
+    /// Counts the next entry of the whole list, and says whether the page has it.
+    pub fn admit_next(&mut self) -> bool {
+        if self.offset > 0 {
+            self.offset -= 1;
+            return false;
+        }
+        let has_room = self.limit > 0;
+        self.limit = self.limit.saturating_sub(1);
+        has_room
     }
 }
 

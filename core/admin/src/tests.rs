@@ -17,6 +17,7 @@ mod key_sessions;
 mod keys;
 mod limits;
 mod listings;
+mod many_nodes;
 mod names;
 mod objects;
 mod pages;

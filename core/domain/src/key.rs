@@ -62,9 +62,23 @@ pub fn check_credentials(id: &str, secret: &str) -> Result<(), &'static str> {
 }
 
 pub async fn list_all(cx: &Cx) -> Result<BTreeMap<String, AccessKeyRow>, PeerError> {
-    let rows = quorum::list_confirmed_rows(cx, |key: &AccessKeyRow| !key.deleted).await?;
-    let text = |id: Vec<u8>| String::from_utf8_lossy(&id).into_owned();
-    Ok(rows.into_iter().map(|(id, key)| (text(id), key)).collect())
+    let mut keys = BTreeMap::new();
+    visit_all(cx, &mut |id, key| drop(keys.insert(id, key))).await?;
+    Ok(keys)
+}
+
+/// Passes each key to `visit`, in the order of their IDs. Keeps only a page of rows in memory.
+pub async fn visit_all(
+    cx: &Cx,
+    visit: &mut (dyn FnMut(String, AccessKeyRow) + Send),
+) -> Result<(), PeerError> {
+    let mut rows = quorum::ConfirmedRows::<AccessKeyRow>::open(cx).await?;
+    while let Some((id, key)) = rows.next_row().await? {
+        if !key.deleted {
+            visit(String::from_utf8_lossy(&id).into_owned(), key);
+        }
+    }
+    Ok(())
 }
 
 pub async fn get(cx: &Cx, id: &str) -> Result<AccessKeyRow, Error> {

@@ -20,7 +20,7 @@ use plan::CurrentState;
 use serde_json::json;
 
 use super::{
-    Client, Failure, INFO_PAGE_SIZE, Output, bucket,
+    Client, Failure, Output, bucket,
     change::{Change, ChangeApplier, Dialect, NewParameters},
     find,
     value::{as_list, parse_answer},
@@ -217,7 +217,7 @@ fn read_buckets(
     let mut found = BTreeMap::new();
     // The token or the daemon may lack this call. Other failures repeat below.
     if wanted.buckets.len() >= BULK_READ_MIN_BUCKETS
-        && let Ok(infos) = client.get_all(call::ListBucketsInfo, INFO_PAGE_SIZE)
+        && let Ok(infos) = client.get_bucket_infos()
     {
         for info in as_list(infos.raw()) {
             let names = parse_answer::<GetBucketInfoResponse>(info)?.global_aliases;

@@ -25,7 +25,7 @@ use serde_json::{Map, Value, json};
 pub use show::{format_grant, format_quotas};
 
 use super::{
-    Client, Failure, INFO_PAGE_SIZE, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
+    Client, Failure, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
     confirm::require_confirmation, endpoints, find, undo, value::shorten_id,
 };
 use crate::{client::wall_clock, page::Page, terminal};
@@ -64,7 +64,7 @@ fn list_buckets(client: &Client) -> Result<Output, Failure> {
     let buckets = json.parse()?;
     let mut json = Value::from(json);
     // The sizes need another scope, a later release and more nodes than the names.
-    let infos = client.get_all(call::ListBucketsInfo, INFO_PAGE_SIZE);
+    let infos = client.get_bucket_infos();
     let infos: Vec<GetBucketInfoResponse> = match infos {
         Ok(infos) => infos.parse()?,
         Err(reason) => {

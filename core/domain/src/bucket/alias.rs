@@ -166,8 +166,8 @@ pub async fn remove_local(cx: &Cx, id: BucketId, key_id: &str, name: &str) -> Re
 /// Returns the bucket's row. Fails unless the bucket has several aliases, global or local.
 async fn check_not_last_alias(cx: &Cx, id: BucketId) -> Result<BucketRow, Error> {
     let row = get(cx, id).await?;
-    let keys = key::list_all(cx).await?;
-    let local: usize = keys.values().map(|key| key.local_aliases(id).count()).sum();
+    let mut local = 0;
+    key::visit_all(cx, &mut |_, key| local += key.local_aliases(id).count()).await?;
     if row.global_aliases().count() + local > 1 { Ok(row) } else { Err(Error::LastAlias) }
 }
 

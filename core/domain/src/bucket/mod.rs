@@ -8,7 +8,7 @@ pub mod name;
 pub mod public;
 pub mod seal;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::BucketId;
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
@@ -23,9 +23,20 @@ use mews_store::{
 
 use crate::{Error, key};
 
-pub async fn list_all(cx: &Cx) -> Result<BTreeMap<BucketId, BucketRow>, PeerError> {
-    let rows = quorum::list_confirmed_rows(cx, |bucket: &BucketRow| !bucket.deleted).await?;
-    Ok(rows.into_iter().filter_map(|(id, row)| Some((BucketId::from_slice(&id)?, row))).collect())
+/// Passes each bucket to `visit`, in the order of their IDs. Keeps only a page of rows in memory.
+pub async fn visit_all(
+    cx: &Cx,
+    visit: &mut (dyn FnMut(BucketId, BucketRow) + Send),
+) -> Result<(), PeerError> {
+    let mut rows = quorum::ConfirmedRows::<BucketRow>::open(cx).await?;
+    while let Some((id, row)) = rows.next_row().await? {
+        if let Some(id) = BucketId::from_slice(&id)
+            && !row.deleted
+        {
+            visit(id, row);
+        }
+    }
+    Ok(())
 }
 
 /// Omits missing and deleted buckets.
@@ -83,13 +94,16 @@ pub async fn find(cx: &Cx, text: &str) -> Result<BucketId, Error> {
         Err(Error::NoSuchBucket(_)) => {}
         found => return found,
     }
-    let buckets = list_all(cx).await?;
-    let keys = key::list_all(cx).await?;
-    let is_match = |id: &BucketId| {
-        id.to_string().starts_with(text)
-            || keys.values().any(|key| key.resolve_local_alias(text) == Some(*id))
-    };
-    let mut found = buckets.into_keys().filter(is_match);
+    let mut named = BTreeSet::new();
+    key::visit_all(cx, &mut |_, key| named.extend(key.resolve_local_alias(text))).await?;
+    let mut found = Vec::new();
+    visit_all(cx, &mut |id, _| {
+        if named.contains(&id) || id.to_string().starts_with(text) {
+            found.push(id);
+        }
+    })
+    .await?;
+    let mut found = found.into_iter();
     match (found.next(), found.next()) {
         (Some(a), Some(b)) => {
             Err(Error::Ambiguous(text.to_owned(), [a.to_string(), b.to_string()]))
