@@ -186,9 +186,11 @@ async function live(signal, seconds, load, view) {
   };
   await update();
   if (signal.aborted) return element;
+  let isUpdating = false;
   const timer = setInterval(() => {
-    if (document.hidden || document.querySelector("dialog[open]")) return;
-    update().then(
+    if (isUpdating || document.hidden || document.querySelector("dialog[open]")) return;
+    isUpdating = true;
+    update().finally(() => (isUpdating = false)).then(
       () => element.classList.remove("stale"),
       (error) => {
         if (signal.aborted) return;
