@@ -16,7 +16,9 @@ use super::{
     Client, Failure, Output,
     backups::show_backups,
     layout::format_role_capacity,
-    status::{describe_state, format_free_space, has_remedies, is_deliberate, show_summary},
+    status::{
+        describe_state, format_free_space, has_remedies, is_deliberate, show_summary, sort_nodes,
+    },
     value::{has_field, or_dash, shorten_id},
 };
 use crate::page::Page;
@@ -149,19 +151,21 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
     let advice =
         if status.advice.is_empty() { advice::describe_status(&status) } else { status.advice };
     let headings = ["node", "host", "address", "state", "zone", "capacity", "free", "version"];
-    let rows = status.nodes.into_iter().map(|node| {
-        let state = describe_state(&node);
-        let free = format_free_space(&node);
-        let (zone, capacity) = match node.role {
+    let rows = sort_nodes(&status.nodes).into_iter().map(|node| {
+        let state = describe_state(node);
+        let free = format_free_space(node);
+        let (zone, capacity) = match &node.role {
             None if node.draining => ("-".to_owned(), "leaving".to_owned()),
             None => ("-".to_owned(), "no role".to_owned()),
-            Some(role) => (role.zone, format_role_capacity(role.capacity)),
+            Some(role) => (role.zone.clone(), format_role_capacity(role.capacity)),
         };
-        let build =
-            Build { version: &or_dash(node.garage_version), commit: node.commit.as_deref() };
+        let build = Build {
+            version: &or_dash(node.garage_version.as_ref()),
+            commit: node.commit.as_deref(),
+        };
         let id = shorten_id(&node.id);
-        let host = or_dash(node.hostname);
-        let address = or_dash(node.addr);
+        let host = or_dash(node.hostname.as_ref());
+        let address = or_dash(node.addr.as_ref());
         [id, host, address, state, zone, capacity, free, build.to_string()]
     });
     let page = Page::new().table(headings, rows).blank_line().append(show_zone_links(status.lines));

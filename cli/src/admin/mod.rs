@@ -15,6 +15,7 @@ pub mod console;
 pub mod disk;
 pub mod encryption;
 mod endpoints;
+mod equal_causes;
 pub mod expire;
 mod find;
 pub mod fix;
@@ -47,7 +48,6 @@ pub mod worker;
 
 pub use answer::Json;
 use answer::follow_pages;
-use client::INFO_PAGE_SIZE;
 pub use client::{Client, LIST_PAGE_SIZE};
 pub use find::{NamedItem, fetch_status, list_buckets, list_keys, list_nodes, list_tokens};
 pub use locate::AdminOptions;

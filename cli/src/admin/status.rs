@@ -16,6 +16,7 @@ use mews_cluster::{
 
 use super::{
     Client, Failure, Json, Output,
+    equal_causes::group_causes,
     value::{format_duration, format_time, has_field, or_dash, shorten_id},
 };
 use crate::page::Page;
@@ -46,11 +47,12 @@ pub(super) fn list_causes(status: &GetClusterStatusResponse) -> impl Iterator<It
 /// Everything below the sentence about the cluster's health.
 pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
     let names = NodeNames::from_answer(status);
-    let rows = status.nodes.iter().map(|node| {
+    let nodes = sort_nodes(&status.nodes);
+    let rows = nodes.iter().map(|node| {
         let state = describe_state_and_use(node);
         [label_node(&names, node), state, format_zone(node), format_free_space(node)]
     });
-    let removed = status.nodes.iter().filter(|it| it.is_up && it.may_be_switched_off == Some(true));
+    let removed = nodes.iter().filter(|it| it.is_up && it.may_be_switched_off == Some(true));
     let page = Page::new()
         .table(["node", "state", "zone", "free"], rows)
         .blank_line()
@@ -60,11 +62,37 @@ pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
             advise_switching_off(&label_node(&names, node)) + advise_wiping(status, node)
         }))
         .lines(describe_upgrade(status, &names))
-        .lines(status.nodes.iter().filter_map(|node| describe_away_time(&names, node)))
+        .lines(nodes.iter().filter_map(|node| describe_away_time(&names, node)))
         .lines(describe_accepted(status));
-    list_causes(status).fold(page, |page, Cause { remedy, .. }| {
-        page.blank_line().warning(&remedy.summary).line(format!("  {}", remedy.step))
+    group_causes(status, &nodes, &names).into_iter().fold(page, |page, group| {
+        let RemedyResp { summary, step, .. } = group.first.remedy;
+        let page = page.blank_line().warning(summary).line(format!("  {step}"));
+        match &group.other_nodes[..] {
+            [] => page,
+            [name] => page.line(format!("  The same problem on {name}.")),
+            all => page.line(format!(
+                "  The same problem on {} more nodes: {}.",
+                all.len(),
+                all.join(", ")
+            )),
+        }
     })
+}
+
+/// By zone and name. Nodes without a zone come last.
+pub(super) fn sort_nodes(nodes: &[NodeResp]) -> Vec<&NodeResp> {
+    let mut sorted = Vec::from_iter(nodes);
+    sorted.sort_by_key(|node| {
+        let zone = node.role.as_ref().map(|role| &role.zone);
+        (zone.is_none(), zone, node.hostname.as_deref().map(split_number))
+    });
+    sorted
+}
+
+/// Splits off a final number, so that `node2` sorts before `node10`.
+fn split_number(name: &str) -> (&str, Option<u64>) {
+    let stem = name.trim_end_matches(|it: char| it.is_ascii_digit());
+    (stem, name[stem.len()..].parse().ok())
 }
 
 pub(super) fn describe_accepted(status: &GetClusterStatusResponse) -> impl Iterator<Item = String> {
@@ -125,17 +153,18 @@ fn describe_upgrade(status: &GetClusterStatusResponse, names: &NodeNames) -> Opt
 /// `mews node list`.
 pub(super) fn run_node_list(client: &Client) -> Result<Output, Failure> {
     let json = client.call(call::GetClusterStatus, &[])?;
-    let rows = json.parse()?.nodes.into_iter().map(|node| {
+    let status = json.parse()?;
+    let rows = sort_nodes(&status.nodes).into_iter().map(|node| {
         let capacity = node.role.as_ref().and_then(|role| role.capacity);
         let version = or_dash(node.garage_version.as_ref());
         [
             or_dash(node.hostname.as_ref()),
             shorten_id(&node.id),
             or_dash(node.addr.as_ref()),
-            describe_state_and_use(&node),
-            format_zone(&node),
+            describe_state_and_use(node),
+            format_zone(node),
             or_dash(capacity.map(RoundSize)),
-            format_free_space(&node),
+            format_free_space(node),
             Build { version: &version, commit: node.commit.as_deref() }.to_string(),
         ]
     });
@@ -224,6 +253,55 @@ office may be away for 1h without an alert.
 
 office is down.
   Wait.
+";
+        assert_eq!(show_summary(&status).render(Screen::default()), expected);
+    }
+
+    #[test]
+    fn summary_sorts_nodes_and_states_equal_problems_once() {
+        let nodes = [("b", "west"), ("n10", "east"), ("a", "west"), ("n2", "east"), ("n1", "east")];
+        let nodes = nodes.map(|(name, zone)| {
+            let role = json!({ "zone": zone, "capacity": 1 });
+            json!({ "id": name, "hostname": name, "isUp": zone == "west", "role": role })
+        });
+        let problems = [
+            ("node-down", "n10", "has been unreachable for 50 s"),
+            ("node-down", "n2", "is unreachable"),
+            ("node-down", "n1", "has been unreachable for 49 s"),
+            ("disk-full", "a", "has filled /mnt/a"),
+            ("disk-full", "b", "has filled /mnt/b"),
+            ("no-fsync", "b", "takes a risk"),
+            ("no-fsync", "a", "takes a risk"),
+        ];
+        let problems = problems.map(|(code, node, text)| {
+            let summary = format!("{node} {text}.");
+            let remedy = json!({ "summary": summary, "step": format!("Check {node}.") });
+            json!({ "code": code, "subject": { "node": node }, "remedy": remedy })
+        });
+        let status = sample(&json!({ "nodes": nodes, "problems": problems }));
+        let expected = "\
+node  state  zone  free
+n1    down   east  -
+n2    down   east  -
+n10   down   east  -
+a     up     west  -
+b     up     west  -
+
+No backup yet. Make one with: mews backup DIR
+
+n1 has been unreachable for 49 s.
+  Check n1.
+  The same problem on 2 more nodes: n2, n10.
+
+a has filled /mnt/a.
+  Check a.
+
+b has filled /mnt/b.
+  Check b.
+
+a takes a risk.
+  Check a.
+  The same problem on b.
 ";
         assert_eq!(show_summary(&status).render(Screen::default()), expected);
     }

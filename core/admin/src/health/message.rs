@@ -1,10 +1,13 @@
 //! The health in a sentence: what works, with how many copies, and a short cause. The problems have the details.
 
+use std::collections::BTreeMap;
+
 use mews_admin_api::{
     api::{GetClusterHealthResponse, SurvivalResp},
     node_names::NodeNames,
     value::format_duration,
 };
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{
         copies::Availability,
@@ -172,13 +175,33 @@ impl Findings<'_> {
         Some(format!("that needs {needed} of {nodes} nodes"))
     }
 
+    /// The zones with several storage nodes, all of which are down.
+    fn find_dead_zones(&self) -> BTreeMap<String, Vec<NodeId>> {
+        let status = self.status;
+        let mut zones: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for id in status.list_storage_nodes() {
+            if let Some((_, role)) = status.history.find_last_role(id) {
+                zones.entry(role.zone.clone()).or_default().push(id);
+            }
+        }
+        let is_down = |id: &NodeId| {
+            status.find_node(*id).is_none_or(|node| !node.up && !status.is_kept_apart(node))
+        };
+        zones.retain(|_, nodes| nodes.len() > 1 && nodes.iter().all(is_down));
+        zones
+    }
+
     /// At most one for each storage node, the absent ones first.
     fn list_causes(&self) -> Vec<String> {
         let status = self.status;
         let names = NodeNames::from_status(status);
         let mut down = Vec::new();
         let mut others = Vec::new();
+        let dead_zones = self.find_dead_zones();
         for id in status.list_storage_nodes() {
+            if dead_zones.values().any(|nodes| nodes.contains(&id)) {
+                continue;
+            }
             let name = names.get(&id.to_string());
             match status.nodes.iter().find(|node| node.id == id) {
                 Some(node) if status.is_kept_apart(node) => {
@@ -196,12 +219,16 @@ impl Findings<'_> {
                 Some(format!("{name} has been down for {}", format_duration(seconds)))
             }
             [(one, _), (other, _)] => Some(format!("{one} and {other} are down")),
-            many => Some(format!("{} nodes are down", many.len())),
+            many if dead_zones.is_empty() => Some(format!("{} nodes are down", many.len())),
+            many => Some(format!("{} other nodes are down", many.len())),
         };
+        let zones = dead_zones
+            .iter()
+            .map(|(zone, nodes)| format!("the zone {zone} is down ({} nodes)", nodes.len()));
         let failed = self.health.failed_requests;
         let requests = format_count(failed, "recent request", "recent requests");
         let requests = (failed > 0).then(|| format!("{requests} failed"));
-        down.into_iter().chain(others).chain(requests).collect()
+        zones.chain(down).chain(others).chain(requests).collect()
     }
 
     /// The worst trouble of a node that is up.

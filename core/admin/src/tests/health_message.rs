@@ -1,6 +1,9 @@
 //! The sentence of the health, for statuses that are made up.
 
-use mews_cluster::problem::{Subject, code};
+use mews_cluster::{
+    placement::layout::Role,
+    problem::{Subject, code},
+};
 
 use super::{
     problems::{join_advice, lacking, three_nodes},
@@ -140,4 +143,18 @@ fn nodes_that_still_fill_are_not_said_to_be_checked() {
     let message = get_health(&status).message;
     assert!(message.starts_with("Everything works, with 1 of 3 copies: "), "{message}");
     assert!(join_advice(&status).contains("only 1 is known to be complete"));
+}
+
+#[test]
+fn zone_is_named_once_all_of_its_nodes_are_down() {
+    let mut status = three_nodes();
+    let role = |zone: &str| Role { zone: zone.to_owned(), ..default_role(1 << 30) };
+    let roles = status.nodes.iter().map(|node| node.id).zip(["home", "farm", "farm"].map(role));
+    let layout = compute_layout(None, 1, roles.collect(), Parameters::default()).expect("a layout");
+    status.history = Lineage::new(ClusterId([1; 16]), layout).into();
+    for (node, end) in [(2, ": shed is down."), (1, "but the zone farm is down (2 nodes).")] {
+        status.nodes[node].up = false;
+        let message = get_health(&status).message;
+        assert!(message.ends_with(end), "{message}");
+    }
 }
