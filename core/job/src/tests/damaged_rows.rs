@@ -270,6 +270,9 @@ fn growth_keeps_and_reports_a_damaged_reference_of_the_only_copy() {
     assert_eq!(count_reported_rows(&mut cluster), 1, "before any repair");
     cluster.sync_all();
     cluster.activate_layouts(&layouts[1..]);
+    // The requested restoring would rebuild the reference from its list at once.
+    let request = mews_store::table::names::MetaKey::RestorationDue.bytes();
+    cluster.hosts[0].apply_ops(vec![remove_op(Table::Meta, request.to_vec())]);
     finish_repairs(&mut cluster, 0);
     run_repair(&mut cluster, 0, Repair::Counters);
     for _ in 0..3 {
@@ -278,8 +281,9 @@ fn growth_keeps_and_reports_a_damaged_reference_of_the_only_copy() {
     }
     assert_eq!(count_reported_rows(&mut cluster), 1);
     assert!(cluster.hosts[0].is_block_intact(block.hash()));
-    cluster.hosts[0].apply_ops(vec![ref_row(test_id(1), &block)]);
+    run_repair(&mut cluster, 0, Repair::References);
     run_repair(&mut cluster, 0, Repair::Tables);
+    cluster.hosts[0].assert_blocks_sound();
     assert_eq!(count_reported_rows(&mut cluster), 0);
 }
 
