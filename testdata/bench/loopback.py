@@ -1,4 +1,4 @@
-"""Runs nodes of Mews on loopback, and reads what the kernel has counted for them, for `cost` and `trash`."""
+"""Runs nodes of Mews on loopback, and reads what the kernel has counted for them, for `cost`, `housekeeping` and `trash`."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from servers import ENV, KEY, SECRET, accepts, memory, program
+from servers import ENV, KEY, SECRET, accepts, memory, output, program
 from stores import BUCKET, call_admin, request_admin
 
 # Only a run that hangs reaches these, however busy the machine is.
@@ -26,6 +26,9 @@ STEP_SECONDS_MAX, BULK_SECONDS_MAX = 900, 8 * 3600
 QUIET_BYTES, QUIET_SECONDS = 200_000, 8
 
 PROGRESS_SECONDS = 60
+
+# IPv4, and TCP with timestamps.
+HEADER_BYTES = 52
 
 # Set to end all measurements.
 STOP = threading.Event()
@@ -262,7 +265,7 @@ class Cluster:
         """Runs `mews bench` until `count` operations have ended. On a busy machine, one in 10,000 may fail."""
         command = [program("mews"), "bench", kind, "--endpoint", f"http://{self.first.s3}", "--bucket", BUCKET, "--keep", "--json",
                    "--prefix", prefix, "--count", str(count), *options]
-        with subprocess.Popen(command, env=ENV, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as client:
+        with subprocess.Popen(command, env={**ENV, **self.environment}, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as client:
             try:
                 self.wait_for(f"{count:,} requests have ended", lambda: client.poll() is not None, BULK_SECONDS_MAX, 0.02 if count == 1 else 0.2)
             finally:
@@ -275,6 +278,17 @@ class Cluster:
             raise RuntimeError(f"{row['work']} failed: {row['errors']}")
         if row["failed"]:
             self.log(f"{row['work']}: some failed: {row['errors']}")
+
+
+def read_connections(cluster: Cluster) -> dict[str, tuple[int, int]]:
+    """The bytes and the packets of each connection between the nodes, in both directions."""
+    ends = " or ".join(f"src {node.rpc}" for node in cluster.nodes)
+    lines = output(["ss", "--tcp", "--info", "--numeric", "--no-header", "--oneline", "state", "established", f"( {ends} )"]).splitlines()
+
+    def add_up(pattern: str, line: str) -> int:
+        return sum(map(int, re.findall(rf"\b{pattern}:(\d+)", line)))
+
+    return {" ".join(line.split()[2:4]): (add_up("bytes_(?:acked|received)", line), add_up("segs_(?:in|out)", line)) for line in lines}
 
 
 @contextmanager

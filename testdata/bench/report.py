@@ -24,6 +24,12 @@ def size(count):
     return f"{short(count / 1024 ** power)} {('B', 'KiB', 'MiB', 'GiB')[power]}"
 
 
+def format_bytes(count: float) -> str:
+    """In decimal units. A difference from a control may be negative."""
+    power = sum(abs(count) >= 999.5 * 1000**power for power in range(3))
+    return f"{short(count / 1000**power)} {('B', 'kB', 'MB', 'GB')[power]}"
+
+
 def markdown(lines):
     """A table that is also readable in a terminal. The first line is its head."""
     widths = [max(map(len, column)) for column in zip(*lines)]
