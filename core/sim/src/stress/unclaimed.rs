@@ -77,12 +77,15 @@ impl Stress {
 
     /// A week later, the repairs must delete all quarantined files.
     pub(super) fn empty_quarantine(&mut self) -> Result<(), String> {
-        if self.count_quarantined_files() == 0 {
-            return Ok(());
+        // The last reads may have brought a file back, whose quarantine then begins again.
+        for _ in 0..2 {
+            if self.count_quarantined_files() == 0 {
+                break;
+            }
+            self.cluster.skip_time(8 * DAY);
+            self.run_until(self.cluster.world.now.after(RECOVERY_TIME))?;
+            self.free_unclaimed_data()?;
         }
-        self.cluster.skip_time(8 * DAY);
-        self.run_until(self.cluster.world.now.after(RECOVERY_TIME))?;
-        self.free_unclaimed_data()?;
         match self.count_quarantined_files() {
             0 => Ok(()),
             files => Err(format!("the repairs leave {files} files in quarantine")),
