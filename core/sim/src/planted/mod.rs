@@ -144,7 +144,7 @@ const SEEDS_MAX: u64 = 200;
 /// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its fault, the others follow.
 const FIRST_SEEDS: [(PlantedFault, u64); 5] = [
     (PlantedFault::EarlyTombstoneGc, 164),
-    (PlantedFault::IgnoredPromises, 159),
+    (PlantedFault::IgnoredPromises, 171),
     (PlantedFault::SilentGap, 10),
     (PlantedFault::FloodedSnapshot, 6),
     (PlantedFault::StubbornTrash, 8),
