@@ -46,15 +46,12 @@ use mews_cluster::{
     task::{Cx, Task},
     view::View,
 };
-use mews_domain::pager::PAGE_ROWS;
+use mews_domain::pager::{PAGE_ROWS, page_limit};
 use mews_store::{
     Stored,
     table::names::{MetaKey, MetaPrefix},
 };
-use mews_domain::pager::page_limit;
-use pacing::{
-    TimeSlice, order_for_turn, rest_after_page, run_concurrently, yield_to_requests,
-};
+use pacing::{TimeSlice, order_for_turn, rest_after_page, run_concurrently, yield_to_requests};
 use rows::{
     commit_if, commit_local, commit_quorum, full_row_read, get_row, get_value, is_database_failure,
     is_referenced, load_progress_row, malformed_key, merge_op, parse_block, parse_block_ref,
