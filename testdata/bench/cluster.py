@@ -1,4 +1,4 @@
-"""Runs a cluster of Mews or Garage in the sites of `sites.py`, for `lines` and `busy`. Both stores have the same Admin API."""
+"""Runs a cluster of Mews or Garage in the sites of `sites.py`, for `lines`, `busy` and `crowd`. Both stores have the same Admin API."""
 
 import hashlib
 import hmac
@@ -20,7 +20,7 @@ from servers import KEY, SECRET, START_MAX, memory
 from sites import Network, enter_namespace, prefix_command
 
 BUCKET, REGION = "bench", "us-east-1"
-S3, RPC, WEB, ADMIN = range(4)
+S3, RPC, WEB, ADMIN, S3_TLS, WEB_TLS = range(6)
 BLOCK_NAME = re.compile(r"[0-9a-f]{60,64}(\.zst)?")
 
 
@@ -36,6 +36,20 @@ def wait_until(condition: Callable[[], object], seconds: float) -> bool:
 def require(condition: Callable[[], object], failure: str, seconds: float = 2 * START_MAX) -> None:
     if not wait_until(condition, seconds):
         raise RuntimeError(f"{failure} after {seconds:.0f} s")
+
+
+def sign_request(method: str, host: str, path: str, access_key: str = KEY) -> dict[str, str]:
+    """Returns the headers."""
+    now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    headers = {"host": host, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
+    names, scope = ";".join(headers), f"{now[:8]}/{REGION}/s3/aws4_request"
+    request = "\n".join([method, path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, "UNSIGNED-PAYLOAD"])
+    secret = f"AWS4{SECRET}".encode()
+    for part in scope.split("/"):
+        secret = hmac.digest(secret, part.encode(), "sha256")
+    signature = hmac.digest(secret, f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(request.encode()).hexdigest()}".encode(), "sha256")
+    headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={access_key}/{scope},SignedHeaders={names},Signature={signature.hex()}"
+    return headers
 
 
 @dataclass
@@ -92,10 +106,12 @@ class Cluster:
     """Keeps three copies, or one on a single node. The first letter of a node's name is its site and its zone. The node `g` is a gateway."""
 
     def __init__(self, store: str, binaries: Path, folder: Path, network: Network, names: list[str], cgroup: Cgroup | None,
-                 memory_max: int | None, daemon: str = "mewsd") -> None:
+                 memory_max: int | None, daemon: str = "mewsd", tls_files: tuple[Path, Path] | None = None) -> None:
         self.store, self.binaries, self.network, self.cgroup = store, binaries, network, cgroup
         self.memory_max = memory_max
         self.daemon = daemon
+        # The certificate and its key. Only Mews has TLS.
+        self.tls_files = tls_files
         self.nodes = {name: Node(name, name[0], 3900 + 10 * at, folder / name) for at, name in enumerate(names)}
         self.first = self.nodes[names[0]]
         # Nothing is inherited, so that the clients have their default settings.
@@ -114,6 +130,16 @@ class Cluster:
     def rpc_address(self, node: Node) -> str:
         return f"{self.network.public_address(node.site)}:{node.first_port + RPC}"
 
+    def format_tls_options(self, node: Node) -> str:
+        if not self.tls_files:
+            return ""
+        certificate, key = self.tls_files
+        return f"""
+            s3_api.tls_bind_addr = "{self.lan_address(node, S3_TLS)}"
+            s3_web.tls_bind_addr = "{self.lan_address(node, WEB_TLS)}"
+            tls = {{ certificate_file = "{certificate}", key_file = "{key}" }}
+        """
+
     def start_node(self, node: Node) -> None:
         # Garage needs the ID of a peer, which is unknown before the peer's first start.
         peers = [self.rpc_address(peer) if self.store == "mews" else f"{peer.id}@{self.rpc_address(peer)}"
@@ -128,8 +154,11 @@ class Cluster:
             rpc_public_addr = "{self.rpc_address(node)}"
             rpc_secret = "{SECRET}"
             bootstrap_peers = {peers}
-            s3_api = {{ api_bind_addr = "0.0.0.0:{node.first_port + S3}", s3_region = "{REGION}" }}
-            s3_web = {{ bind_addr = "{self.lan_address(node, WEB)}", root_domain = ".web" }}
+            s3_api.api_bind_addr = "0.0.0.0:{node.first_port + S3}"
+            s3_api.s3_region = "{REGION}"
+            s3_web.bind_addr = "{self.lan_address(node, WEB)}"
+            s3_web.root_domain = ".web"
+            {self.format_tls_options(node)}
             admin = {{ api_bind_addr = "{self.lan_address(node, ADMIN)}", admin_token = "{SECRET}" }}
         """)
         if self.store == "mews":
@@ -205,15 +234,8 @@ class Cluster:
     def request_s3(self, node: Node, method: str, key: str, body: bytes, timeout: float, remote_site: str | None = None,
                    access_key: str = KEY) -> tuple[int, bytes]:
         """Sends one request, without retries. An empty key names the bucket."""
-        now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), f"/{BUCKET}/{key}".rstrip("/")
-        headers = {"host": self.lan_address(node, S3), "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
-        names, scope = ";".join(headers), f"{now[:8]}/{REGION}/s3/aws4_request"
-        request = "\n".join([method, path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, "UNSIGNED-PAYLOAD"])
-        secret = f"AWS4{SECRET}".encode()
-        for part in scope.split("/"):
-            secret = hmac.digest(secret, part.encode(), "sha256")
-        signature = hmac.digest(secret, f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(request.encode()).hexdigest()}".encode(), "sha256")
-        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={access_key}/{scope},SignedHeaders={names},Signature={signature.hex()}"
+        path = f"/{BUCKET}/{key}".rstrip("/")
+        headers = sign_request(method, self.lan_address(node, S3), path, access_key)
         return self.request_http(node, S3, method, path, headers, body, timeout, remote_site)
 
     def put_object(self, node: Node, key: str, size: int) -> None:
