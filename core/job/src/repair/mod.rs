@@ -114,6 +114,10 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 /// begun. The second day is for clocks that differ.
 const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 
+/// The longest time between two saves of a mere position. A save after each page would write about 25 kB, because the next
+/// page pushes the changed ones out of the database's cache.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Unrepaired items whose names are kept. The log has all.
 const NAMES_MAX: usize = 100;
 
@@ -170,6 +174,11 @@ impl RepairRow {
         let more = next.is_some();
         self.after = next.unwrap_or_default();
         more
+    }
+
+    /// Whether more has changed than the position within the pass.
+    fn has_news(&self, earlier: &Self) -> bool {
+        (self.pass, self.repaired, self.failed) != (earlier.pass, earlier.repaired, earlier.failed)
     }
 
     /// The progress of this pass in thousandths.
@@ -348,6 +357,8 @@ impl RepairRun<'_> {
         if repair.searches_unclaimed_data() {
             self.load_search(repair).await?;
         }
+        // The first step is always saved, so that a run that fails early still advances.
+        let mut save_at = cx.now().mono;
         loop {
             let began = cx.now().mono;
             let search_before = self.search.clone();
@@ -355,17 +366,29 @@ impl RepairRun<'_> {
                 Ok(more) => more,
                 Err(StepError::Failed(error)) => return Err(error),
                 Err(StepError::Wait(reason)) => {
-                    if self.search != search_before {
+                    if self.search != search_before || self.row != stored {
                         self.save_progress(repair, &stored, true).await?;
                     }
                     return Ok(JobOutcome::Stalled(reason));
                 }
             };
-            if !self.save_progress(repair, &stored, more).await? || !more {
+            if !more {
+                self.save_progress(repair, &stored, false).await?;
                 return Ok(JobOutcome::Done);
             }
-            stored.clone_from(&self.row);
-            if slice.is_over(cx) {
+            let is_over = slice.is_over(cx);
+            let has_news = self.row.has_news(&stored) || self.search.has_news(&search_before);
+            if is_over || has_news || cx.now().mono >= save_at {
+                if !self.save_progress(repair, &stored, true).await? {
+                    return Ok(JobOutcome::Done);
+                }
+                stored.clone_from(&self.row);
+                save_at = cx.now().mono.after(SAVE_INTERVAL);
+            } else if repair.progress_row().read_sound(cx).await?.as_ref() != Some(&stored) {
+                // The repair was cancelled, or launched anew.
+                return Ok(JobOutcome::Done);
+            }
+            if is_over {
                 return Ok(JobOutcome::Paused);
             }
             // After the loss of a disk, this repair finds the missing copies.

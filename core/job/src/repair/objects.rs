@@ -56,10 +56,14 @@ impl RepairRun<'_> {
             let uploads = values.filter_map(|value| table::decode::<UploadRow>(table, value).ok());
             uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
         };
-        let ops = used
-            .into_iter()
-            .map(|id| meta::KEY_USES.at(key_use::row_key(id)).set_op(&true))
-            .collect();
+        let mut ops = Vec::new();
+        for id in used {
+            let record = meta::KEY_USES.at(key_use::row_key(id));
+            let stored = record.read_encoded(cx).await?.and_then(Stored::sound);
+            if stored != Some(table::encode(&true)) {
+                ops.push(record.set_op(&true));
+            }
+        }
         commit_local(cx, ops).await?;
         if self.row.advance_to(page.next) {
             return Ok(true);

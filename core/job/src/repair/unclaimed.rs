@@ -96,6 +96,12 @@ impl SearchRow {
     pub fn may_free(&self) -> bool {
         self.consent.is_some()
     }
+
+    /// Whether more has changed than the number of files seen.
+    pub(super) fn has_news(&self, earlier: &Self) -> bool {
+        let files = FileCounts { all: earlier.files.all, ..self.files };
+        Self { files, ..self.clone() } != *earlier
+    }
 }
 
 pub(super) fn search_row(repair: Repair) -> MetaRow<SearchRow> {

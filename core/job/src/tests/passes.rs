@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     block::scrub::{ScrubRequest, store_command},
     pacing::SLICE_LENGTH,
-    repair::{Repair, launch, list_running},
+    repair::{Repair, cancel, launch, list_running},
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -196,6 +196,35 @@ fn repairs_take_turns() {
     let running = host.run_flow(|cx| async move { list_running(&cx).await }).unwrap();
     let progress: Vec<_> = running.iter().map(|(_, row)| (row.pass, row.checked)).collect();
     assert_eq!(progress, [(0, 512), (0, 128), (2, 0)]);
+}
+
+#[test]
+fn quick_repair_without_findings_saves_only_its_first_step_and_its_end() {
+    let mut host = bare_host(8);
+    add_counted_files(&mut host, 7, 600);
+    host.run(Job::Repair);
+    launch_repair(&mut host, Repair::Rebalance);
+    host.trace.clear();
+    assert_eq!(host.run(Job::Repair), JobOutcome::Done);
+    assert_eq!(host.trace.iter().filter(|line| line.starts_with("Commit")).count(), 2);
+}
+
+#[test]
+fn cancelled_repair_stops_after_its_step_although_no_save_is_due() {
+    let mut host = bare_host(8);
+    add_counted_files(&mut host, 7, 600);
+    host.run(Job::Repair);
+    launch_repair(&mut host, Repair::Rebalance);
+    let count_files =
+        |host: &Host| host.trace.iter().filter(|line| line.starts_with("Chore Rebalance")).count();
+    let (task, _) = create_task(Job::Repair, host.view.clone(), host.seed.child());
+    let mut running = host.start_task(task);
+    while count_files(&host) < 100 {
+        assert!(running.step(&mut host));
+    }
+    host.run_flow(|cx| async move { cancel(&cx, Repair::Rebalance).await }).unwrap();
+    while running.step(&mut host) {}
+    assert_eq!(count_files(&host), 128, "two steps of 64 files");
 }
 
 #[test]
