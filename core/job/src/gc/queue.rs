@@ -323,23 +323,25 @@ async fn process_group(
     Ok(())
 }
 
+/// Removes the finished entries in one commit. After a crash before that commit, they run again and find nothing to do.
 async fn process_single_entries(cx: &Cx, entries: &[&QueueEntry]) -> Result<(), PeerError> {
     let mut window = Window::new(CONCURRENT_ITEMS);
+    let mut removals = Vec::new();
     for (row_key, job) in entries {
         let is_exclusive = upload_of(job).is_some();
         // Two jobs on one upload must not run concurrently.
         while window.is_full() || (is_exclusive && !window.is_empty()) {
-            window.next().await.expect("not empty")?;
+            removals.extend(window.next().await.expect("not empty")?);
         }
         window.push(Box::pin(process_entry(cx, row_key.clone(), job.clone())));
         if is_exclusive {
-            window.next().await.expect("just pushed")?;
+            removals.extend(window.next().await.expect("just pushed")?);
         }
     }
-    while let Some(done) = window.next().await {
-        done?;
+    while let Some(removal) = window.next().await {
+        removals.extend(removal?);
     }
-    Ok(())
+    commit_local(cx, removals).await
 }
 
 /// Whether this node is the only holder of the position, and always has been.
@@ -347,9 +349,16 @@ pub(crate) fn is_sole_holder(view: &View, position: Position) -> bool {
     quorum::has_single_source(view, position) && view.ring.holds(view.node, position)
 }
 
-async fn process_entry(cx: &Cx, row_key: Vec<u8>, mut job: QueueItem) -> Result<(), PeerError> {
-    let result = run_entry(cx, &mut job).await;
-    finish_entry(cx, (row_key, job), result).await
+/// Returns the removal of the entry if its job is done. Postpones any other job.
+async fn process_entry(
+    cx: &Cx,
+    row_key: Vec<u8>,
+    mut job: QueueItem,
+) -> Result<Option<Op>, PeerError> {
+    match run_entry(cx, &mut job).await {
+        Ok(None) => Ok(Some(remove_op(Table::Queue, row_key))),
+        result => finish_entry(cx, (row_key, job), result).await.map(|()| None),
+    }
 }
 
 /// Removes a job that has run from the queue, or postpones it. Fails only if the database does.
