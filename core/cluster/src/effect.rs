@@ -138,11 +138,11 @@ pub enum ClientEffect {
         bytes: u32,
         /// Take memory only if plenty is free, and do not wait for it.
         spare: bool,
-        /// Whether the client's request is unsigned. All such clients share a part of the memory.
+        /// Whether the client's request is unsigned. At a limit, such a download may be replaced once it is silent.
         public: bool,
     },
-    /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more. If the
-    /// client stalls, the shell may return the unsent rest. That ends all reservations, so the task must drop its blocks.
+    /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more, or once
+    /// the host has [shrunk](Unsent) the response.
     Send(Bytes),
 }
 
@@ -294,8 +294,8 @@ pub enum Completion {
     Reserved(bool),
     /// `None` if the task has asked for spare memory, and there is none.
     Leased(Option<Lease>),
-    /// The unsent rest, which is usually empty.
-    Sent(Result<Bytes, ClientGone>),
+    /// `None` if all bytes were sent.
+    Sent(Result<Option<Unsent>, ClientGone>),
 }
 
 impl Completion {
@@ -348,6 +348,27 @@ pub enum Chunk {
 /// The client closed the connection, or stopped reading for longer than the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientGone;
+
+/// The rest of a piece whose memory other requests need. The task must drop its prefetched blocks, and send `kept` next:
+/// no other reservation remains.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unsent {
+    /// A copy of the next bytes.
+    pub kept: Bytes,
+    /// The number of bytes after these, which the task must load again.
+    pub dropped: usize,
+}
+
+impl Unsent {
+    /// Keeps up to `max` bytes, as a copy: a slice would keep its whole block in memory. `None` without a rest.
+    pub fn copy_from(rest: &[u8], max: usize) -> Option<Self> {
+        if rest.is_empty() {
+            return None;
+        }
+        let (kept, dropped) = rest.split_at(max.min(rest.len()));
+        Some(Self { kept: Bytes::copy_from_slice(kept), dropped: dropped.len() })
+    }
+}
 
 /// The level for a log line about an error. The cluster is built for absent peers, and the status reports them.
 pub fn choose_log_level(error: &PeerError) -> log::Level {

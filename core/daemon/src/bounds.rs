@@ -1,17 +1,19 @@
 //! Resource limits of a daemon, derived from the machine.
 
+use mews_cluster::node::REQUESTS_MAX;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResourceLimits {
     /// Client connections of the S3 API and of websites. Further ones are refused with 503.
     pub connections: usize,
-    /// Bytes of request bodies in block buffers, and of the new blocks of copies.
+    /// The part of these connections that websites may use, with and without TLS together.
+    pub visitors: usize,
+    /// Bytes of all blocks of uploads, and again of all blocks of downloads.
+    pub direction_bytes: usize,
+    /// The [working memory](crate::buffers::Capacity::working) of uploads, documents and copies.
     pub upload_bytes: usize,
-    /// Bytes of blocks being sent to clients, or read for their checksums.
+    /// The working memory of downloads, and of blocks that are read for their checksums.
     pub download_bytes: usize,
-    /// Signed downloads that may pause. Further ones are closed when they stall.
-    pub signed_pauses: usize,
-    /// The same for anonymous downloads.
-    pub anonymous_pauses: usize,
     /// Bytes of blocks read from disk for other nodes and background jobs. Separate, so that slow clients do
     /// not stall these.
     pub load_bytes: usize,
@@ -55,25 +57,24 @@ const MIB: u64 = 1 << 20;
 pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLimits {
     // One file descriptor each. One node should not hold more than 8192 idle connections (13 KiB each, about 100 MiB).
     let connections = open_files.saturating_sub(RESERVED_FILES).clamp(CONNECTIONS_MIN as u64, 8192);
-    // A 64th of the memory per direction, and at least 16 blocks of 1 MiB: these keep the disk of a small board busy.
+    // The working memory is a 64th per direction, and at least 16 blocks of 1 MiB: these keep the disk of a small board busy.
     let buffers = (memory / 64).clamp(16 * MIB, 256 * MIB);
     // Between the usual sizes, because the kernel reports less than a machine has.
     let is_memory_scarce = memory < 1536 * MIB;
     // For the upper levels of the database's trees. Written leaves fill whatever is left, so it is small: the kernel's page
     // cache has them too, and gives its memory back.
     let cache = if is_memory_scarce { 4 * MIB } else { (memory / 1024).clamp(8 * MIB, 64 * MIB) };
-    // A paused download keeps half a MiB in the kernel, and one of 2048 requests in flight.
-    let pauses = (memory / (8 * MIB)).clamp(128, 1024);
+    // Anybody can visit websites. So most connections, and half of the requests in flight, remain for clients with keys.
+    let visitors = (memory / MIB * 768 / 1024).clamp(512, REQUESTS_MAX as u64 / 2);
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // Most threads wait for a disk, some compute.
     let blocking_threads = (cores * 4).clamp(8, 64);
     ResourceLimits {
         connections: size(connections),
+        visitors: size(visitors.min(connections / 4)),
+        direction_bytes: size((memory / 8).clamp(16 * MIB, 256 * MIB)),
         upload_bytes: size(buffers),
         download_bytes: size(buffers - buffers / 4),
-        signed_pauses: size(pauses),
-        // At most an eighth of the connections of websites.
-        anonymous_pauses: size((pauses / 4).min(connections / 32).min(64)),
         load_bytes: size(buffers / 4),
         cache_bytes: size(cache),
         blocking_threads,
@@ -97,8 +98,10 @@ mod tests {
         assert_eq!((larger.cache_bytes, larger.is_memory_scarce), (8 << 20, false));
         let server = compute_limits(1 << 20, 64 << 30, 16);
         assert_eq!(server.connections, 8192);
-        assert_eq!((board.signed_pauses, board.anonymous_pauses), (128, 28));
-        assert_eq!((server.signed_pauses, server.anonymous_pauses), (1024, 64));
+        assert_eq!((board.direction_bytes, board.visitors), (128 << 20, 224));
+        assert_eq!((server.direction_bytes, server.visitors), (256 << 20, 1024));
+        let tiny = compute_limits(1 << 20, 64 << 20, 1);
+        assert_eq!((tiny.direction_bytes, tiny.visitors), (16 << 20, 512));
         assert_eq!((server.download_bytes, server.load_bytes), (192 << 20, 64 << 20));
         assert_eq!(compute_limits(10, 0, 0).connections, 16, "a starved machine still serves");
         assert_eq!(compute_limits(10, 0, 0).worker_threads, 1);

@@ -1,5 +1,5 @@
 //! Allocates the memory for blocks that are received from or sent to clients. Decides which request is served next, and
-//! which slow clients are evicted while others wait: a download pauses, an upload is closed.
+//! who gives memory back while others wait: a download shrinks, a stalled upload is closed.
 //! Performs no IO; `mews-host` wraps it for both daemons.
 
 mod pace;
@@ -11,15 +11,18 @@ use std::{
 };
 
 use mews_base::{id::Tenant, time::Instant};
-pub use pace::DeliveryPace;
-use pace::{ClientPace, JointPace};
+use pace::ClientPace;
 
 /// Bytes in one read from a client at most. Each upload keeps a few such buffers outside the pools, also while it waits.
 pub const READ_BUFFER: usize = 64 << 10;
 
 /// The part of a response that the kernel buffers in addition to the bytes in flight. By default, it buffers up to 4
-/// MiB and then reports no progress until a third of that is sent, which hides a stalled client for long.
-pub const UNSENT_BYTES_MAX: u32 = 512 << 10;
+/// MiB. Linux rations all TCP buffers from about 6 % of the memory, which a crowd of slow clients would soon reach.
+pub const UNSENT_BYTES_MAX: u32 = 64 << 10;
+
+/// The block of an upload is [parked](Buffers::park_block) if its client needs longer than this to fill it. Fast clients
+/// stay within the working memory: more of their blocks would only queue for the disk or the uplink, until they time out.
+pub const PARKING_DELAY: Duration = Duration::from_millis(250);
 
 /// The kernel's buffer for the requests of a nearby client while the node's uplink is slow. By default, it takes a whole
 /// part at once. The client would then wait for its answer without any sign of progress, and time out.
@@ -33,14 +36,14 @@ pub fn is_nearby(client: IpAddr) -> bool {
     }
 }
 
-/// The waiting time for memory after which slow clients are evicted. At 1 Gbit/s, a buffer is released every 8 ms.
+/// The waiting time for memory after which stalled uploads are evicted. At 1 Gbit/s, a buffer is released every 8 ms.
 const EVICTION_DELAY: Duration = Duration::from_millis(500);
 
-/// After slow clients were evicted, one part in this many of the memory is free, so that the next requests do not wait,
+/// After stalled uploads were evicted, one part in this many of the memory is free, so that the next requests do not wait,
 /// too.
 const HEADROOM_DIVISOR: usize = 8;
 
-/// The interval of [`Buffers::evict_slow_clients`] while requests wait.
+/// The interval of [`Buffers::evict_stalled_uploads`] while requests wait.
 pub const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Blocks that an upload may hold while others need the memory: as many as keep a near disk busy, and one that is being
@@ -57,7 +60,7 @@ const SMALL_REQUEST_MAX: usize = 256 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientId(pub u64);
 
-/// Identifies a request for memory.
+/// Identifies a request for memory, or a parked block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
@@ -65,9 +68,9 @@ pub struct Ticket(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From clients. A client may hold several blocks, because they are written to disk without its help. It gets more
-    /// than `UPLOAD_BLOCKS_MAX` only while a quarter of the memory is free.
+    /// than `UPLOAD_BLOCKS_MAX` only while a quarter of the working memory is free.
     Upload,
-    /// To clients. A client that holds a block gets another one only while half of the memory is free.
+    /// To clients. A client that holds a block gets another one only while half of the working memory is free.
     Download,
     /// To other nodes and background jobs. Served strictly in order.
     Internal,
@@ -95,18 +98,33 @@ pub struct MemoryRequest {
     pub tenant: Tenant,
     pub urgency: Urgency,
     pub bytes: usize,
-    /// Whether the client is unsigned. All unsigned clients together get half of the memory.
-    pub is_anonymous: bool,
+}
+
+/// The size of a [`Buffers`], in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    pub total: usize,
+    /// The part for blocks that are not [parked](Buffers::park_block): they are being loaded or stored, or are prefetched.
+    pub working: usize,
+}
+
+/// The same size for both limits.
+impl From<usize> for Capacity {
+    fn from(total: usize) -> Self {
+        Self { total, working: total }
+    }
 }
 
 /// The memory of one direction, and its holders.
 #[derive(Debug)]
 pub struct Buffers {
     direction: Direction,
-    capacity: usize,
+    capacity: Capacity,
+    /// The unused part of [`Capacity::total`].
     free: usize,
-    /// Bytes held by unsigned clients.
-    anonymous_bytes: usize,
+    /// The oldest first.
+    parked: BTreeMap<Ticket, ParkedBlock>,
+    parked_bytes: usize,
     clients: BTreeMap<ClientId, ClientUsage>,
     /// The tenants of these clients.
     tenants: BTreeMap<Tenant, TenantUsage>,
@@ -125,11 +143,18 @@ struct Waiter {
     since: Instant,
 }
 
+#[derive(Debug)]
+struct ParkedBlock {
+    client: ClientId,
+    bytes: usize,
+    /// Set once its download must shrink: the bytes that it may keep.
+    shrink_to: Option<usize>,
+}
+
 #[derive(Debug, Default)]
 struct TenantUsage {
     clients: usize,
     bytes: usize,
-    pace: JointPace,
 }
 
 #[derive(Debug, Default)]
@@ -138,19 +163,20 @@ struct ClientUsage {
     tenant: Tenant,
     blocks: usize,
     bytes: usize,
-    anonymous_bytes: usize,
+    parked_bytes: usize,
     pace: ClientPace,
     evicted: bool,
 }
 
 impl Buffers {
     /// All memory is free.
-    pub fn new(direction: Direction, capacity: usize) -> Self {
+    pub fn new(direction: Direction, capacity: Capacity) -> Self {
         Self {
             direction,
             capacity,
-            free: capacity,
-            anonymous_bytes: 0,
+            free: capacity.total,
+            parked: BTreeMap::new(),
+            parked_bytes: 0,
             clients: BTreeMap::new(),
             tenants: BTreeMap::new(),
             queue: VecDeque::new(),
@@ -160,11 +186,10 @@ impl Buffers {
         }
     }
 
-    /// Takes memory for prefetching, if half of the memory remains free. Returns whether it did.
+    /// Takes memory for prefetching, if half of the working memory remains free. Returns whether it did.
     pub fn try_prefetch(&mut self, request: MemoryRequest) -> bool {
         let spare = self.queue.is_empty()
-            && self.free >= request.bytes + self.capacity / 2
-            && self.fits_anonymous_share(&request);
+            && self.count_spare_bytes() >= request.bytes + self.capacity.working / 2;
         if spare {
             self.allocate(&request);
         }
@@ -173,17 +198,24 @@ impl Buffers {
 
     /// Requests memory. It is assigned once [`Buffers::grant_next`] returns the ticket.
     pub fn enqueue(&mut self, now: Instant, request: MemoryRequest) -> Ticket {
-        self.last_ticket += 1;
-        let ticket = Ticket(self.last_ticket);
-        // A request for more than all memory gets all of it.
+        let ticket = self.issue_ticket();
         let request = MemoryRequest { bytes: self.clamp_size(request.bytes), ..request };
         self.queue.push_back(Waiter { ticket, request, since: now });
         ticket
     }
 
-    /// The size that a request for this many bytes takes.
+    fn issue_ticket(&mut self) -> Ticket {
+        self.last_ticket += 1;
+        Ticket(self.last_ticket)
+    }
+
+    /// The size that a request for this many bytes takes. Even a block that is larger than the memory must be served.
     pub fn clamp_size(&self, bytes: usize) -> usize {
-        bytes.min(self.capacity)
+        match self.direction {
+            Direction::Upload | Direction::Internal => bytes.min(self.capacity.total),
+            // The other downloads shrink, but never to nothing.
+            Direction::Download => bytes.min(self.capacity.total / 4 * 3),
+        }
     }
 
     /// Cancels a request that was not served yet.
@@ -202,19 +234,14 @@ impl Buffers {
 
     pub fn release(&mut self, request: MemoryRequest) {
         self.free += request.bytes;
-        debug_assert!(self.free <= self.capacity, "more memory was released than allocated");
+        debug_assert!(self.free <= self.capacity.total, "more memory was released than allocated");
         let usage = self.clients.get_mut(&request.client).expect("it holds what it gives back");
         let tenant = self.tenants.get_mut(&usage.tenant).expect("each client has a tenant");
         usage.blocks -= 1;
         usage.bytes -= request.bytes;
         tenant.bytes -= request.bytes;
         self.is_flooded |= usage.evicted;
-        if request.is_anonymous {
-            self.anonymous_bytes -= request.bytes;
-            usage.anonymous_bytes -= request.bytes;
-        }
         if usage.blocks == 0 {
-            usage.pace.end_wait(&mut tenant.pace);
             tenant.clients -= 1;
             if tenant.clients == 0 {
                 self.tenants.remove(&usage.tenant);
@@ -223,8 +250,33 @@ impl Buffers {
         }
     }
 
-    /// Returns the next request for which there is enough memory. Call it until it returns `None` after
-    /// [`Buffers::enqueue`], [`Buffers::cancel`] and [`Buffers::release`].
+    /// Releases all but `bytes` of a granted request that is not parked.
+    pub fn reduce_grant(&mut self, request: &mut MemoryRequest, bytes: usize) {
+        self.release(*request);
+        request.bytes = request.bytes.min(bytes);
+        self.allocate(request);
+    }
+
+    /// Takes a granted block out of the working memory, while its client sends or reads it. Unpark it before its release.
+    pub fn park_block(&mut self, request: MemoryRequest) -> Ticket {
+        let MemoryRequest { client, bytes, .. } = request;
+        let ticket = self.issue_ticket();
+        self.parked.insert(ticket, ParkedBlock { client, bytes, shrink_to: None });
+        self.parked_bytes += bytes;
+        self.clients.get_mut(&client).expect("it holds the block").parked_bytes += bytes;
+        ticket
+    }
+
+    /// Never waits, so it may overdraw the working memory. New requests then wait until that has drained.
+    pub fn unpark_block(&mut self, ticket: Ticket) {
+        if let Some(ParkedBlock { client, bytes, .. }) = self.parked.remove(&ticket) {
+            self.parked_bytes -= bytes;
+            self.clients.get_mut(&client).expect("it holds the block").parked_bytes -= bytes;
+        }
+    }
+
+    /// Returns the next request for which there is enough memory. After each change of the requests or the blocks, call it
+    /// until it returns `None`, and then call [`Buffers::shrink_downloads`].
     pub fn grant_next(&mut self) -> Option<Ticket> {
         let next = self.choose_waiter()?;
         // No other request takes its turn, or a large one might wait forever.
@@ -264,11 +316,59 @@ impl Buffers {
     }
 
     fn has_room_for(&self, request: &MemoryRequest) -> bool {
+        let needed = self.count_needed_bytes(request);
+        let is_newcomer = needed <= NEWCOMER_BYTES && !self.tenants.contains_key(&request.tenant);
+        // Stalled downloads may keep half of the working memory for prefetched blocks. A large block must not wait for them.
+        let working = needed.min(self.capacity.working / 2);
+        self.free >= needed && (is_newcomer || self.count_spare_bytes() >= working)
+    }
+
+    /// The bytes of a request, and those that it must leave to newcomers.
+    fn count_needed_bytes(&self, request: &MemoryRequest) -> usize {
         // A pool of a few large blocks has none to spare.
         let leaves_room = self.direction != Direction::Internal
             && self.tenants.contains_key(&request.tenant)
-            && request.bytes.max(NEWCOMER_BYTES) <= self.capacity / HEADROOM_DIVISOR;
-        self.free >= request.bytes + if leaves_room { NEWCOMER_BYTES } else { 0 }
+            && request.bytes.max(NEWCOMER_BYTES) <= self.capacity.total / HEADROOM_DIVISOR;
+        request.bytes + if leaves_room { NEWCOMER_BYTES } else { 0 }
+    }
+
+    /// The bytes that are free within both limits.
+    fn count_spare_bytes(&self) -> usize {
+        let working = self.capacity.total - self.free - self.parked_bytes;
+        self.capacity.working.saturating_sub(working).min(self.free)
+    }
+
+    /// Makes room for the next request, and returns the parked blocks whose downloads must now shrink. These are the oldest
+    /// ones of downloads that exceed their share. A fast client's block is always young.
+    pub fn shrink_downloads(&mut self) -> Vec<Ticket> {
+        if self.direction != Direction::Download {
+            return Vec::new();
+        }
+        let Some(next) = self.choose_waiter() else { return Vec::new() };
+        let needed = self.count_needed_bytes(&self.queue[next].request);
+        let shared = self.capacity.total - needed.max(self.capacity.total / 4);
+        let share = (shared / (self.clients.len() + self.queue.len())).max(1);
+        // With a whole share, each further download would make all the others copy their bytes again.
+        let kept = share - share / 16;
+        let mut expected_free = self.free;
+        let mut chosen = Vec::new();
+        for (ticket, block) in &mut self.parked {
+            if expected_free >= needed {
+                break;
+            }
+            let held = self.clients[&block.client].bytes;
+            if held > share && block.shrink_to.is_none() {
+                block.shrink_to = Some(kept);
+                chosen.push(*ticket);
+            }
+            expected_free += block.shrink_to.map_or(0, |kept| held.saturating_sub(kept));
+        }
+        chosen
+    }
+
+    /// The bytes that the download of a parked block may keep, if it must shrink.
+    pub fn find_shrink_target(&self, parked: Ticket) -> Option<usize> {
+        self.parked.get(&parked)?.shrink_to
     }
 
     /// Whether a client without any memory waits for some.
@@ -281,43 +381,29 @@ impl Buffers {
         !self.queue.is_empty()
     }
 
-    /// The daemon starts to wait for a client, to send or to receive.
+    /// The daemon starts to wait for the next bytes of an upload.
     pub fn wait_for_client(&mut self, now: Instant, client: ClientId) {
-        if let Some((usage, joint)) = self.find_usage(client) {
-            usage.pace.begin_wait(now, joint);
+        if let Some(usage) = self.clients.get_mut(&client) {
+            usage.pace.begin_wait(now);
         }
     }
 
-    /// A client has moved this many bytes. The wait for it ends until the next [`Buffers::wait_for_client`], because the
+    /// A client has sent this many bytes. The wait for it ends until the next [`Buffers::wait_for_client`], because the
     /// daemon's own delays do not count.
     pub fn record_progress(&mut self, now: Instant, client: ClientId, bytes: usize) {
-        if let Some((usage, joint)) = self.find_usage(client) {
-            usage.pace.record_progress(now, bytes as u64, joint);
+        if let Some(usage) = self.clients.get_mut(&client) {
+            usage.pace.record_progress(now, bytes as u64);
         }
     }
 
-    /// Lets an evicted client keep its memory until it falls behind again.
-    pub fn cancel_eviction(&mut self, client: ClientId) {
-        if let Some((usage, joint)) = self.find_usage(client) {
-            std::mem::take(&mut usage.pace).end_wait(joint);
-            usage.evicted = false;
-        }
-    }
-
-    fn find_usage(&mut self, client: ClientId) -> Option<(&mut ClientUsage, &mut JointPace)> {
-        let usage = self.clients.get_mut(&client)?;
-        let tenant = self.tenants.get_mut(&usage.tenant).expect("each client has a tenant");
-        Some((usage, &mut tenant.pace))
-    }
-
-    /// Whether [`Buffers::evict_slow_clients`] evicted the client.
+    /// Whether [`Buffers::evict_stalled_uploads`] evicted the client.
     pub fn is_evicted(&self, client: ClientId) -> bool {
         self.clients.get(&client).is_some_and(|usage| usage.evicted)
     }
 
-    /// Evicts slow clients, the slowest first. Evicts only as many as hold the memory for overdue
-    /// requests and some headroom.
-    pub fn evict_slow_clients(&mut self, now: Instant) -> Vec<ClientId> {
+    /// Evicts stalled uploads, the slowest first. Of those with a parked block, it evicts only as many as hold the memory
+    /// for the waiting requests and some headroom.
+    pub fn evict_stalled_uploads(&mut self, now: Instant) -> Vec<ClientId> {
         // A client that already holds memory can release it itself, so its requests evict no other client.
         let waits = |waiter: &&Waiter| !self.clients.contains_key(&waiter.request.client);
         let waiting = || self.queue.iter().filter(waits);
@@ -325,39 +411,28 @@ impl Buffers {
             return Vec::new();
         }
         let sum = |waiter: &Waiter| waiter.request.bytes;
-        let wanted = waiting().map(sum).sum::<usize>() + self.capacity / HEADROOM_DIVISOR;
-        let public = waiting().filter(|waiter| waiter.request.is_anonymous).map(sum).sum::<usize>();
-        let evicted = || self.clients.values().filter(|usage| usage.evicted);
-        let freeing: usize = evicted().map(|usage| usage.bytes).sum();
-        let anonymous_freeing: usize = evicted().map(|usage| usage.anonymous_bytes).sum();
-        let share = (self.capacity / 2).saturating_sub(self.anonymous_bytes);
+        let wanted = waiting().map(sum).sum::<usize>() + self.capacity.working / HEADROOM_DIVISOR;
+        let evicted = self.clients.values().filter(|usage| usage.evicted);
+        let freeing: usize = evicted.map(|usage| usage.bytes).sum();
         let mut deficit = wanted.saturating_sub(self.free + freeing);
-        let mut anonymous_deficit = public.saturating_sub(share + anonymous_freeing);
         let mut slow: Vec<(Duration, ClientId)> = self
             .clients
             .iter()
-            .filter_map(|(client, usage)| Some((self.find_evictable_lag(now, usage)?, *client)))
+            .filter(|(_, usage)| !usage.evicted)
+            .filter_map(|(client, usage)| Some((usage.pace.find_excess_lag(now)?, *client)))
             .collect();
         slow.sort_unstable_by(|a, b| b.cmp(a));
         let mut chosen = Vec::new();
         for (_, client) in slow {
             let usage = self.clients.get_mut(&client).expect("found there");
-            if deficit > 0 || (anonymous_deficit > 0 && usage.anonymous_bytes > 0) {
+            // A stalled document takes working memory, however much else is free.
+            if deficit > 0 || usage.parked_bytes == 0 {
                 usage.evicted = true;
                 deficit = deficit.saturating_sub(usage.bytes);
-                anonymous_deficit = anonymous_deficit.saturating_sub(usage.anonymous_bytes);
                 chosen.push(client);
             }
         }
         chosen
-    }
-
-    /// The lag of a client that is slow enough for eviction. A download only pauses then. An upload loses all that it
-    /// has sent, and its retry would share the same line.
-    fn find_evictable_lag(&self, now: Instant, usage: &ClientUsage) -> Option<Duration> {
-        let joint = &self.tenants[&usage.tenant].pace;
-        let is_excused = self.direction == Direction::Upload && usage.pace.shares_line(now, joint);
-        if usage.evicted || is_excused { None } else { usage.pace.find_excess_lag(now, joint) }
     }
 
     fn allocate(&mut self, request: &MemoryRequest) {
@@ -371,30 +446,22 @@ impl Buffers {
         tenant.bytes += request.bytes;
         usage.blocks += 1;
         usage.bytes += request.bytes;
-        if request.is_anonymous {
-            self.anonymous_bytes += request.bytes;
-            usage.anonymous_bytes += request.bytes;
-        }
     }
 
     /// Whether a request may be served if there is enough memory.
     fn is_eligible(&self, request: &MemoryRequest) -> bool {
         let held = self.clients.get(&request.client).map_or(0, |usage| usage.blocks);
         let (ahead, reserve) = match self.direction {
-            Direction::Upload => (held >= UPLOAD_BLOCKS_MAX, self.capacity / 4),
-            Direction::Download => (held > 0, self.capacity / 2),
+            Direction::Upload => (held >= UPLOAD_BLOCKS_MAX, self.capacity.working / 4),
+            Direction::Download => (held > 0, self.capacity.working / 2),
             Direction::Internal => (false, 0),
         };
-        (!ahead || self.free >= request.bytes + reserve) && self.fits_anonymous_share(request)
-    }
-
-    fn fits_anonymous_share(&self, request: &MemoryRequest) -> bool {
-        !request.is_anonymous
-            || self.anonymous_bytes == 0
-            || self.anonymous_bytes + request.bytes <= self.capacity / 2
+        !ahead || self.count_spare_bytes() >= request.bytes + reserve
     }
 }
 
+#[cfg(test)]
+mod crowd_tests;
 #[cfg(test)]
 mod line_tests;
 #[cfg(test)]

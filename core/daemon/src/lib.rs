@@ -29,4 +29,5 @@ pub mod snapshots;
 pub mod start;
 pub mod startup;
 pub mod unproven;
+pub mod visitors;
 pub mod webhook;

@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 
 use mews_base::id::NodeId;
 use mews_cluster::{
-    node::{ADMIN_CONNECTIONS_MAX, Api, Contact, REQUESTS_MAX},
+    node::{ADMIN_CONNECTIONS_MAX, Api, Contact},
     view::Config,
 };
 use mews_store::block::files::{DataDir, DataFsync};
@@ -111,15 +111,14 @@ impl Setup {
         find(Api::S3).is_some_and(|s3| s3.port() != 0 && find(Api::Web) == Some(s3))
     }
 
-    /// The maximum number of client connections of each port of an API.
+    /// The maximum number of client connections of each port of an API. The ports of websites share theirs.
     pub fn max_connections(&self, api: Api, bounds: &ResourceLimits) -> usize {
-        // Anybody can visit websites. However many visitors there are, and however slowly they read, most connections
-        // and requests in flight are reserved for clients with keys. A connection has at most one request in flight.
-        let visitors = (bounds.connections / 4).min(REQUESTS_MAX / 4);
+        let has_web_port = (self.web.is_some() && !self.shares_port(false))
+            || (self.tls_apis().any(|(each, _)| each == Api::Web) && !self.shares_port(true));
         let all = match api {
-            Api::S3 if !self.has_api(Api::Web) => bounds.connections,
-            Api::S3 => CONNECTIONS_MIN.max(bounds.connections - visitors),
-            Api::Web => visitors,
+            Api::S3 if has_web_port => CONNECTIONS_MIN.max(bounds.connections - bounds.visitors),
+            Api::S3 => bounds.connections,
+            Api::Web => return bounds.visitors,
             Api::Admin => return ADMIN_CONNECTIONS_MAX,
         };
         // Plain HTTP and TLS have a port each.
@@ -268,7 +267,7 @@ mod tests {
             let bounds = compute_limits(files, 1 << 30, 4);
             [Api::S3, Api::Web, Api::Admin].map(|api| setup.max_connections(api, &bounds))
         };
-        assert_eq!(of(&with, 1 << 20), [7680, 512, 64]);
+        assert_eq!(of(&with, 1 << 20), [7424, 768, 64]);
         assert_eq!(of(&without, 1 << 20)[0], 8192);
         assert_eq!(of(&with, 144), [16, 4, 64], "however few there are");
     }

@@ -65,7 +65,7 @@ impl Default for Limits {
     }
 }
 
-/// A paused download holds no block, so it may last ten timeouts.
+/// A download gives its memory back on demand, so it may pause for ten timeouts.
 const EXTENSIONS_MAX: u8 = 9;
 
 /// The deadline for one direction of a connection. It runs only while the server waits for the peer, and only real

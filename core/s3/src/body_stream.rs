@@ -5,7 +5,7 @@ use std::{collections::VecDeque, pin::pin, time::Duration};
 use bytes::Bytes;
 use mews_base::{id::Position, time::Instant};
 use mews_cluster::{
-    effect::{ClientGone, PeerError},
+    effect::{ClientGone, PeerError, Unsent},
     flow::{Either, Window, either},
     quorum,
     task::{Cx, Reason},
@@ -25,9 +25,6 @@ use crate::error::S3Error;
 /// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](mews_domain::object::in_flight) nodes
 /// need more.
 const PREFETCH_BLOCKS: usize = 2;
-
-/// A paused response keeps this many bytes. Once the client has taken them, it is reading again.
-const PROBE_LEN: usize = 4 << 10;
 
 /// A response renews its view after this time. Most responses end earlier, and need no renewal.
 const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
@@ -103,17 +100,17 @@ impl BodyStream {
                 let timing = BlockTiming::begin(&cx, quorum::load_rtt(view, slice.block));
                 window.push(async move { (timing, load_slice(&cx, slice, decryptor).await) });
             }
-            let mut unsent = window.run_during(renewing.wait_for_send(cx.send(ready))).await?;
-            if !unsent.is_empty() {
-                // The client has stalled. Its blocks are loaded again once it reads on.
+            let mut dropped = 0;
+            // The kept bytes may shrink again, because shares fall as further downloads begin.
+            while let Some(unsent) =
+                window.run_during(renewing.wait_for_send(cx.send(ready))).await?
+            {
                 window = Window::new(PREFETCH_BLOCKS);
-                if unsent.len() > PROBE_LEN {
-                    ahead.push_front(current.keep_last(unsent.len() - PROBE_LEN));
-                }
-                unsent = Bytes::copy_from_slice(&unsent[..unsent.len().min(PROBE_LEN)]);
-                while !unsent.is_empty() {
-                    unsent = renewing.wait_for_send(cx.send(unsent)).await?;
-                }
+                dropped += unsent.dropped;
+                ready = unsent.kept;
+            }
+            if dropped > 0 {
+                ahead.push_front(current.keep_last(dropped));
             }
             let Some(slice) = ahead.pop_front() else { return Ok(()) };
             current = slice;
@@ -166,8 +163,8 @@ impl RenewingView {
     /// Waits even for a slow client. Returns the unsent rest.
     async fn wait_for_send(
         &mut self,
-        sent: impl Future<Output = Result<Bytes, ClientGone>>,
-    ) -> Result<Bytes, ClientGone> {
+        sent: impl Future<Output = Result<Option<Unsent>, ClientGone>>,
+    ) -> Result<Option<Unsent>, ClientGone> {
         let mut sent = pin!(sent);
         if !self.renewed {
             let slow = self.cx.sleep(VIEW_MAX_AGE, Reason("a client that reads slowly"));

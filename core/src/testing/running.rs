@@ -7,7 +7,7 @@ use crate::{
     block::files::BlockPin,
     effect::{
         ClientEffect, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
-        ResponseBody, SnapshotCommand, SnapshotListing,
+        ResponseBody, SnapshotCommand, SnapshotListing, Unsent,
     },
     history::{Record, search::Search},
     http::ResponseHead,
@@ -320,7 +320,8 @@ impl RunningTask {
                 }
                 let taken = host.faults.pause_after.unwrap_or(usize::MAX).min(bytes.len());
                 self.reply.body.extend_from_slice(&bytes[..taken]);
-                Completion::Sent(Ok(bytes.slice(taken..)))
+                let rest = &bytes[taken..];
+                Completion::Sent(Ok(Unsent::copy_from(rest, rest.len().div_ceil(2))))
             }
             Effect::Local(LocalEffect::Control(command)) => {
                 Completion::Control(host.answer_command(command))

@@ -8,7 +8,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Condvar, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
     thread,
@@ -19,12 +19,12 @@ use mews_core::{
     daemon::{
         bounds::ResourceLimits,
         buffers::{
-            Buffers, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket, Urgency,
+            Buffers, Capacity, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket,
+            Urgency,
         },
     },
     id::Tenant,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{clock::Clock, mutex::Mutex, start::abort::AbortOnPanic};
 
@@ -36,16 +36,14 @@ pub struct BlockMemory {
 }
 
 impl BlockMemory {
-    /// Allocates within these bounds, and starts the threads that evict slow clients while others wait for memory.
+    /// Allocates within these bounds, and starts the thread that evicts stalled uploads while others wait for memory.
     pub fn new(bounds: &ResourceLimits, clock: Clock) -> io::Result<Self> {
-        let downloads =
-            MemoryPool::with_watchdog(Direction::Download, bounds.download_bytes, clock)?;
-        downloads.0.signed_pauses.add_permits(bounds.signed_pauses);
-        downloads.0.anonymous_pauses.add_permits(bounds.anonymous_pauses);
+        let uploads = Capacity { total: bounds.direction_bytes, working: bounds.upload_bytes };
+        let downloads = Capacity { working: bounds.download_bytes, ..uploads };
         Ok(Self {
-            uploads: MemoryPool::with_watchdog(Direction::Upload, bounds.upload_bytes, clock)?,
-            downloads,
-            loads: MemoryPool::new(Direction::Internal, bounds.load_bytes, clock),
+            uploads: MemoryPool::with_watchdog(uploads, clock)?,
+            downloads: MemoryPool::new(Direction::Download, downloads, clock),
+            loads: MemoryPool::new(Direction::Internal, bounds.load_bytes.into(), clock),
         })
     }
 
@@ -72,7 +70,6 @@ impl BlockMemory {
 pub struct Claim {
     pub tenant: Tenant,
     pub urgency: Urgency,
-    pub is_anonymous: bool,
 }
 
 /// The two directions of a client's connection, or of a task's leases.
@@ -93,52 +90,61 @@ struct SharedPool {
     /// Signalled when a task waits for memory.
     shortage: Condvar,
     next_client_id: AtomicU64,
-    /// The places for paused downloads.
-    signed_pauses: Arc<Semaphore>,
-    anonymous_pauses: Arc<Semaphore>,
 }
 
 struct PoolState {
     buffers: Buffers,
     /// Tasks that wait for memory; `None` once it is reserved.
     memory_waiters: BTreeMap<Ticket, Option<Waker>>,
-    /// Tasks that wait for clients which hold memory.
+    /// Downloads that wait for their clients, by their parked block.
+    shrink_waiters: BTreeMap<Ticket, Waker>,
+    /// Uploads that hold memory, and wait for their clients.
     client_waiters: BTreeMap<ClientId, Waker>,
 }
 
 impl PoolState {
-    /// Assigns free memory to waiting tasks. Wake the returned wakers after releasing the lock.
+    fn unpark_block(&mut self, parked: Ticket) {
+        self.shrink_waiters.remove(&parked);
+        self.buffers.unpark_block(parked);
+    }
+
+    /// Assigns free memory to waiting tasks, and asks downloads for the rest. Wake the returned wakers after releasing the lock.
     fn grant_to_waiters(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
         while let Some(ticket) = self.buffers.grant_next() {
             wakers.extend(self.memory_waiters.insert(ticket, None).flatten());
+        }
+        for parked in self.buffers.shrink_downloads() {
+            wakers.extend(self.shrink_waiters.remove(&parked));
         }
         wakers
     }
 }
 
 impl MemoryPool {
-    pub fn new(direction: Direction, bytes: usize, clock: Clock) -> Self {
-        let buffers = Buffers::new(direction, bytes);
-        let state =
-            PoolState { buffers, memory_waiters: BTreeMap::new(), client_waiters: BTreeMap::new() };
+    pub fn new(direction: Direction, capacity: Capacity, clock: Clock) -> Self {
+        let buffers = Buffers::new(direction, capacity);
+        let state = PoolState {
+            buffers,
+            memory_waiters: BTreeMap::new(),
+            shrink_waiters: BTreeMap::new(),
+            client_waiters: BTreeMap::new(),
+        };
         Self(Arc::new(SharedPool {
             clock,
             state: Mutex::new(state),
             shortage: Condvar::new(),
             next_client_id: AtomicU64::new(0),
-            signed_pauses: Arc::new(Semaphore::new(0)),
-            anonymous_pauses: Arc::new(Semaphore::new(0)),
         }))
     }
 
-    /// Also starts a thread that evicts slow clients while others wait.
-    pub fn with_watchdog(direction: Direction, bytes: usize, clock: Clock) -> io::Result<Self> {
-        let pool = Self::new(direction, bytes, clock);
+    /// A pool for uploads, with a thread that evicts stalled ones while others wait.
+    fn with_watchdog(capacity: Capacity, clock: Clock) -> io::Result<Self> {
+        let pool = Self::new(Direction::Upload, capacity, clock);
         let guarded = pool.clone();
         let thread = thread::Builder::new().name("buffers".to_owned());
         thread.spawn(move || {
-            let _abort = AbortOnPanic::new("the thread that evicts slow clients");
+            let _abort = AbortOnPanic::new("the thread that evicts stalled uploads");
             guarded.run_watchdog();
         })?;
         Ok(pool)
@@ -150,12 +156,20 @@ impl MemoryPool {
             pool: self.clone(),
             id,
             held_bytes: AtomicUsize::new(0),
-            is_signed: AtomicBool::new(false),
         }))
     }
 
     fn lock(&self) -> MutexGuard<'_, PoolState> {
         self.0.state.lock()
+    }
+
+    /// Makes a change that may let waiting tasks go on.
+    fn update_state(&self, change: impl FnOnce(&mut PoolState)) {
+        let mut state = self.lock();
+        change(&mut state);
+        let wakers = state.grant_to_waiters();
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     fn run_watchdog(&self) -> ! {
@@ -166,14 +180,13 @@ impl MemoryPool {
             drop(short.unwrap_or_else(PoisonError::into_inner));
             thread::sleep(EVICTION_INTERVAL);
             state = self.lock();
-            let evicted = state.buffers.evict_slow_clients(self.0.clock.mono());
+            let evicted = state.buffers.evict_stalled_uploads(self.0.clock.mono());
             let wakers: Vec<Waker> =
                 evicted.iter().filter_map(|client| state.client_waiters.remove(client)).collect();
             if !wakers.is_empty() {
                 drop(state);
                 log::info!(
-                    "freed the memory of {} slow clients: uploads are closed, downloads pause up \
-                     to their limit",
+                    "closed {} stalled uploads, because others wait for their memory",
                     wakers.len()
                 );
                 wakers.into_iter().for_each(Waker::wake);
@@ -192,14 +205,11 @@ struct ClientState {
     id: ClientId,
     /// In bytes. Read without the lock, because most connections never hold any.
     held_bytes: AtomicUsize,
-    /// Whether its latest request for memory was signed.
-    is_signed: AtomicBool,
 }
 
 impl PoolClient {
     /// Waits for this many bytes.
     pub fn reserve(&self, bytes: usize, claim: Claim) -> ReserveFuture {
-        self.0.is_signed.store(!claim.is_anonymous, Ordering::Relaxed);
         let bytes = self.0.pool.lock().buffers.clamp_size(bytes);
         let request = self.build_request(bytes, claim);
         ReserveFuture { client: self.clone(), request, ticket: None }
@@ -213,8 +223,8 @@ impl PoolClient {
     }
 
     fn build_request(&self, bytes: usize, claim: Claim) -> MemoryRequest {
-        let Claim { tenant, urgency, is_anonymous } = claim;
-        MemoryRequest { client: self.0.id, tenant, urgency, bytes, is_anonymous }
+        let Claim { tenant, urgency } = claim;
+        MemoryRequest { client: self.0.id, tenant, urgency, bytes }
     }
 
     pub fn holds_memory(&self) -> bool {
@@ -226,20 +236,7 @@ impl PoolClient {
         self.0.pool.lock().buffers.admit_client(self.0.id);
     }
 
-    /// See [`Buffers::cancel_eviction`].
-    pub fn cancel_eviction(&self) {
-        self.0.pool.lock().buffers.cancel_eviction(self.0.id);
-    }
-
-    /// Takes a place among the paused downloads, if one is free.
-    pub fn reserve_pause(&self) -> Option<OwnedSemaphorePermit> {
-        let pool = &self.0.pool.0;
-        let is_signed = self.0.is_signed.load(Ordering::Relaxed);
-        let places = if is_signed { &pool.signed_pauses } else { &pool.anonymous_pauses };
-        Arc::clone(places).try_acquire_owned().ok()
-    }
-
-    /// Poll this while waiting for the client. Ready once the client must give up its memory, because others wait
+    /// Poll this while waiting for an upload. Ready once the client must give up its memory, because others wait
     /// for it.
     pub fn poll_evicted(&self, cx: &mut Context<'_>) -> Poll<()> {
         let ClientState { pool, id, held_bytes, .. } = &*self.0;
@@ -255,7 +252,7 @@ impl PoolClient {
         Poll::Pending
     }
 
-    /// Records that the client has sent or received this many bytes.
+    /// Records that the client has sent this many bytes.
     pub fn record_progress(&self, bytes: usize) {
         let ClientState { pool, id, held_bytes, .. } = &*self.0;
         if held_bytes.load(Ordering::Relaxed) > 0 {
@@ -310,15 +307,11 @@ impl Future for ReserveFuture {
 impl Drop for ReserveFuture {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        let mut state = self.client.0.pool.lock();
-        match state.memory_waiters.remove(&ticket) {
+        self.client.0.pool.update_state(|state| match state.memory_waiters.remove(&ticket) {
             // Memory that was assigned but never handed over.
             Some(None) => state.buffers.release(self.request),
             Some(Some(_)) | None => state.buffers.cancel(ticket),
-        }
-        let wakers = state.grant_to_waiters();
-        drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        });
     }
 }
 
@@ -326,12 +319,56 @@ impl Drop for ReserveFuture {
 pub struct MemoryPermit {
     client: PoolClient,
     request: MemoryRequest,
+    parked: Option<Ticket>,
 }
 
 impl MemoryPermit {
     fn new(client: PoolClient, request: MemoryRequest) -> Self {
         client.0.held_bytes.fetch_add(request.bytes, Ordering::Relaxed);
-        Self { client, request }
+        Self { client, request, parked: None }
+    }
+
+    pub fn size(&self) -> usize {
+        self.request.bytes
+    }
+
+    pub fn is_parked(&self) -> bool {
+        self.parked.is_some()
+    }
+
+    /// See [`Buffers::park_block`].
+    pub fn park_block(&mut self) {
+        if self.parked.is_none() {
+            let pool = &self.client.0.pool;
+            pool.update_state(|state| self.parked = Some(state.buffers.park_block(self.request)));
+        }
+    }
+
+    /// See [`Buffers::unpark_block`].
+    pub fn unpark_block(&mut self) {
+        if let Some(parked) = self.parked.take() {
+            self.client.0.pool.lock().unpark_block(parked);
+        }
+    }
+
+    /// Ready once the download of this parked block must shrink, with the bytes that it may keep.
+    pub fn poll_shrink_target(&self, cx: &Context<'_>) -> Poll<usize> {
+        let Some(parked) = self.parked else { return Poll::Pending };
+        let mut state = self.client.0.pool.lock();
+        state.shrink_waiters.insert(parked, cx.waker().clone());
+        state.buffers.find_shrink_target(parked).map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Unparks the block, and releases all but `bytes`.
+    fn reduce_size(&mut self, bytes: usize) {
+        let ClientState { pool, held_bytes, .. } = &*self.client.0;
+        held_bytes.fetch_sub(self.request.bytes.saturating_sub(bytes), Ordering::Relaxed);
+        pool.update_state(|state| {
+            if let Some(parked) = self.parked.take() {
+                state.unpark_block(parked);
+            }
+            state.buffers.reduce_grant(&mut self.request, bytes);
+        });
     }
 }
 
@@ -339,11 +376,12 @@ impl Drop for MemoryPermit {
     fn drop(&mut self) {
         let ClientState { pool, held_bytes, .. } = &*self.client.0;
         held_bytes.fetch_sub(self.request.bytes, Ordering::Relaxed);
-        let mut state = pool.lock();
-        state.buffers.release(self.request);
-        let wakers = state.grant_to_waiters();
-        drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        pool.update_state(|state| {
+            if let Some(parked) = self.parked {
+                state.unpark_block(parked);
+            }
+            state.buffers.release(self.request);
+        });
     }
 }
 
@@ -392,7 +430,7 @@ impl ResponseMemory {
         self.permits.lock().push_back(permit);
     }
 
-    pub fn release_reservations(&self) {
+    fn release_reservations(&self) {
         let unused = std::mem::take(&mut *self.permits.lock());
         drop(unused);
     }
@@ -401,18 +439,22 @@ impl ResponseMemory {
         !self.permits.lock().is_empty()
     }
 
-    /// The bytes to send, together with the earliest reservation.
-    pub fn attach_next_permit(&self, bytes: Bytes) -> Bytes {
-        match self.permits.lock().pop_front() {
-            Some(permit) => attach_permit(bytes, permit),
-            None => bytes,
-        }
+    /// The earliest reservation, for the next bytes to send.
+    pub fn take_next_permit(&self) -> Option<MemoryPermit> {
+        self.permits.lock().pop_front()
+    }
+
+    /// Makes `bytes` of `permit` the only reservation. A new one could have to wait for this very download.
+    pub fn shrink_reservations(&self, mut permit: MemoryPermit, bytes: usize) {
+        self.release_reservations();
+        permit.reduce_size(bytes);
+        self.permits.lock().push_back(permit);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::task::Wake;
+    use std::{sync::atomic::AtomicBool, task::Wake};
 
     use super::*;
 
@@ -440,7 +482,7 @@ mod tests {
     }
 
     fn new_pool() -> MemoryPool {
-        MemoryPool::new(Direction::Upload, 10, Clock::start())
+        MemoryPool::new(Direction::Upload, 10.into(), Clock::start())
     }
 
     #[test]
@@ -481,30 +523,13 @@ mod tests {
         assert!(!response.reserve_spare(10, Claim::default()), "it would take more than half");
         let mut reserving = Box::pin(response.clone().reserve(10, Claim::default()));
         assert!(woken.poll(&mut reserving).is_some());
-        let sent = response.attach_next_permit(Bytes::from_static(b"0123456789"));
+        let sent = attach_permit(Bytes::from_static(b"0123456789"), response.take_next_permit());
         let rest = sent.slice(9..);
         drop((sent, reserving, response));
         let mut next = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut next).is_none());
         drop(rest);
         assert!(woken.poll(&mut next).is_some());
-    }
-
-    #[test]
-    fn anonymous_and_signed_downloads_pause_within_separate_limits() {
-        let bounds = mews_core::daemon::bounds::compute_limits(1 << 20, 1 << 30, 1);
-        let memory = BlockMemory::new(&bounds, Clock::start()).expect("threads");
-        let pause = |is_anonymous| {
-            let client = memory.new_connection_memory().download;
-            drop(client.reserve(1, Claim { is_anonymous, ..Claim::default() }));
-            client.reserve_pause()
-        };
-        let fill = |is_anonymous| (0..200).filter_map(|_| pause(is_anonymous)).collect::<Vec<_>>();
-        let anonymous = fill(true);
-        let signed = fill(false);
-        assert_eq!((anonymous.len(), signed.len()), (32, 128));
-        drop(signed);
-        assert!(pause(true).is_none() && pause(false).is_some());
     }
 
     #[test]
@@ -519,19 +544,18 @@ mod tests {
     }
 
     #[test]
-    fn stalled_client_is_evicted_when_others_wait_for_memory() {
-        let pool =
-            MemoryPool::with_watchdog(Direction::Download, 10, Clock::start()).expect("a thread");
-        let stalled = pool.new_client();
+    fn download_shrinks_for_a_request_that_queued_while_it_was_loading() {
+        let pool = MemoryPool::new(Direction::Download, 16.into(), Clock::start());
+        let client = pool.new_client();
         let woken = Arc::new(WakeFlag::default());
-        let held = woken.poll(&mut stalled.reserve(10, Claim::default())).expect("all is free");
+        let mut held = woken.poll(&mut client.reserve(10, Claim::default())).expect("all is free");
         let mut next = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut next).is_none());
-        let mut evicted = std::future::poll_fn(|cx| stalled.poll_evicted(cx));
-        while woken.poll(&mut evicted).is_none() {
-            thread::sleep(EVICTION_INTERVAL);
-        }
-        drop(held);
-        assert!(woken.poll(&mut next).is_some());
+        held.park_block();
+        let kept = woken.poll(&mut std::future::poll_fn(|cx| held.poll_shrink_target(cx)));
+        let response = ResponseMemory::new(client);
+        response.shrink_reservations(held, kept.expect("it exceeds its share"));
+        assert!(woken.take() && woken.poll(&mut next).is_some());
+        assert_eq!(response.take_next_permit().map(|permit| permit.size()), Some(3));
     }
 }

@@ -24,7 +24,7 @@ use mews_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    buffers::{Claim, ConnectionMemory},
+    buffers::ConnectionMemory,
     host::Host,
     http::{body_reader::BodyReader, request_client::RequestClient},
     runtime::{Runtime, race, sleep},
@@ -204,7 +204,6 @@ impl<R: Runtime> Driver<'_, R> {
 
     fn perform_for_client(&mut self, id: EffectId, effect: ClientEffect) {
         let tenant = self.tenant;
-        let claim = move |is_anonymous| Claim { tenant, is_anonymous, ..Claim::default() };
         match effect {
             ClientEffect::Open(decoder) => self.client().open_body(decoder),
             ClientEffect::Respond { head, body } => self.client().respond(head, body),
@@ -224,14 +223,20 @@ impl<R: Runtime> Driver<'_, R> {
                     (Completion::Collected(collected), Some(body_reader))
                 }),
             },
-            ClientEffect::Reserve { bytes, spare: true, public } => {
-                let reserved = self.client().memory.reserve_spare(bytes, claim(public));
+            ClientEffect::Reserve { bytes, spare: true, .. } => {
+                let claim = self.client().build_claim(tenant);
+                let reserved = self.client().memory.reserve_spare(bytes, claim);
                 self.completed.push((id, Completion::Reserved(reserved)));
             }
             ClientEffect::Reserve { bytes, spare: false, public } => {
+                if public {
+                    let visitors = &self.host.visitors;
+                    self.client().begin_anonymous_download(visitors);
+                }
+                let claim = self.client().build_claim(tenant);
                 let memory = self.client().memory.clone();
                 self.start_effect(id, async move {
-                    memory.reserve(bytes, claim(public)).await;
+                    memory.reserve(bytes, claim).await;
                     (Completion::Reserved(true), None)
                 });
             }

@@ -30,7 +30,7 @@ use crate::{
         state_saver::StateSaver, workers::run_with_permit,
     },
     drive::drive_task,
-    http::{request_client::RequestClient, webhook::Webhooks},
+    http::{request_client::RequestClient, visitors::VisitorLimiter, webhook::Webhooks},
     mutex::Mutex,
     peer::{
         links::{self, Links},
@@ -71,6 +71,7 @@ pub struct Host<R: Runtime> {
     pub traffic: Arc<Mutex<mews_core::wire::TrafficSchedule>>,
     pub cache: BlockCache,
     pub webhooks: Webhooks,
+    pub(crate) visitors: VisitorLimiter,
     /// The node's keys, for connections to other nodes.
     pub identity: Identity,
     /// Writes the node's small files. Set once, before the node runs.
@@ -260,7 +261,11 @@ impl<R: Runtime> Host<R> {
                 self.0.with_node_now(|node, now| node.end_request(now, self.1));
             }
         }
-        let task = self.with_node_now(|node, now| node.admit(api, now, head));
+        let (task, is_crowded) =
+            self.with_node_now(|node, now| (node.admit(api, now, head), node.is_crowded()));
+        if is_crowded {
+            self.visitors.evict_download(self.clock.mono());
+        }
         // Released even if the task panics.
         let released = ReleaseOnDrop(self, task.origin());
         let client = drive_task(self, task, Some(client)).await;

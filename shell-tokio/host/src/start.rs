@@ -113,6 +113,7 @@ pub fn start_host<R: Runtime>(
         traffic: Arc::default(),
         cache,
         webhooks,
+        visitors: crate::http::visitors::VisitorLimiter::new(bounds.visitors),
         identity: Identity::new(key.to_bytes(), secret, has_aes()),
         saver: OnceLock::new(),
         detached_permits: Arc::new(Semaphore::new(DETACHED_EFFECTS_MAX)),

@@ -4,7 +4,6 @@
 
 #[cfg(target_env = "gnu")]
 pub mod glibc;
-pub mod socket;
 mod user;
 
 use std::{

@@ -17,7 +17,7 @@ use crate::{
 const MIB: usize = 1 << 20;
 
 /// The blocks of a board that one key may hold.
-const UPLOAD_BLOCKS: usize = 15;
+const UPLOAD_BLOCKS: usize = 31;
 
 const TIMEOUT: Duration = Duration::from_secs(100);
 
@@ -27,8 +27,8 @@ const STEP: Duration = Duration::from_millis(250);
 
 test_both_daemons! {
     slow_uploads_stay_open_while_boto3_waits_with_heartbeats,
-    #[ignore = "left to .ci/run"]
-    slow_downloads_stay_open_beyond_the_limit_of_pauses,
+    fast_upload_passes_slow_ones_of_its_key,
+    stalled_visitors_delay_nobody_and_get_all_their_bytes,
 }
 
 fn start_board(binary: &Path) -> Daemon {
@@ -92,42 +92,49 @@ fn slow_uploads_stay_open_while_boto3_waits_with_heartbeats(binary: &Path) {
     }
 }
 
-fn slow_downloads_stay_open_beyond_the_limit_of_pauses(binary: &Path) {
-    /// A board has 32 places for anonymous pauses, and memory for six further downloads.
-    const DOWNLOADS: usize = 44;
-    const SLOW_TIME: Duration = Duration::from_secs(25);
+fn fast_upload_passes_slow_ones_of_its_key(binary: &Path) {
+    const PHONES: usize = 20;
+    let daemon = &start_board(binary);
+    let count_free_mib = || read_metric(daemon, "block_ram_buffer_free_kb") as usize / 1024;
+    let all = count_free_mib();
+    let slow: Vec<_> = (0..PHONES).map(|number| begin_upload(daemon, number, "")).collect();
+    send_to_each(&slow, PIECE);
+    wait_until("a block for each phone", || count_free_mib() + PHONES <= all);
+    assert_eq!(signed::put(daemon, "fast", &vec![1; 3 * MIB]).status, 200);
+    send_to_each(&slow, MIB - PIECE);
+    for stream in &slow {
+        assert_eq!(read_status(stream), "200");
+    }
+}
+
+fn stalled_visitors_delay_nobody_and_get_all_their_bytes(binary: &Path) {
+    /// Enough that the first ones shrink several times.
+    const VISITORS: usize = 60;
     let daemon = &start_board(binary);
     let policy = serde_json::json!({"Version": "2012-10-17", "Statement": [{
         "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
         "Resource": format!("arn:aws:s3:::{BUCKET}/*"),
     }]});
     assert_eq!(signed::put(daemon, "?policy=", policy.to_string().as_bytes()).status, 204);
-    let video = (0..251).collect::<Vec<u8>>().repeat(3 * MIB / 251);
+    let video = (0..251).collect::<Vec<u8>>().repeat(2 * MIB / 251);
     assert_eq!(signed::put(daemon, "video", &video).status, 200);
-    let began = Instant::now();
-    let download = |mut stream: TcpStream| {
+    let visit = |_| {
+        let stream = send_head(daemon, "GET", &format!("/{BUCKET}/video"), "");
         assert_eq!(read_status(&stream), "200");
-        let mut received = vec![0; video.len()];
-        for piece in received.chunks_mut(PIECE) {
-            stream.read_exact(piece).expect("the download is open");
-            if began.elapsed() < SLOW_TIME {
-                thread::sleep(STEP);
-            }
-        }
-        assert!(received == video);
+        stream
     };
-    thread::scope(|scope| {
-        for _ in 0..DOWNLOADS {
-            let stream = send_head(daemon, "GET", &format!("/{BUCKET}/video"), "");
-            // A growing buffer would acknowledge the bytes in rare bursts, unlike a line.
-            rustix::net::sockopt::set_socket_recv_buffer_size(&stream, 64 << 10).expect("a buffer");
-            scope.spawn(move || download(stream));
-        }
-    });
+    let stalled: Vec<_> = (0..VISITORS).map(visit).collect();
+    assert!(signed::get(daemon, "video").body == video);
+    for mut stream in stalled {
+        let mut received = vec![0; video.len()];
+        stream.read_exact(&mut received).expect("the download is open");
+        assert!(received == video);
+    }
 }
 
 #[test]
 #[ignore = "left to .ci/run"]
+#[cfg(target_os = "linux")]
 fn memory_returns_to_the_system_after_a_burst() {
     const UPLOADS: usize = 96;
     let daemon = &Daemon::start_with(crate::programs::mewsd(), &[("MEWS_MEMORY_LIMIT", "16GiB")]);

@@ -87,7 +87,7 @@ fn oldest_silent_rpc_connection_is_closed_at_the_handshake_limit(binary: &Path) 
 
 /// As many clients stall as there are buffers. Without a limit to that, no other client would be served for 30 s.
 fn stalled_clients_cannot_exhaust_the_block_buffers(binary: &Path) {
-    let daemon = &Daemon::start_with(binary, &[("MEWS_MEMORY_LIMIT", "1GiB")]);
+    let daemon = &Daemon::start_with(binary, &[("MEWS_MEMORY_LIMIT", "256MiB")]);
     let body = vec![7; MIB];
     let large = (0..251).collect::<Vec<u8>>().repeat(4 * MIB / 251);
     assert_eq!(signed::put(daemon, "read-slowly", &large).status, 200);
@@ -116,6 +116,6 @@ fn stalled_clients_cannot_exhaust_the_block_buffers(binary: &Path) {
         let mut received = vec![0; large.len()];
         assert!(reader.by_ref().lines().any(|line| line.expect("a head").is_empty()));
         reader.read_exact(&mut received).expect("the whole body");
-        assert!(received == large, "a paused download has other bytes");
+        assert!(received == large, "a shrunk download has other bytes");
     }
 }

@@ -433,6 +433,11 @@ impl Node {
         }
     }
 
+    /// Whether so many requests are in flight that a further one may be refused.
+    pub fn is_crowded(&self) -> bool {
+        self.flow.is_crowded()
+    }
+
     /// The number of client requests in flight.
     pub fn requests(&self) -> usize {
         self.flow.requests()

@@ -27,7 +27,7 @@ use crate::{
     alert::{Delivery, Receipt},
     effect::{
         ClientEffect, ClientGone, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
-        PulledChunk, ResponseBody, SnapshotCommand, SnapshotId, SnapshotListing,
+        PulledChunk, ResponseBody, SnapshotCommand, SnapshotId, SnapshotListing, Unsent,
     },
     lease::{Lease, LeasePurpose, LeaseRequest},
     node::{
@@ -321,12 +321,19 @@ impl Cx {
     }
 
     /// See [`ClientEffect::Send`].
-    pub fn send(&self, bytes: Bytes) -> impl Future<Output = Result<Bytes, ClientGone>> + use<> {
+    pub fn send(
+        &self,
+        bytes: Bytes,
+    ) -> impl Future<Output = Result<Option<Unsent>, ClientGone>> + use<> {
         with_context(|a| a.transferred.sent += bytes.len() as u64);
-        let sent: Wait<Result<Bytes, ClientGone>> =
+        let sent: Wait<Result<Option<Unsent>, ClientGone>> =
             self.issue(Effect::Client(ClientEffect::Send(bytes)));
         async {
-            sent.await.inspect(|rest| with_context(|a| a.transferred.sent -= rest.len() as u64))
+            let unsent = sent.await?;
+            if let Some(Unsent { kept, dropped }) = &unsent {
+                with_context(|a| a.transferred.sent -= (kept.len() + dropped) as u64);
+            }
+            Ok(unsent)
         }
     }
 

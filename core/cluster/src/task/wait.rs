@@ -18,7 +18,9 @@ use super::{try_with_context, with_context};
 use crate::{
     acme::{AcmeError, AcmeReport},
     alert::Receipt,
-    effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotListing},
+    effect::{
+        ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotListing, Unsent,
+    },
     history::search::SearchResult,
     lease::Lease,
     node::control::AnyAnswer,
@@ -61,7 +63,7 @@ completes!(
     Reserved => bool,
     Leased => Option<Lease>,
     Searched => Result<SearchResult, String>,
-    Sent => Result<Bytes, ClientGone>,
+    Sent => Result<Option<Unsent>, ClientGone>,
 );
 
 /// An effect under way: the only leaf future of the core. Dropping it cancels the effect.

@@ -31,7 +31,7 @@ struct Upload {
 
 /// Runs uploads of eight blocks to their end. Those with memory get equal parts of the line.
 fn run_uploads(rate: usize, mut uploads: Vec<Upload>) -> Vec<Upload> {
-    let mut buffers = Buffers::new(Direction::Upload, 16 * MIB);
+    let mut buffers = Buffers::new(Direction::Upload, Capacity::from(16 * MIB));
     let mut now = at_millis(0);
     let build_request = |client, upload: &Upload| {
         let urgency = match (upload.is_patient, upload.sent) {
@@ -71,7 +71,7 @@ fn run_uploads(rate: usize, mut uploads: Vec<Upload>) -> Vec<Upload> {
             buffers.release(held);
         }
         now = now.after(EVICTION_INTERVAL);
-        buffers.evict_slow_clients(now);
+        buffers.evict_stalled_uploads(now);
         assert!(now < at_millis(10_000_000), "the uploads never end");
     }
     assert!(buffers.tenants.is_empty());
@@ -98,11 +98,11 @@ fn single_upload_of_another_key_on_the_same_line_is_neither_closed_nor_delayed()
 }
 
 #[test]
-fn upload_that_stalls_or_is_far_slower_than_its_siblings_is_closed() {
+fn only_uploads_below_eight_kilobits_are_closed() {
     let mut uploads = vec![Upload::default(); 32];
     uploads[0].rate_max = Some(0);
-    uploads[1].rate_max = Some(5000);
-    uploads[2].rate_max = Some(30_000);
+    uploads[1].rate_max = Some(500);
+    uploads[2].rate_max = Some(1000);
     let uploads = run_uploads(10 * MBIT, uploads);
     assert_eq!(uploads[0].closed_at, Some(at_millis(10_000)));
     assert!(uploads[1].closed_at.is_some_and(|at| at < at_millis(40_000)));
@@ -110,23 +110,15 @@ fn upload_that_stalls_or_is_far_slower_than_its_siblings_is_closed() {
 }
 
 #[test]
-fn equally_slow_trickles_do_not_lock_out_a_visitor_with_the_same_key() {
-    let mut uploads = vec![Upload { rate_max: Some(2000), ..Upload::default() }; 40];
-    uploads.push(Upload::default());
-    let visitor = &run_uploads(100 * MBIT, uploads)[40];
-    assert!(visitor.closed_at.is_none() && visitor.longest_wait.as_secs() < 30, "{visitor:?}");
-}
-
-#[test]
 fn uploads_that_fill_a_larger_node_survive_one_megabit_and_a_hiccup() {
-    let mut buffers = Buffers::new(Direction::Upload, 64 * MIB);
+    let mut buffers = Buffers::new(Direction::Upload, Capacity::from(64 * MIB));
     for client in 0..80 {
         buffers.enqueue(at_millis(0), block_request(client, Urgency::Normal));
     }
     let holders = std::iter::from_fn(|| buffers.grant_next()).count();
     for second in (0..60).chain(68..90) {
         let now = at_millis(second * 1000);
-        assert_eq!(buffers.evict_slow_clients(now), [], "after {second} s");
+        assert_eq!(buffers.evict_stalled_uploads(now), [], "after {second} s");
         for client in (0..).take(holders).map(ClientId) {
             buffers.record_progress(now, client, MBIT / holders);
             buffers.wait_for_client(now, client);
@@ -134,17 +126,9 @@ fn uploads_that_fill_a_larger_node_survive_one_megabit_and_a_hiccup() {
     }
 }
 
-#[test]
-fn steady_visitor_is_not_closed_together_with_trickling_siblings() {
-    let mut uploads = vec![Upload { rate_max: Some(1500), ..Upload::default() }; 40];
-    uploads[0].rate_max = Some(10_000);
-    let uploads = run_uploads(10 * MBIT, uploads);
-    assert!(uploads[0].closed_at.is_none() && uploads[1].closed_at.is_some());
-}
-
 /// Clients 0 to 14 of one tenant hold a block each, and the next five wait with this urgency.
 fn fill_buffers(direction: Direction, urgency: Urgency) -> (Buffers, Vec<Ticket>) {
-    let mut buffers = Buffers::new(direction, 16 * MIB);
+    let mut buffers = Buffers::new(direction, Capacity::from(16 * MIB));
     let enqueue = |client| buffers.enqueue(at_millis(0), block_request(client, urgency));
     let tickets = (0..20).map(enqueue).collect();
     assert_eq!(std::iter::from_fn(|| buffers.grant_next()).count(), 15);

@@ -10,20 +10,17 @@ pub(super) fn signed_request(client: u64) -> MemoryRequest {
         tenant: Tenant::default(),
         urgency: Urgency::Normal,
         bytes: 10,
-        is_anonymous: false,
     }
 }
 
-fn anonymous_request(client: u64) -> MemoryRequest {
-    MemoryRequest { is_anonymous: true, ..signed_request(client) }
-}
-
 /// Returns memory for this many blocks, all held by clients that have stalled since the start. Client 1 was first.
-fn stalled_buffers(direction: Direction, blocks: u64) -> Buffers {
-    let mut buffers = Buffers::new(direction, usize::try_from(blocks).unwrap() * 10);
+fn stalled_buffers(blocks: u64) -> Buffers {
+    let mut buffers =
+        Buffers::new(Direction::Upload, Capacity::from(usize::try_from(blocks).unwrap() * 10));
     for client in 1..=blocks {
         buffers.enqueue(at_millis(0), signed_request(client));
         assert!(buffers.grant_next().is_some());
+        buffers.park_block(signed_request(client));
         buffers.wait_for_client(at_millis(client), ClientId(client));
     }
     buffers
@@ -31,7 +28,7 @@ fn stalled_buffers(direction: Direction, blocks: u64) -> Buffers {
 
 #[test]
 fn grants_alternate_between_oldest_and_newest_request_while_clients_are_evicted() {
-    let mut buffers = Buffers::new(Direction::Upload, 10);
+    let mut buffers = Buffers::new(Direction::Upload, Capacity::from(10));
     let tickets: Vec<Ticket> =
         (0..5).map(|client| buffers.enqueue(at_millis(0), signed_request(client))).collect();
     let mut served = Vec::new();
@@ -39,7 +36,7 @@ fn grants_alternate_between_oldest_and_newest_request_while_clients_are_evicted(
         served.push(buffers.grant_next().unwrap());
         assert_eq!(buffers.grant_next(), None, "there is memory for one");
         buffers.wait_for_client(at_millis(0), ClientId(client));
-        buffers.evict_slow_clients(at_millis(60_000));
+        buffers.evict_stalled_uploads(at_millis(60_000));
         buffers.release(signed_request(client));
     }
     assert_eq!(served, [0, 4, 1, 3, 2].map(|at| tickets[at]));
@@ -48,7 +45,7 @@ fn grants_alternate_between_oldest_and_newest_request_while_clients_are_evicted(
 
 #[test]
 fn internal_requests_are_granted_in_fifo_order() {
-    let mut buffers = Buffers::new(Direction::Internal, 20);
+    let mut buffers = Buffers::new(Direction::Internal, Capacity::from(20));
     let tickets: Vec<Ticket> =
         (0..5).map(|client| buffers.enqueue(at_millis(0), signed_request(client))).collect();
     let served = (0..5).map(|client| {
@@ -61,7 +58,7 @@ fn internal_requests_are_granted_in_fifo_order() {
 
 #[test]
 fn large_request_is_not_overtaken_and_is_capped_at_capacity() {
-    let mut buffers = Buffers::new(Direction::Upload, 20);
+    let mut buffers = Buffers::new(Direction::Upload, Capacity::from(20));
     buffers.enqueue(at_millis(0), signed_request(1));
     buffers.grant_next().unwrap();
     let large = buffers.enqueue(at_millis(0), MemoryRequest { bytes: 1000, ..signed_request(2) });
@@ -76,7 +73,7 @@ fn large_request_is_not_overtaken_and_is_capped_at_capacity() {
 
 #[test]
 fn downloads_prefetch_only_while_half_of_memory_is_free() {
-    let mut buffers = Buffers::new(Direction::Download, 40);
+    let mut buffers = Buffers::new(Direction::Download, Capacity::from(40));
     assert!(buffers.try_prefetch(signed_request(1)) && buffers.try_prefetch(signed_request(1)));
     assert!(!buffers.try_prefetch(signed_request(1)), "less than half would be free");
     buffers.enqueue(at_millis(0), signed_request(1));
@@ -91,7 +88,7 @@ fn downloads_prefetch_only_while_half_of_memory_is_free() {
 #[test]
 fn upload_gets_extra_blocks_only_while_a_quarter_of_memory_is_free() {
     let all = |blocks: usize| {
-        let mut buffers = Buffers::new(Direction::Upload, blocks * 10);
+        let mut buffers = Buffers::new(Direction::Upload, Capacity::from(blocks * 10));
         for _ in 0..blocks {
             buffers.enqueue(at_millis(0), signed_request(1));
         }
@@ -106,7 +103,7 @@ fn upload_gets_extra_blocks_only_while_a_quarter_of_memory_is_free() {
 
 #[test]
 fn the_short_last_block_of_an_upload_waits_no_longer_than_the_others() {
-    let mut buffers = Buffers::new(Direction::Upload, 100);
+    let mut buffers = Buffers::new(Direction::Upload, Capacity::from(100));
     for client in [1, 1, 1, 2, 2, 2, 3, 3, 3] {
         buffers.enqueue(at_millis(0), signed_request(client));
         assert!(buffers.grant_next().is_some());
@@ -116,128 +113,62 @@ fn the_short_last_block_of_an_upload_waits_no_longer_than_the_others() {
 }
 
 #[test]
-fn anonymous_requests_get_at_most_half_of_memory() {
-    let mut buffers = Buffers::new(Direction::Download, 40);
-    for client in 1..=3 {
-        buffers.enqueue(at_millis(0), anonymous_request(client));
-    }
-    assert!(buffers.grant_next().is_some() && buffers.grant_next().is_some());
-    assert_eq!(buffers.grant_next(), None);
-    let signed = buffers.enqueue(at_millis(0), signed_request(4));
-    assert_eq!(buffers.grant_next(), Some(signed));
-    let mut small = Buffers::new(Direction::Download, 10);
-    small.enqueue(at_millis(0), anonymous_request(1));
-    assert!(small.grant_next().is_some(), "one block is never too much");
-}
-
-#[test]
-fn only_as_many_slow_clients_as_needed_are_evicted() {
-    for direction in [Direction::Upload, Direction::Download] {
-        let mut buffers = stalled_buffers(direction, 4);
-        assert_eq!(buffers.evict_slow_clients(at_millis(60_000)), [], "nobody waits");
-        buffers.enqueue(at_millis(60_000), signed_request(8));
-        buffers.enqueue(at_millis(60_000), signed_request(9));
-        assert_eq!(
-            buffers.evict_slow_clients(at_millis(60_499)),
-            [],
-            "some memory may come back by itself"
-        );
-        assert_eq!(
-            buffers.evict_slow_clients(at_millis(60_500)),
-            [1, 2, 3].map(ClientId),
-            "two, and headroom"
-        );
-        assert!(buffers.is_evicted(ClientId(1)) && !buffers.is_evicted(ClientId(4)));
-        assert_eq!(
-            buffers.evict_slow_clients(at_millis(62_000)),
-            [],
-            "that much is about to come back"
-        );
-        buffers.release(signed_request(1));
-        buffers.release(signed_request(2));
-        assert!(buffers.grant_next().is_some() && buffers.grant_next().is_some());
-    }
+fn only_as_many_stalled_uploads_as_needed_are_evicted() {
+    let mut buffers = stalled_buffers(4);
+    assert_eq!(buffers.evict_stalled_uploads(at_millis(60_000)), [], "nobody waits");
+    buffers.enqueue(at_millis(60_000), signed_request(8));
+    buffers.enqueue(at_millis(60_000), signed_request(9));
+    assert_eq!(
+        buffers.evict_stalled_uploads(at_millis(60_499)),
+        [],
+        "some memory may come back by itself"
+    );
+    assert_eq!(
+        buffers.evict_stalled_uploads(at_millis(60_500)),
+        [1, 2, 3].map(ClientId),
+        "two, and headroom"
+    );
+    assert!(buffers.is_evicted(ClientId(1)) && !buffers.is_evicted(ClientId(4)));
+    assert_eq!(
+        buffers.evict_stalled_uploads(at_millis(62_000)),
+        [],
+        "that much is about to come back"
+    );
 }
 
 #[test]
 fn client_at_minimum_rate_is_not_evicted() {
-    let mut buffers = stalled_buffers(Direction::Download, 2);
+    let mut buffers = stalled_buffers(2);
     buffers.enqueue(at_millis(0), signed_request(9));
     let slow = ClientId(1);
     let steady = ClientId(2);
-    // The steady client moves what the kernel requests at once, just in time. The slow one moves half of that.
-    for turn in 1..=5 {
-        for (client, bytes) in [(slow, UNSENT_BYTES_MAX / 4), (steady, UNSENT_BYTES_MAX / 2)] {
-            buffers.record_progress(at_millis(turn * 2000), client, bytes as usize);
+    for turn in 1..=10 {
+        for (client, bytes) in [(slow, 1000), (steady, 2000)] {
+            buffers.record_progress(at_millis(turn * 2000), client, bytes);
             buffers.wait_for_client(at_millis(turn * 2000), client);
         }
     }
-    assert_eq!(buffers.evict_slow_clients(at_millis(11_900)), [slow]);
+    assert_eq!(buffers.evict_stalled_uploads(at_millis(21_900)), [slow]);
     assert!(!buffers.is_evicted(steady));
 }
 
 #[test]
 fn server_delays_evict_no_client() {
-    let mut buffers = stalled_buffers(Direction::Upload, 1);
+    let mut buffers = stalled_buffers(1);
     buffers.record_progress(at_millis(100), ClientId(1), 10);
     buffers.enqueue(at_millis(100), signed_request(9));
     assert_eq!(
-        buffers.evict_slow_clients(at_millis(60_000)),
+        buffers.evict_stalled_uploads(at_millis(60_000)),
         [],
         "its block is on the way to the disk"
     );
 }
 
 #[test]
-fn anonymous_waiters_evict_only_anonymous_clients() {
-    let mut buffers = Buffers::new(Direction::Download, 60);
-    for wanted in
-        [signed_request(1), anonymous_request(2), anonymous_request(3), anonymous_request(4)]
-    {
-        buffers.enqueue(at_millis(0), wanted);
-        buffers.grant_next().unwrap();
-        buffers.wait_for_client(at_millis(0), wanted.client);
-    }
-    buffers.enqueue(at_millis(0), anonymous_request(5));
-    assert_eq!(buffers.grant_next(), None);
-    assert_eq!(buffers.evict_slow_clients(at_millis(5000)), [ClientId(4)]);
-}
-
-#[test]
 fn cancelled_memory_request_leaves_the_queue() {
-    let mut buffers = stalled_buffers(Direction::Upload, 1);
+    let mut buffers = stalled_buffers(1);
     let ticket = buffers.enqueue(at_millis(0), signed_request(9));
     buffers.cancel(ticket);
     assert!(!buffers.has_waiters());
-    assert_eq!(buffers.evict_slow_clients(at_millis(60_000)), []);
-}
-
-#[test]
-fn download_keeps_its_memory_for_two_seconds_after_a_cancelled_eviction() {
-    let mut buffers = stalled_buffers(Direction::Download, 1);
-    buffers.enqueue(at_millis(0), signed_request(9));
-    assert_eq!(buffers.evict_slow_clients(at_millis(3000)), [ClientId(1)]);
-    buffers.cancel_eviction(ClientId(1));
-    buffers.wait_for_client(at_millis(3000), ClientId(1));
-    assert_eq!(buffers.evict_slow_clients(at_millis(4999)), []);
-    assert_eq!(buffers.evict_slow_clients(at_millis(5000)), [ClientId(1)]);
-}
-
-#[test]
-fn download_that_cannot_pause_stays_while_its_send_queue_drains() {
-    for (rate, closed_at) in [(0, Some(6)), (1000, Some(6)), (5000, None), (20_000, None)] {
-        for is_refilled in [false, true] {
-            let mut pace = DeliveryPace::default();
-            let mut queued = 2 << 20;
-            let found = (0..60).find(|second| {
-                if is_refilled {
-                    pace.record_write(rate);
-                } else {
-                    queued -= rate as u64;
-                }
-                !pace.check_progress(at_millis(second * 1000), queued)
-            });
-            assert_eq!(found, closed_at, "{rate} B/s");
-        }
-    }
+    assert_eq!(buffers.evict_stalled_uploads(at_millis(60_000)), []);
 }

@@ -162,7 +162,7 @@ impl Host {
                 let sent = Completion::Sent(if running.is_client_gone {
                     Err(ClientGone)
                 } else {
-                    Ok(bytes.slice(..0))
+                    Ok(None)
                 });
                 if running.is_client_slow {
                     let wait = Duration::from_millis(100 + world.rng.below(1400));

@@ -77,7 +77,7 @@ impl<R: Runtime> Blocks<R> {
         let limits =
             WriteLimits { deferred_max, group_bytes: bounds.upload_bytes / 2 / files.dir_count() };
         let workers = Workers::start(&files, limits, bounds.blocking_threads)?;
-        files.metrics().blocks.buffer_capacity.set(bounds.upload_bytes as u64);
+        files.metrics().blocks.buffer_capacity.set(bounds.direction_bytes as u64);
         Ok(Self {
             runtime,
             files,
@@ -125,7 +125,7 @@ impl<R: Runtime> Blocks<R> {
             LeasePurpose::Store => (&memory.upload, Urgency::Normal),
             LeasePurpose::StoreFirst => (&memory.upload, Urgency::Urgent),
         };
-        let claim = Claim { tenant, urgency, is_anonymous: false };
+        let claim = Claim { tenant, urgency };
         let permit = if request.is_spare {
             client.reserve_spare(bytes, claim)?
         } else {
@@ -256,7 +256,7 @@ impl<R: Runtime> Blocks<R> {
 
 /// A part of the memory for uploads. Metrics count it as used until it is dropped.
 pub struct UploadBuffer {
-    _permit: MemoryPermit,
+    pub permit: MemoryPermit,
     files: Arc<BlockStore>,
     bytes: u64,
 }
@@ -265,7 +265,7 @@ impl UploadBuffer {
     fn new(permit: MemoryPermit, files: &Arc<BlockStore>, bytes: usize) -> Self {
         let bytes = bytes as u64;
         files.metrics().blocks.buffer_used.add(bytes);
-        Self { _permit: permit, files: Arc::clone(files), bytes }
+        Self { permit, files: Arc::clone(files), bytes }
     }
 }
 

@@ -49,7 +49,7 @@ impl<R: Runtime> IncomingBody<R> {
             Poll::Ready(frame) => {
                 Poll::Ready(frame.map(|frame| frame.map_err(|error| to_body_error(&error))))
             }
-            // Also closes a slow client while others wait for its memory.
+            // Also closes a stalled client while others wait for its memory.
             Poll::Pending
                 if memory.poll_evicted(cx).is_ready() || deadline.has_passed(cx, until) =>
             {

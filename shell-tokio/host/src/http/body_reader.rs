@@ -1,20 +1,25 @@
 //! Cuts a request's body into pieces: from the HTTP server, through the core's chunker.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use mews_core::{
     daemon::{
-        buffers::Urgency,
+        buffers::{PARKING_DELAY, Urgency},
         chunker::{ChunkContent, Chunker, ChunkerStep},
     },
     effect::{Chunk, PulledChunk},
     http::decode::{BodyDecoder, BodyError},
     id::Tenant,
+    time::Instant,
 };
 
 use crate::{
-    buffers::Claim, disk::blocks::UploadBuffer, host::Host, http::IncomingBody, runtime::Runtime,
+    buffers::Claim,
+    disk::blocks::UploadBuffer,
+    host::Host,
+    http::IncomingBody,
+    runtime::{Deadline, Runtime, race},
 };
 
 pub struct BodyReader<R: Runtime> {
@@ -22,6 +27,11 @@ pub struct BodyReader<R: Runtime> {
     body: IncomingBody<R>,
     chunker: Chunker,
     permit: Option<UploadBuffer>,
+    /// When the block of `permit` is parked, unless it is full by then.
+    park_at: Instant,
+    parking_timer: Deadline<R>,
+    /// Whether the last block took that long. The next one is then parked at once.
+    was_slow: bool,
     /// That of the next block.
     urgency: Urgency,
 }
@@ -33,7 +43,17 @@ impl<R: Runtime> BodyReader<R> {
             chunker.end(Vec::new());
         }
         let urgency = if is_patient { Urgency::Deferred } else { Urgency::Normal };
-        Self { host, body, chunker, permit: None, urgency }
+        let parking_timer = Deadline::new(host.clock);
+        Self {
+            host,
+            body,
+            chunker,
+            permit: None,
+            park_at: Instant::default(),
+            parking_timer,
+            was_slow: false,
+            urgency,
+        }
     }
 
     pub(crate) fn set_decoder(&mut self, decoder: Box<dyn BodyDecoder>) {
@@ -55,7 +75,7 @@ impl<R: Runtime> BodyReader<R> {
         }
         loop {
             match self.chunker.pull(block, inline)? {
-                ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
+                ChunkerStep::NeedInput => self.fill_block().await,
                 ChunkerStep::NeedMemory(bytes) => {
                     let began = clock.mono();
                     self.reserve_buffer(tenant, self.urgency, bytes).await;
@@ -66,7 +86,7 @@ impl<R: Runtime> BodyReader<R> {
                         ChunkContent::None => Chunk::None,
                         ChunkContent::Inline(plain) => Chunk::Inline(plain),
                         ChunkContent::Block(plain) => {
-                            let permit = self.permit.take();
+                            let permit = self.take_filled_buffer();
                             let began = clock.mono();
                             let sealed = self.host.blocks.encode_block(plain, permit).await;
                             queued += clock.mono().since(began);
@@ -77,6 +97,27 @@ impl<R: Runtime> BodyReader<R> {
                 }
             }
         }
+    }
+
+    /// Waits for the next bytes of a block, and parks the block if its client is slow.
+    async fn fill_block(&mut self) {
+        let parking = poll_fn(|cx| {
+            if let Some(buffer) = &mut self.permit
+                && !buffer.permit.is_parked()
+                && (self.was_slow || self.parking_timer.has_passed(cx, self.park_at))
+            {
+                buffer.permit.park_block();
+            }
+            Poll::Pending
+        });
+        race(self.body.feed_chunker(&mut self.chunker), parking).await;
+    }
+
+    fn take_filled_buffer(&mut self) -> Option<UploadBuffer> {
+        let mut buffer = self.permit.take()?;
+        buffer.permit.unpark_block();
+        self.was_slow = self.host.clock.mono() >= self.park_at;
+        Some(buffer)
     }
 
     /// Reads the whole body.
@@ -119,9 +160,10 @@ impl<R: Runtime> BodyReader<R> {
     }
 
     async fn reserve_buffer(&mut self, tenant: Tenant, urgency: Urgency, bytes: usize) {
-        let claim = Claim { tenant, urgency, is_anonymous: false };
+        let claim = Claim { tenant, urgency };
         let buffer = self.host.blocks.reserve_upload_buffer(self.body.memory(), bytes, claim);
         self.permit = Some(buffer.await);
+        self.park_at = self.host.clock.mono().after(PARKING_DELAY);
         self.chunker.grant(bytes);
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod request_client;
 pub mod serve;
 mod timed_stream;
 pub(crate) mod unproven;
+pub(crate) mod visitors;
 pub mod webhook;
 
 pub use body::IncomingBody;

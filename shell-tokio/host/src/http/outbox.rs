@@ -1,22 +1,84 @@
 //! The piece of a download that is being written.
 //!
-//! hyper never returns bytes that it has buffered, so a stalled client would keep their memory. Therefore the stream
-//! writes a piece itself, while hyper's buffer is empty. hyper then gets the written part to count it, and the stream
-//! skips these bytes.
+//! hyper never returns bytes that it has buffered, so a slow client would keep their memory. Therefore the stream
+//! writes a piece itself, while hyper's buffer is empty. hyper then gets as many bytes of filler to count them, and the
+//! stream skips these. So the task can take the rest of a piece back at any time, whatever the connection waits for.
 
-use std::task::{Context, Poll, ready};
+use std::{
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
 use bytes::Bytes;
+use mews_core::effect::{ClientGone, Unsent};
 use tokio::sync::{mpsc, oneshot};
 
-/// Responses up to this length fit into the kernel's buffers. hyper writes them, together with their head.
+use crate::{
+    buffers::{MemoryPermit, ResponseMemory},
+    mutex::Mutex,
+    runtime::race,
+};
+
+/// hyper writes responses up to this length, together with their head. Like documents, they wait for their client outside
+/// the memory for blocks.
 pub const SHORT_RESPONSE_MAX: u64 = 64 << 10;
 
+static FILLER: [u8; 64 << 10] = [0; 64 << 10];
+
 /// A part of a streamed body.
-pub struct Piece {
-    pub bytes: Bytes,
-    /// Receives the unsent rest. `None` in a short response.
-    pub unsent: Option<oneshot::Sender<Bytes>>,
+pub enum Piece {
+    /// Written by hyper.
+    Short(Bytes),
+    /// Written by the stream.
+    Shared(SharedPiece),
+}
+
+pub struct SharedPiece {
+    /// The unwritten bytes. The task empties them when it shrinks.
+    pub rest: Arc<Mutex<Bytes>>,
+    ended: oneshot::Sender<()>,
+}
+
+/// Passes a piece of a short response to hyper, and frees its block.
+pub async fn send_short_piece(
+    stream: mpsc::Sender<Piece>,
+    mut bytes: Bytes,
+    permit: Option<MemoryPermit>,
+) -> Result<(), ClientGone> {
+    if permit.is_some_and(|permit| permit.size() > bytes.len()) {
+        bytes = Bytes::copy_from_slice(&bytes);
+    }
+    stream.send(Piece::Short(bytes)).await.map_err(|_| ClientGone)
+}
+
+/// Waits until the stream has written a piece, or until other requests need its memory.
+pub async fn send_shared_piece(
+    stream: mpsc::Sender<Piece>,
+    bytes: Bytes,
+    mut permit: MemoryPermit,
+    memory: ResponseMemory,
+) -> Result<Option<Unsent>, ClientGone> {
+    let rest = Arc::new(Mutex::new(bytes));
+    let (ended, end) = oneshot::channel();
+    let piece = Piece::Shared(SharedPiece { rest: Arc::clone(&rest), ended });
+    let written = async {
+        stream.send(piece).await.map_err(|_| ClientGone)?;
+        end.await.map_err(|_| ClientGone)?;
+        Ok::<_, ClientGone>(None)
+    };
+    permit.park_block();
+    let shrunk = async {
+        let kept = poll_fn(|cx| permit.poll_shrink_target(cx)).await;
+        let taken = std::mem::take(&mut *rest.lock());
+        Ok(Unsent::copy_from(&taken, kept))
+    };
+    let unsent = race(written, shrunk).await?;
+    drop(rest);
+    if let Some(unsent) = &unsent {
+        memory.shrink_reservations(permit, unsent.kept.len());
+    }
+    Ok(unsent)
 }
 
 #[derive(Default)]
@@ -24,11 +86,11 @@ pub enum Outbox {
     #[default]
     Empty,
     Writing {
-        bytes: Bytes,
+        piece: SharedPiece,
         written: usize,
-        unsent: oneshot::Sender<Bytes>,
     },
-    Written(Bytes),
+    /// hyper has yet to count this many bytes.
+    Written(usize),
 }
 
 impl Outbox {
@@ -39,33 +101,34 @@ impl Outbox {
         pieces: &mut mpsc::Receiver<Piece>,
         remaining: u64,
     ) -> Poll<Option<Bytes>> {
-        match std::mem::take(self) {
-            Self::Written(bytes) => return Poll::Ready(Some(bytes)),
-            writing @ Self::Writing { .. } => *self = writing,
-            Self::Empty => {
-                let piece = ready!(pieces.poll_recv(cx));
-                match piece.filter(|piece| piece.bytes.len() as u64 <= remaining) {
-                    Some(Piece { bytes, unsent: Some(unsent) }) => {
-                        *self = Self::Writing { bytes, written: 0, unsent };
-                        // hyper may not flush again in this turn.
-                        cx.waker().wake_by_ref();
-                    }
-                    other => return Poll::Ready(other.map(|piece| piece.bytes)),
+        match self {
+            Self::Writing { .. } => Poll::Pending,
+            Self::Empty | Self::Written(0) => match ready!(pieces.poll_recv(cx)) {
+                Some(Piece::Short(bytes)) => Poll::Ready(Some(bytes)),
+                Some(Piece::Shared(piece)) if piece.rest.lock().len() as u64 <= remaining => {
+                    *self = Self::Writing { piece, written: 0 };
+                    // hyper may not flush again in this turn.
+                    cx.waker().wake_by_ref();
+                    Poll::Pending
                 }
+                Some(Piece::Shared(_)) | None => Poll::Ready(None),
+            },
+            Self::Written(uncounted) => {
+                let len = FILLER.len().min(*uncounted);
+                *uncounted -= len;
+                Poll::Ready(Some(Bytes::from_static(&FILLER[..len])))
             }
         }
-        Poll::Pending
     }
 
-    /// Ends the current piece, if any, and returns its rest to the task. The result is the number of bytes to skip.
+    /// Ends the current piece, if any, once it has no rest. The result is the number of bytes to skip.
     pub fn end_piece(&mut self, cx: &Context<'_>) -> usize {
         match std::mem::take(self) {
-            Self::Writing { bytes, written, unsent } => {
-                *self = Self::Written(bytes.slice(..written));
-                // An empty slice might keep the block in memory.
-                let rest = Some(bytes.slice(written..)).filter(|rest| !rest.is_empty());
-                // Fails only if the task has ended.
-                drop(unsent.send(rest.unwrap_or_default()));
+            Self::Writing { piece, written } => {
+                *self = Self::Written(written);
+                drop(piece.rest);
+                // Fails only if the task has shrunk the piece, or has ended.
+                let _ = piece.ended.send(());
                 cx.waker().wake_by_ref();
                 written
             }

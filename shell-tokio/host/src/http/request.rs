@@ -31,9 +31,14 @@ use mews_core::{
     node::Api,
     time::Instant,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 
-use super::{IncomingBody, outbox::Outbox, timed_stream::IdleTracker};
+use super::{
+    IncomingBody,
+    outbox::{Outbox, Piece},
+    timed_stream::IdleTracker,
+    visitors::VisitorPlace,
+};
 use crate::{
     buffers::ConnectionMemory,
     host::Host,
@@ -48,8 +53,8 @@ use crate::{
 pub struct RequestService<R: Runtime> {
     pub host: Arc<Host<R>>,
     pub api: Api,
-    /// The places for requests to websites, if they share this port.
-    pub visitors: Option<Arc<Semaphore>>,
+    /// Whether websites share this port.
+    pub is_shared: bool,
     pub limits: Limits,
     /// Shared with the tasks: a connection counts as open until all its requests have ended.
     pub slot: Arc<ConnectionSlot>,
@@ -122,7 +127,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         let ConnectionMemory { upload, download } = self.memory.clone();
         let body = IncomingBody::new(self.host.clock, body, &self.limits, upload, drain);
         let body_reader = BodyReader::new(Arc::clone(&self.host), body, heartbeat.is_some());
-        let client = RequestClient::new(reply, body_reader, download, Arc::clone(&self.slot));
+        let client = RequestClient::new(api, reply, body_reader, download, Arc::clone(&self.slot));
         let host = Arc::clone(&self.host);
         let serving = Some(Box::pin(async move {
             host.serve_request(api, head, client).await;
@@ -142,16 +147,15 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
 
 impl<R: Runtime> RequestService<R> {
     /// The API of a request, and the place of a website's visitor on a shared port.
-    fn route_request(
-        &self,
-        head: &RequestHead,
-    ) -> Result<(Api, Option<OwnedSemaphorePermit>), Reject> {
-        let Some(visitors) = &self.visitors else { return Ok((self.api, None)) };
+    fn route_request(&self, head: &RequestHead) -> Result<(Api, Option<VisitorPlace>), Reject> {
+        if !self.is_shared {
+            return Ok((self.api, None));
+        }
         let name = String::from_utf8_lossy(head.get("host").unwrap_or_default());
         if self.host.with_node(|node| select_api(&name, &node.view().config)) == Api::S3 {
             return Ok((Api::S3, None));
         }
-        let Ok(place) = Arc::clone(visitors).try_acquire_owned() else {
+        let Some(place) = self.host.visitors.take_place(self.host.clock.mono()) else {
             self.host.with_node(|node| node.record_api_overload(Api::Web));
             return Err(messages::TOO_MANY_CONNECTIONS);
         };
@@ -371,8 +375,9 @@ impl<R: Runtime> Body for OutgoingBody<R> {
             }
             TaskResponseBody::Unsized(pieces) => {
                 return match ready!(pieces.poll_recv(cx)) {
-                    Some(piece) if piece.bytes.is_empty() => Poll::Ready(None),
-                    Some(piece) => Poll::Ready(Some(Ok(Frame::data(piece.bytes)))),
+                    Some(Piece::Short(bytes)) if bytes.is_empty() => Poll::Ready(None),
+                    Some(Piece::Short(bytes)) => Poll::Ready(Some(Ok(Frame::data(bytes)))),
+                    Some(Piece::Shared(_)) => unreachable!("only hyper can write chunks"),
                     None if *is_breaking => Poll::Ready(Some(Err(io::Error::other(MISSING_END)))),
                     // hyper writes its buffer when the body is pending, and drops it at an error.
                     None => {

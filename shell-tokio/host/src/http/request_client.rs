@@ -4,20 +4,23 @@ use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
 use mews_core::{
-    effect::{ClientGone, ResponseBody},
+    daemon::buffers::Urgency,
+    effect::{ClientGone, ResponseBody, Unsent},
     http::ResponseHead,
     http::decode::BodyDecoder,
     id::Tenant,
+    node::Api,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::{
-    buffers::{self, ResponseMemory},
+    buffers::{self, Claim, ResponseMemory},
     http::{
         body_reader::BodyReader,
-        outbox::{Piece, SHORT_RESPONSE_MAX},
+        outbox::{Piece, SHORT_RESPONSE_MAX, send_shared_piece, send_short_piece},
         timed_stream::IdleTracker,
         unproven::UnprovenEntry,
+        visitors::{AnonymousDownload, VisitorLimiter, VisitorPlace},
     },
     runtime::Runtime,
 };
@@ -55,6 +58,8 @@ pub struct ConnectionSlot {
     pub handle: ConnectionHandle,
     /// Counts towards the limit of connections.
     pub _permit: OwnedSemaphorePermit,
+    /// On a port for websites.
+    pub _visitor: Option<VisitorPlace>,
     /// The receiver learns when all connections have ended.
     pub _open: mpsc::Sender<Infallible>,
 }
@@ -72,11 +77,14 @@ pub struct RequestClient<R: Runtime> {
     /// Counts the connection as open until its requests have ended.
     slot: Arc<ConnectionSlot>,
     has_tenant: bool,
+    api: Api,
+    anonymous_download: Option<AnonymousDownload>,
 }
 
 impl<R: Runtime> RequestClient<R> {
     /// `response_sender` receives the response; `body_reader` reads the request's body.
     pub fn new(
+        api: Api,
         response_sender: oneshot::Sender<TaskResponse>,
         body_reader: BodyReader<R>,
         memory: buffers::PoolClient,
@@ -92,13 +100,23 @@ impl<R: Runtime> RequestClient<R> {
             body_reader,
             slot,
             has_tenant: false,
+            api,
+            anonymous_download: None,
         }
     }
 
     /// Reads and drops the rest of the body after the request, if that is worthwhile.
     pub(crate) async fn drain(self) {
-        let Self { response_sender, stream, memory, body_reader, slot: _admission, .. } = self;
-        drop((response_sender, stream, memory));
+        let Self {
+            response_sender,
+            stream,
+            memory,
+            anonymous_download,
+            body_reader,
+            slot: _admission,
+            ..
+        } = self;
+        drop((response_sender, stream, memory, anonymous_download));
         if let Some(body_reader) = body_reader {
             body_reader.drain().await;
         }
@@ -109,6 +127,20 @@ impl<R: Runtime> RequestClient<R> {
         if !std::mem::replace(&mut self.has_tenant, true) {
             self.slot.unproven.mark_proven(tenant);
         }
+    }
+
+    /// Only the first call counts.
+    pub(crate) fn begin_anonymous_download(&mut self, visitors: &VisitorLimiter) {
+        // Visitors who arrive together would otherwise evict each other while their first blocks are loaded.
+        self.mark_proven(Tenant::default());
+        let begin = || visitors.begin_download(self.slot.handle.clone(), self.api == Api::Web);
+        self.anonymous_download.get_or_insert_with(begin);
+    }
+
+    /// The first block of a response is urgent: during later loads, the client still reads from the kernel's buffer.
+    pub(crate) fn build_claim(&self, tenant: Tenant) -> Claim {
+        let urgency = if self.stream.is_none() { Urgency::Urgent } else { Urgency::Normal };
+        Claim { tenant, urgency }
     }
 
     pub(crate) fn has_body_begun(&self) -> bool {
@@ -154,19 +186,16 @@ impl<R: Runtime> RequestClient<R> {
     pub(crate) fn send_piece(
         &self,
         bytes: Bytes,
-    ) -> impl Future<Output = Result<Bytes, ClientGone>> + Send + use<R> {
-        let bytes = self.memory.attach_next_permit(bytes);
+    ) -> impl Future<Output = Result<Option<Unsent>, ClientGone>> + Send + use<R> {
+        let permit = self.memory.take_next_permit();
         let memory = self.memory.clone();
         let stream = self.stream.clone().expect("the response is a stream");
-        let (unsent, rest) = (!self.is_response_short).then(oneshot::channel).unzip();
+        let is_short = self.is_response_short;
         async move {
-            stream.send(Piece { bytes, unsent }).await.map_err(|_| ClientGone)?;
-            let Some(rest) = rest else { return Ok(Bytes::new()) };
-            let rest = rest.await.map_err(|_| ClientGone)?;
-            if !rest.is_empty() {
-                memory.release_reservations();
+            match permit {
+                Some(permit) if !is_short => send_shared_piece(stream, bytes, permit, memory).await,
+                permit => send_short_piece(stream, bytes, permit).await.map(|()| None),
             }
-            Ok(rest)
         }
     }
 

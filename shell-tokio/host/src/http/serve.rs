@@ -30,6 +30,7 @@ use crate::{
     http::{
         request_client::{ConnectionHandle, ConnectionSlot},
         unproven::UnprovenLimiter,
+        visitors::VisitorPlace,
     },
     runtime::{Runtime, accept_next, race, timeout},
     start::machine,
@@ -38,6 +39,9 @@ use crate::{
 
 /// Concurrent refusals. Beyond that, connections are closed without a response.
 const REFUSALS_MAX: usize = 64;
+
+/// Connections of visitors that were replaced, and are still closing.
+const REPLACED_MAX: usize = 64;
 
 /// The interval between checks whether the node is ready to serve.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -51,8 +55,8 @@ pub struct Server<R: Runtime> {
     pub api: Api,
     pub limits: Limits,
     pub max_connections: usize,
-    /// If websites share this port: the places for their requests. So slow visitors leave room for clients with keys.
-    pub visitors: Option<Arc<Semaphore>>,
+    /// Whether websites share this port. Each of their requests then takes the place of a visitor.
+    pub is_shared: bool,
     /// `None` for plain HTTP.
     pub tls: Option<Arc<TlsAcceptor>>,
 }
@@ -75,12 +79,13 @@ impl<R: Runtime> Server<R> {
         grace_period: Duration,
     ) -> usize {
         let unproven_max = max_unproven(self.max_connections);
+        let open_max = self.max_connections + if self.api == Api::Web { REPLACED_MAX } else { 0 };
         let limits = ConnectionLimits {
-            open: Arc::new(Semaphore::new(self.max_connections)),
+            open: Arc::new(Semaphore::new(open_max)),
             refusals: Arc::new(Semaphore::new(REFUSALS_MAX)),
             unproven: match self.api {
                 // All visitors are anonymous.
-                Api::Web => UnprovenLimiter::new(unproven_max),
+                Api::Web => self.host.visitors.unproven.clone(),
                 Api::S3 | Api::Admin => {
                     UnprovenLimiter::with_shares(unproven_max, self.max_connections)
                 }
@@ -94,7 +99,7 @@ impl<R: Runtime> Server<R> {
             self.accept_connections(&listener, &limits, open, &stopping).await;
         };
         race(stopped, serving).await;
-        let count_open = || self.max_connections - limits.open.available_permits();
+        let count_open = || open_max - limits.open.available_permits();
         log::info!("{}", messages::stopping_message(self.api, count_open()));
         let end = Instant::now() + grace_period;
         let (late, mut late_closed) = mpsc::channel(1);
@@ -143,7 +148,7 @@ impl<R: Runtime> Server<R> {
             {
                 idle.close.notify_one();
             }
-            let Ok(permit) = Arc::clone(&limits.open).try_acquire_owned() else {
+            let Some((permit, visitor)) = self.admit_connection(limits) else {
                 self.host.with_node(|node| node.record_api_overload(self.api));
                 self.record_reject(peer, messages::TOO_MANY_CONNECTIONS);
                 if let Ok(permit) = Arc::clone(&limits.refusals).try_acquire_owned() {
@@ -157,10 +162,29 @@ impl<R: Runtime> Server<R> {
                 self.host.with_node(|node| node.record_api_overload(self.api));
                 oldest.close.notify_one();
             }
-            let slot = ConnectionSlot { unproven, handle, _permit: permit, _open: open.clone() };
+            let slot = ConnectionSlot {
+                unproven,
+                handle,
+                _permit: permit,
+                _visitor: visitor,
+                _open: open.clone(),
+            };
             let connection = Arc::clone(self).serve_connection(stream, peer, slot, stop.clone());
             self.host.runtime.spawn_connection(connection);
         }
+    }
+
+    /// `None` if the port is full, or if websites have no place left.
+    fn admit_connection(
+        &self,
+        limits: &ConnectionLimits,
+    ) -> Option<(OwnedSemaphorePermit, Option<VisitorPlace>)> {
+        let permit = Arc::clone(&limits.open).try_acquire_owned().ok()?;
+        let visitor = match self.api {
+            Api::Web => Some(self.host.visitors.take_place(self.host.clock.mono())?),
+            Api::S3 | Api::Admin => None,
+        };
+        Some((permit, visitor))
     }
 
     fn record_reject(&self, peer: SocketAddr, reject: Reject) {
@@ -179,8 +203,13 @@ impl<R: Runtime> Server<R> {
         let clock = self.host.clock;
         let idle = IdleTracker::new(clock.mono());
         let memory = self.host.blocks.new_connection_memory();
-        let mut stream =
-            TimedStream::<R>::new(MaybeTlsStream::Plain(stream), clock, &self.limits, idle, memory);
+        let mut stream = TimedStream::<R>::new(
+            MaybeTlsStream::Plain(stream),
+            clock,
+            &self.limits,
+            idle,
+            memory.upload,
+        );
         let refusal = reject.to_wire();
         let written = timeout::<R, _>(self.limits.linger_timeout, stream.write_all(&refusal)).await;
         if let Some(Ok(())) = written {
@@ -224,11 +253,12 @@ impl<R: Runtime> Server<R> {
         // A connection opened after the stop gets one response.
         let is_late = *stop.borrow();
         let memory = self.host.blocks.new_connection_memory();
-        let io = TimedStream::<R>::new(stream, clock, &self.limits, idle.clone(), memory.clone());
+        let io =
+            TimedStream::<R>::new(stream, clock, &self.limits, idle.clone(), memory.upload.clone());
         let requests = RequestService {
             host: Arc::clone(&self.host),
             api: self.api,
-            visitors: self.visitors.clone(),
+            is_shared: self.is_shared,
             limits: self.limits,
             slot: Arc::new(slot),
             idle: idle.clone(),
@@ -262,7 +292,7 @@ impl<R: Runtime> Server<R> {
             ConnectionEvent::End(result) => result,
             ConnectionEvent::Close => {
                 log::debug!("{peer}: closed a connection, because there are too many");
-                return;
+                return connection.into_parts().io.close_at_once();
             }
             ConnectionEvent::Stop if idle.is_idle() => {
                 return connection.into_parts().io.close_idle().await;

@@ -13,19 +13,18 @@ use std::{
     time::Duration,
 };
 
+use bytes::Buf;
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use mews_core::{
-    daemon::buffers::DeliveryPace,
     http::{
         limits::{Limits, ProgressDeadline},
         patience::Heartbeats,
     },
     time::Instant,
 };
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
-    buffers::ConnectionMemory,
+    buffers::PoolClient,
     clock::Clock,
     http::outbox::Outbox,
     mutex::Mutex,
@@ -44,6 +43,8 @@ struct IdleState {
     since: AtomicU64,
     /// Whether a part of the last response is unsent. hyper drops a response once it has buffered its last block.
     writing: AtomicBool,
+    /// While `writing`: since when the stream has accepted no bytes.
+    blocked_since: AtomicU64,
     /// The unsent bytes of [`CONTINUE_RESPONSE`].
     continue_left: AtomicUsize,
     is_heartbeat_due: AtomicBool,
@@ -73,6 +74,14 @@ impl IdleTracker {
     /// Zero while the connection serves a request.
     pub fn idle_time(&self, now: Instant) -> Duration {
         self.idle_since().map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    /// For how long the client has accepted no bytes. Zero while the daemon has none to send.
+    pub fn silent_time(&self, now: Instant) -> Duration {
+        if !self.0.writing.load(Ordering::Acquire) {
+            return Duration::ZERO;
+        }
+        now.since(Instant(self.0.blocked_since.load(Ordering::Relaxed)))
     }
 
     pub fn lock_outbox(&self) -> MutexGuard<'_, Outbox> {
@@ -114,7 +123,11 @@ impl IdleTracker {
 
     /// Records whether the stream currently accepts bytes.
     fn record_write(&self, now: Instant, pending: bool) {
-        let waited = self.0.writing.swap(pending, Ordering::Relaxed);
+        let waited = self.0.writing.load(Ordering::Relaxed);
+        if pending && !waited {
+            self.0.blocked_since.store(now.0, Ordering::Relaxed);
+        }
+        self.0.writing.store(pending, Ordering::Release);
         if waited && !pending && self.is_idle() {
             self.mark_idle(now);
         }
@@ -144,13 +157,10 @@ pub struct TimedStream<R: Runtime> {
     /// When the first bytes of the next head arrived, and the idle period that this ended.
     head_start: Option<(Instant, Instant)>,
     write_pace: ProgressDeadline,
-    delivery: DeliveryPace,
     heartbeats: Heartbeats,
     /// The next bytes from hyper that were written from the [`Outbox`] already.
     skip: usize,
-    memory: ConnectionMemory,
-    /// Held from the first pause of a response to its end.
-    pause: Option<OwnedSemaphorePermit>,
+    upload_memory: PoolClient,
     read_deadline: Deadline<R>,
     write_deadline: Deadline<R>,
 }
@@ -166,7 +176,7 @@ impl<R: Runtime> TimedStream<R> {
         clock: Clock,
         limits: &Limits,
         idle: IdleTracker,
-        memory: ConnectionMemory,
+        upload_memory: PoolClient,
     ) -> Self {
         let write_pace = ProgressDeadline::of_write(limits);
         let read_deadline = Deadline::new(clock);
@@ -180,11 +190,9 @@ impl<R: Runtime> TimedStream<R> {
             idle,
             head_start,
             write_pace,
-            delivery: DeliveryPace::default(),
             heartbeats: Heartbeats::default(),
             skip: 0,
-            memory,
-            pause: None,
+            upload_memory,
             read_deadline,
             write_deadline,
         }
@@ -232,6 +240,16 @@ impl<R: Runtime> TimedStream<R> {
         .await;
     }
 
+    /// Closes a connection for a newer one. If its client does not read, a reset also frees the kernel's buffer.
+    pub fn close_at_once(self) {
+        let socket = self.stream.socket_fd();
+        if self.idle.0.writing.load(Ordering::Relaxed)
+            && let Err(error) = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO))
+        {
+            log::debug!("cannot reset a connection: {error}");
+        }
+    }
+
     /// The deadline for the next request.
     fn head_deadline(&self) -> Option<Instant> {
         let since = self.idle.idle_since()?;
@@ -262,13 +280,16 @@ impl<R: Runtime> TimedStream<R> {
     fn flush_outbox(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let idle = self.idle.clone();
         let mut outbox = idle.lock_outbox();
-        while let Outbox::Writing { bytes, written, .. } = &mut *outbox
-            && *written < bytes.len()
-        {
-            let result = Pin::new(&mut self.stream).poll_write(cx, &bytes[*written..]);
-            match ready!(self.record_write(result))? {
-                0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
-                count => *written += count,
+        if let Outbox::Writing { piece, written } = &mut *outbox {
+            let mut rest = piece.rest.lock();
+            while !rest.is_empty() {
+                let result = Pin::new(&mut self.stream).poll_write(cx, &rest);
+                let count = ready!(self.record_write(result))?;
+                if count == 0 {
+                    return Poll::Ready(Err(ErrorKind::WriteZero.into()));
+                }
+                rest.advance(count);
+                *written += count;
             }
         }
         self.skip += outbox.end_piece(cx);
@@ -280,26 +301,18 @@ impl<R: Runtime> TimedStream<R> {
         self.record_write(flushed.map_ok(|()| 0)).map_ok(drop)
     }
 
-    /// Whether the client of a blocked write still reads. False if the system cannot tell.
-    fn is_client_reading(&mut self) -> bool {
-        let queued = mews_local::socket::count_queued_bytes(self.stream.socket_fd());
-        queued.is_some_and(|queued| self.delivery.check_progress(self.clock.mono(), queued))
-    }
-
     fn is_write_overdue(&mut self, cx: &mut Context<'_>) -> bool {
         self.write_pace.deadline().is_some_and(|until| self.write_deadline.has_passed(cx, until))
     }
 
-    /// For bytes that cannot be taken back: fails after the deadline, or if others need their memory.
+    /// For bytes that cannot be taken back: fails after the deadline.
     fn track_write(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         let written = self.record_write(written);
-        if written.is_pending()
-            && (self.memory.download.poll_evicted(cx).is_ready() || self.is_write_overdue(cx))
-        {
+        if written.is_pending() && self.is_write_overdue(cx) {
             return Poll::Ready(Err(timeout_error("the client reads too slowly")));
         }
         written
@@ -309,11 +322,7 @@ impl<R: Runtime> TimedStream<R> {
         let now = self.clock.mono();
         self.idle.record_write(now, written.is_pending());
         match &written {
-            Poll::Ready(Ok(n)) => {
-                self.write_pace.record_progress(now, *n as u64);
-                self.delivery.record_write(*n);
-                self.memory.download.record_progress(*n);
-            }
+            Poll::Ready(Ok(n)) => self.write_pace.record_progress(now, *n as u64),
             Poll::Ready(Err(_)) => {}
             Poll::Pending => self.write_pace.resume(now),
         }
@@ -390,36 +399,19 @@ impl<R: Runtime> Write for TimedStream<R> {
             // On a congested line, the first heartbeat may come too late to hold the body back.
             if rustix::io::ioctl_fionread(self.stream.socket_fd())? > 0 {
                 self.idle.0.has_body_begun.store(true, Ordering::Relaxed);
-                self.memory.upload.admit_client();
+                self.upload_memory.admit_client();
             }
         }
         if self.flush_outbox(cx)?.is_ready() {
-            if self.idle.is_idle() {
-                self.pause = None;
-            }
             // If hyper has found nothing to read during the request, it reads again only when it is woken.
             return Poll::Ready(self.check_head_deadline(cx));
         }
-        let is_overdue = self.is_write_overdue(cx);
-        if is_overdue {
+        if self.is_write_overdue(cx) {
             if !self.write_pace.extend() {
                 return Poll::Ready(Err(timeout_error("the client has stopped reading")));
             }
             // The next turn starts the timer again.
             cx.waker().wake_by_ref();
-        }
-        if is_overdue || self.memory.download.poll_evicted(cx).is_ready() {
-            self.pause = self.pause.take().or_else(|| self.memory.download.reserve_pause());
-            if self.pause.is_some() {
-                let written = self.idle.lock_outbox().end_piece(cx);
-                self.skip += written;
-            } else if !is_overdue && self.is_client_reading() {
-                self.memory.download.cancel_eviction();
-                // The next turn waits for the client again.
-                cx.waker().wake_by_ref();
-            } else {
-                return Poll::Ready(Err(timeout_error("too many downloads are paused")));
-            }
         }
         Poll::Pending
     }
@@ -450,6 +442,16 @@ mod tests {
         assert!(idle.select_timeout(&Limits::default()).as_secs() <= 30);
         idle.keep_alive();
         assert!(idle.select_timeout(&Limits::default()).as_secs() > 120);
+    }
+
+    #[test]
+    fn silence_lasts_from_the_first_blocked_write_to_the_next_progress() {
+        let idle = IdleTracker::new(Instant(0));
+        idle.record_write(Instant(1000), true);
+        idle.record_write(Instant(5000), true);
+        assert_eq!(idle.silent_time(Instant(9000)), Instant(9000).since(Instant(1000)));
+        idle.record_write(Instant(9000), false);
+        assert_eq!(idle.silent_time(Instant(20_000)), Duration::ZERO);
     }
 
     #[test]

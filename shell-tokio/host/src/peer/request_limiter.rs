@@ -90,7 +90,7 @@ mod tests {
     };
 
     use mews_core::{
-        daemon::buffers::{Buffers, ClientId, Direction, MemoryRequest, Urgency},
+        daemon::buffers::{Buffers, Capacity, ClientId, Direction, MemoryRequest, Urgency},
         id::Tenant,
         time::Instant,
     };
@@ -140,13 +140,12 @@ mod tests {
             let room = RequestLimiter::new(memory * MIB);
             let enter = || poll_once(room.acquire(Priority::Bulk, MIB + 500));
             let queued: Vec<_> = std::iter::from_fn(enter).collect();
-            let mut buffers = Buffers::new(Direction::Upload, memory * MIB);
+            let mut buffers = Buffers::new(Direction::Upload, Capacity::from(memory * MIB));
             let wanted = MemoryRequest {
                 client: ClientId(1),
                 tenant: Tenant::default(),
                 urgency: Urgency::Normal,
                 bytes: MIB,
-                is_anonymous: false,
             };
             let held = std::iter::from_fn(|| {
                 buffers.enqueue(Instant::default(), wanted);

@@ -20,7 +20,7 @@ use mews_core::{
     http::limits::Limits,
     node::Api,
 };
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::{
     db::{journal, salvage},
@@ -215,10 +215,8 @@ fn spawn_server<R: Runtime>(
     let grace_period = Duration::from_secs(messages::SHUTDOWN_GRACE_SECS);
     let limits = Limits::default();
     let is_shared = api == Api::S3 && setup.shares_port(tls.is_some());
-    let visitors = is_shared.then(|| setup.max_connections(Api::Web, bounds));
-    let max_connections = setup.max_connections(api, bounds) + visitors.unwrap_or(0);
-    let visitors = visitors.map(|count| Arc::new(Semaphore::new(count)));
-    let server = Server { host: Arc::clone(host), api, limits, max_connections, visitors, tls };
+    let max_connections = setup.max_connections(api, bounds);
+    let server = Server { host: Arc::clone(host), api, limits, max_connections, is_shared, tls };
     let serving = Arc::new(server).run(listener, stop, grace_period);
     host.runtime.spawn(async move {
         // The receiver no longer exists if the daemon has ended.
