@@ -166,6 +166,12 @@ codes! {
 /// The `Retry-After` of a 503, in seconds.
 const RETRY_AFTER_SECS: &str = "1";
 
+/// The pause before a retry while nodes reconnect. AWS's SDKs accept no longer one, and their three attempts then span
+/// ten seconds.
+const RECONNECT_PAUSE_SECS: u32 = 5;
+
+const TOO_FEW_NODES: &str = "Too few nodes with this data are available. Please try again.";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Error {
     pub code: Code,
@@ -196,6 +202,15 @@ impl S3Error {
             cause: None,
             refusal: None,
         }
+    }
+
+    /// The 503 for a failure that a reconnect or a restart ends. Both headers must name the same pause: boto3 reads only
+    /// `x-amz-retry-after`, in milliseconds, and the SDK for JavaScript reads whichever comes first. Older SDKs for Swift
+    /// would take the milliseconds for seconds if `Retry-After` were missing.
+    fn disconnected(message: &str) -> Self {
+        Self { headers: Vec::new(), ..Self::new(Code::ServiceUnavailable, message) }
+            .header("retry-after", RECONNECT_PAUSE_SECS.to_string())
+            .header("x-amz-retry-after", (RECONNECT_PAUSE_SECS * 1000).to_string())
     }
 
     /// The 501 for an unsupported operation, header or value, which `what` names.
@@ -345,15 +360,10 @@ impl From<PeerError> for S3Error {
     fn from(error: PeerError) -> Self {
         let cause = error.to_string();
         let error = match error {
-            PeerError::Unreachable
-            | PeerError::TimedOut
-            | PeerError::Busy
-            | PeerError::Outdated
-            | PeerError::Syncing
-            | PeerError::Malformed => Self::new(
-                Code::ServiceUnavailable,
-                "Too few nodes with this data are available. Please try again.",
-            ),
+            PeerError::Unreachable | PeerError::TimedOut => Self::disconnected(TOO_FEW_NODES),
+            PeerError::Busy | PeerError::Outdated | PeerError::Syncing | PeerError::Malformed => {
+                Self::new(Code::ServiceUnavailable, TOO_FEW_NODES)
+            }
             PeerError::Full => Self::new(
                 Code::ServiceUnavailable,
                 "The data directories are full, except for a reserve for deletions. Delete \
@@ -389,10 +399,9 @@ impl From<StoreError> for S3Error {
     fn from(error: StoreError) -> Self {
         let cause = error.to_string();
         let error = match error {
-            StoreError::Closed => Self::new(
-                Code::ServiceUnavailable,
-                "The server is shutting down. Please try again.",
-            ),
+            StoreError::Closed => {
+                Self::disconnected("The server is shutting down. Please try again.")
+            }
             StoreError::Engine(_) => Self::new(
                 Code::ServiceUnavailable,
                 "The metadata database failed. Please try again. See the server log for the \
@@ -505,6 +514,17 @@ mod tests {
         for error in [PeerError::Store(engine), PeerError::Disk("I/O error".to_owned())] {
             let error = S3Error::from(error);
             assert_eq!((error.code.status(), &error.headers), (503, &full.headers));
+        }
+    }
+
+    #[test]
+    fn only_disconnects_make_sdks_pause() {
+        let pause = ("x-amz-retry-after".to_owned(), "5000".to_owned());
+        for error in [PeerError::Unreachable, PeerError::TimedOut, StoreError::Closed.into()] {
+            assert!(S3Error::from(error).headers.contains(&pause));
+        }
+        for error in [PeerError::Busy, PeerError::Outdated, PeerError::Syncing, PeerError::Full] {
+            assert!(!S3Error::from(error).headers.contains(&pause));
         }
     }
 

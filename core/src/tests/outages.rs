@@ -60,7 +60,8 @@ fn requests_without_quorum_return_503() {
     ] {
         let reply = cluster.send(0, ask);
         assert_eq!(reply.outcome(), "503 ServiceUnavailable");
-        assert_eq!(reply.header("retry-after"), Some("1"));
+        assert_eq!(reply.header("retry-after"), Some("5"));
+        assert_eq!(reply.header("x-amz-retry-after"), Some("5000"));
     }
 }
 

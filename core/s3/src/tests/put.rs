@@ -117,7 +117,7 @@ fn failed_commit_returns_503_and_creates_no_object() {
             host.faults.commit = Some((n, fault));
             let reply = host.send(Req::put("/bucket/k", test_data(len)));
             assert_eq!(reply.outcome(), "503 ServiceUnavailable", "{len} bytes, commit {n}");
-            assert_eq!(reply.header("retry-after"), Some("1"));
+            assert_eq!(reply.header("retry-after"), Some("5"));
             assert_eq!(host.send(Req::get("/bucket/k")).outcome(), "404 NoSuchKey");
             assert_no_open_intent(&host);
         }
