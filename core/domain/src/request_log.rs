@@ -64,9 +64,6 @@ fn trace_request(cx: &Cx, outcome: RequestOutcome, is_aborted: bool) {
         if is_aborted || outcome.status >= 400 {
             let code = if is_aborted { "BrokenOff" } else { "Failed" };
             facts.failure.get_or_insert_with(|| RequestFailure::with_reason(code, ""));
-        } else if outcome.api == Api::Web {
-            // A routing rule or a stale read may have replaced an error.
-            facts.failure = None;
         }
         facts.actor == ActorKind::Client && !facts.actor_id.is_empty()
     });

@@ -109,11 +109,10 @@ impl EarlyAnswer {
         self.version = seen.map(|seen| WriteAttempt::next(cx, None, seen));
         let version = self.version.map(|it| ("x-amz-version-id", it.version.to_string()));
         let rules = &call.bucket().row.cors.value;
-        let cors = CorsRequest::parse(&call.request.head)
-            .and_then(|request| cors::allow_headers(rules, &request));
+        let cors = CorsRequest::parse(&call.request.head);
         let response = known
             .headers(version.as_slice())
-            .headers(&cors.unwrap_or_default())
+            .headers(&cors::response_headers(rules, cors.as_ref()))
             .header("content-type", "application/xml")
             // nginx would hold the white space back.
             .header("x-accel-buffering", "no");

@@ -10,48 +10,70 @@ use mews_http::RequestHead;
 use mews_store::Table;
 
 use crate::{
+    auth,
     call::Response,
     error::{Code, S3Error},
 };
 
-/// The paths of the health checks begin with this valid bucket name.
-const MINIO_BUCKET: &[u8] = b"minio";
+/// A check reads this alias to prove that reads work. Whether it exists does not matter.
+const PROBED_ALIAS: &[u8] = b"minio";
 
-/// `None` if the request is not a health check. A bucket named `minio` takes precedence.
-pub(super) async fn handle_check(cx: &Cx, head: &RequestHead) -> Option<Result<Response, S3Error>> {
-    let (path, query) = head.path_and_query();
-    let check = path.strip_prefix(b"/minio/health/")?;
-    let needs_quorum = match check {
-        b"live" => false,
-        b"ready" | b"cluster" | b"cluster/read" => true,
-        _ => return None,
-    };
-    if !matches!(head.method.as_str(), "GET" | "HEAD") || head.get("authorization").is_some() {
-        return None;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HealthCheck {
+    Live,
+    Ready,
+    Cluster,
+    ClusterRead,
+}
+
+impl HealthCheck {
+    /// `None` for any other request. With a signature, the same paths name objects of the bucket `minio`.
+    pub(super) fn parse(head: &RequestHead) -> Option<Self> {
+        let check = match head.path_and_query().0.strip_prefix(b"/minio/health/")? {
+            b"live" => Self::Live,
+            b"ready" => Self::Ready,
+            b"cluster" => Self::Cluster,
+            b"cluster/read" => Self::ClusterRead,
+            _ => return None,
+        };
+        let is_signed =
+            head.get("authorization").is_some() || auth::find_claimed_key(head, None).is_some();
+        if is_signed || !matches!(head.method.as_str(), "GET" | "HEAD") {
+            return None;
+        }
+        Some(check)
     }
-    let alias = || vec![(Table::Alias, MINIO_BUCKET.to_vec())];
-    let local_rows = quorum::get_local(cx, alias()).await;
-    if local_rows.as_ref().is_ok_and(|rows| rows.iter().any(Option::is_some)) {
-        return None;
-    }
+}
+
+pub(super) async fn run_check(
+    cx: &Cx,
+    head: &RequestHead,
+    check: HealthCheck,
+) -> Result<Response, S3Error> {
+    let (_, query) = head.path_and_query();
     let mut parameters = query.unwrap_or_default().split(|byte| *byte == b'&');
-    if check.starts_with(b"cluster")
+    if matches!(check, HealthCheck::Cluster | HealthCheck::ClusterRead)
         && parameters.any(|pair| pair.eq_ignore_ascii_case(b"maintenance=true"))
         // Boxed to keep this rarely needed future out of every request's task.
         && let Some(outage) = Box::pin(find_outage_without_this_node(cx)).await
-        && (check == b"cluster" || outage == Outage::Reads)
+        && (check == HealthCheck::Cluster || outage == Outage::Reads)
     {
         let message = format!("Keep this node running: without it, {outage}. See `mews status`.");
-        return Some(Err(S3Error::new(Code::PreconditionFailed, message)));
+        return Err(S3Error::new(Code::PreconditionFailed, message));
     }
-    let result = if needs_quorum { quorum::get_confirmed(cx, alias()).await } else { local_rows };
-    Some(match result {
+    let keys = vec![(Table::Alias, PROBED_ALIAS.to_vec())];
+    let result = if check == HealthCheck::Live {
+        quorum::get_local(cx, keys).await
+    } else {
+        quorum::get_confirmed(cx, keys).await
+    };
+    match result {
         Ok(_) => Ok(Response::empty(200)),
         Err(error) => Err(S3Error::new(
             Code::ServiceUnavailable,
             format!("This node cannot serve requests now: {error}"),
         )),
-    })
+    }
 }
 
 async fn find_outage_without_this_node(cx: &Cx) -> Option<Outage> {

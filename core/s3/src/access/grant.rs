@@ -19,7 +19,7 @@ pub(crate) struct MissingGrant {
     /// Whether the bucket has the source of a copy.
     pub(crate) is_for_source: bool,
     pub(crate) scope: GrantScope,
-    permissions: Permissions,
+    pub(crate) permissions: Permissions,
 }
 
 /// How far a grant may reach without lifting a limit of the key.
@@ -93,7 +93,7 @@ impl AccessCheck<'_> {
 }
 
 /// For `mews`, a key's local alias or a name in the form of an ID may mean another bucket, and `help` is an option.
-pub(super) fn name_for_commands(bucket: &ResolvedBucket) -> String {
+pub(crate) fn name_for_commands(bucket: &ResolvedBucket) -> String {
     let name = &bucket.name;
     let is_global = bucket.row.aliases.get(name).is_some_and(|alias| alias.value);
     if is_global && name != "help" && BucketId::from_hex(name).is_none() {

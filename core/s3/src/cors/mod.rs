@@ -30,14 +30,24 @@ pub fn find_rule<'a>(rules: &'a [CorsRule], request: &CorsRequest) -> Option<Rul
         return None;
     }
     rules.iter().find_map(|rule| {
-        let mut origins = rule.origins.iter();
-        let origin = origins.find(|pattern| matches_pattern(pattern, &request.origin))?;
-        let method = rule.methods.iter().any(|method| method_name(*method) == request.method);
-        let header =
-            |name: &String| rule.headers.iter().any(|pattern| matches_header_name(pattern, name));
-        let fits = method && request.headers.iter().all(header);
+        let origin = find_origin(rule, &request.origin)?;
+        let fits = allows_method(rule, &request.method)
+            && request.headers.iter().all(|name| allows_header(rule, name));
         fits.then_some(RuleMatch { rule, any_origin: origin == "*" })
     })
+}
+
+/// The first of the rule's patterns that matches the origin.
+pub(crate) fn find_origin<'a>(rule: &'a CorsRule, origin: &str) -> Option<&'a String> {
+    rule.origins.iter().find(|pattern| matches_pattern(pattern, origin))
+}
+
+pub(crate) fn allows_method(rule: &CorsRule, name: &str) -> bool {
+    rule.methods.iter().any(|method| method_name(*method) == name)
+}
+
+pub(crate) fn allows_header(rule: &CorsRule, name: &str) -> bool {
+    rule.headers.iter().any(|pattern| matches_header_name(pattern, name))
 }
 
 /// The response fields for a request that a rule allows.
@@ -64,8 +74,8 @@ pub fn allow_headers(rules: &[CorsRule], request: &CorsRequest) -> Option<CorsHe
     Some(headers)
 }
 
-/// The response fields for any request to a website. If the bucket has rules, caches must know that the response depends
-/// on the origin.
+/// The response fields for any request. If the bucket has rules, even a request without an origin gets `Vary`, unlike on
+/// AWS. Otherwise, a browser reuses the response to an `<img>` for a script, and blocks it for its lack of CORS fields.
 pub fn response_headers(rules: &[CorsRule], request: Option<&CorsRequest>) -> CorsHeaders {
     if rules.is_empty() {
         return CorsHeaders::new();

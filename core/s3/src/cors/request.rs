@@ -1,11 +1,12 @@
 //! Parses CORS requests and preflights.
 
 use mews_domain::{bucket::find::ResolvedBucket, cors::parse_method};
-use mews_http::RequestHead;
+use mews_http::{RequestHead, host::parse_authority};
 
 use crate::{
     cors::find_rule,
     error::{Code, S3Error},
+    refusal::cors::explain_refusal,
     request::Request,
 };
 
@@ -19,6 +20,8 @@ pub struct CorsRequest {
     /// For a preflight, the header fields that need permission, in lower case.
     pub headers: Vec<String>,
     pub is_preflight: bool,
+    /// Whether a browser seems to hide the response from its page unless a rule allows the request.
+    pub needs_rule: bool,
 }
 
 /// Far more header fields than pages send. Each is compared with every rule, before authentication.
@@ -37,7 +40,8 @@ impl CorsRequest {
         let mut headers: Vec<_> =
             names.map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect();
         headers.truncate(HEADERS_MAX + 1);
-        Some(Self { origin, method, headers, is_preflight })
+        let needs_rule = needs_rule(head, &origin);
+        Some(Self { origin, method, headers, is_preflight, needs_rule })
     }
 
     /// Whether this is a CORS preflight. Other OPTIONS requests ask for the server's capabilities.
@@ -50,6 +54,19 @@ impl CorsRequest {
     /// Whether the request is within the limits.
     pub(super) fn is_within_limits(&self) -> bool {
         self.headers.len() <= HEADERS_MAX
+    }
+}
+
+/// Browsers also send `Origin` to the page's own host, and with an HTML form. They send `Sec-Fetch-*` only over HTTPS and
+/// to localhost. Elsewhere, `Upgrade-Insecure-Requests` marks a form.
+fn needs_rule(head: &RequestHead, origin: &str) -> bool {
+    match header_text(head, "sec-fetch-site") {
+        Some("cross-site" | "same-site") => header_text(head, "sec-fetch-mode") == Some("cors"),
+        Some(_) => false,
+        None => {
+            parse_authority(origin) != header_text(head, "host")
+                && head.get("upgrade-insecure-requests").is_none()
+        }
     }
 }
 
@@ -91,16 +108,21 @@ pub fn check_preflight(request: &Request, bucket: Option<&ResolvedBucket>) -> Re
     let rules = bucket.map(|bucket| &bucket.row.cors.value[..]).unwrap_or_default();
     match find_rule(rules, &cors) {
         Some(_) => Ok(()),
-        None => Err(forbidden_error(&cors, resource)),
+        None => Err(forbidden_error(&cors, resource, bucket)),
     }
 }
 
 /// The 403 for a request that no rule allows.
-pub fn forbidden_error(cors: &CorsRequest, resource: &str) -> S3Error {
+pub fn forbidden_error(
+    cors: &CorsRequest,
+    resource: &str,
+    bucket: Option<&ResolvedBucket>,
+) -> S3Error {
     let message = "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket \
          allows this combination of origin, method (Access-Control-Request-Method) and header \
          fields (Access-Control-Request-Headers).";
     S3Error::new(Code::AccessForbidden, message)
         .detail("Method", cors.method.clone())
         .detail("ResourceType", resource)
+        .because(explain_refusal(cors, bucket))
 }

@@ -19,7 +19,7 @@ fn preflight_request(origin: &str, method: &str, headers: &[&str]) -> CorsReques
     let headers = headers.iter().map(|name| (*name).to_owned()).collect();
     let origin = origin.to_owned();
     let method = method.to_owned();
-    CorsRequest { origin, method, headers, is_preflight: true }
+    CorsRequest { origin, method, headers, is_preflight: true, needs_rule: true }
 }
 
 /// Each rule allows a request that the earlier ones do not.

@@ -116,6 +116,7 @@ fn may_follow_from_addressing(refusal: &Refusal) -> bool {
     matches!(
         refusal,
         Refusal::BucketInHost
+            | Refusal::CorsWithoutBucket { .. }
             | Refusal::MayNotCreateBuckets { .. }
             | Refusal::SignatureMismatch { host: None, .. }
     )

@@ -5,7 +5,7 @@ use mews_cluster::problem::format_duration;
 
 use super::{
     Refusal,
-    redact::{is_plain, show_host},
+    redact::{is_plain, quote_value, show_host},
 };
 use crate::{
     access::grant::{GrantScope, MissingGrant},
@@ -95,6 +95,11 @@ pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
         Refusal::PolicyDeny { bucket, statement: None } => {
             format!("This node cannot read the policy of bucket {bucket}, so it denies everything.")
         }
+        Refusal::Cors { mismatch, .. } => mismatch.clone(),
+        Refusal::CorsWithoutBucket { origin } => format!(
+            "This CORS preflight from the origin {} names no known bucket or website.",
+            quote_value(origin)
+        ),
         Refusal::Unsigned
         | Refusal::MalformedSignature
         | Refusal::PolicyTooCostly
@@ -173,6 +178,12 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
              key and the S3 calls GetBucketPolicy, PutBucketPolicy and DeleteBucketPolicy."
                 .to_owned()
         }
+        Refusal::Cors { bucket, .. } => suggest_cors_rule(bucket),
+        Refusal::CorsWithoutBucket { .. } => {
+            "Compare the URL with `mews bucket list`. A preflight has no access key, so it cannot \
+             use a local alias."
+                .to_owned()
+        }
         Refusal::MalformedSignature
         | Refusal::ObjectAbsent
         | Refusal::PolicyTooCostly
@@ -181,6 +192,15 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
         | Refusal::BlockedByBucket
         | Refusal::WrongOwner => String::new(),
     }
+}
+
+/// Anybody can send an origin, so the command never repeats it.
+pub(super) fn suggest_cors_rule(bucket: &str) -> String {
+    format!(
+        "If the page is yours, run `mews bucket cors {} --allow ORIGIN`, with the page's address \
+         as ORIGIN.",
+        quote(bucket)
+    )
 }
 
 fn describe_missing_grant(grant: &MissingGrant) -> String {
@@ -215,6 +235,12 @@ fn suggest_grant(grant: &MissingGrant) -> String {
                 .to_owned();
         }
     };
+    if grant.permissions.owner {
+        return "Many clients only probe a bucket's settings, and work without them. Change \
+             settings yourself, in the console or with mews bucket. An owner can grant itself \
+             everything, and so publish or delete all objects."
+            .to_owned();
+    }
     let command = format!(
         "mews bucket allow {} --key {key} --{}{prefix}",
         quote(&grant.bucket),

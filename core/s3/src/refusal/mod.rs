@@ -2,6 +2,7 @@
 //!
 //! **Invariant:** no part of a [`Refusal`] reaches the client.
 
+pub(crate) mod cors;
 pub(crate) mod diagnose;
 mod explain;
 mod redact;
@@ -89,6 +90,15 @@ pub(crate) enum Refusal {
     /// The public access block, or the block of SSE-C.
     BlockedByBucket,
     WrongOwner,
+    /// No CORS rule allows a preflight. `mismatch` is the reason, in which the client's texts are escaped.
+    Cors {
+        bucket: String,
+        mismatch: String,
+    },
+    /// A preflight names no known bucket or website.
+    CorsWithoutBucket {
+        origin: String,
+    },
 }
 
 impl Refusal {
@@ -117,6 +127,7 @@ impl Refusal {
             Self::ObjectLock => "ObjectLock",
             Self::BlockedByBucket => "BlockedByBucket",
             Self::WrongOwner => "WrongOwner",
+            Self::Cors { .. } | Self::CorsWithoutBucket { .. } => Code::AccessForbidden.name(),
         }
     }
 }

@@ -36,6 +36,23 @@ pub(super) fn clean_reason(reason: &str) -> String {
     cleaned
 }
 
+/// Shortens, escapes and quotes a client's text, so that it cannot pass for a part of the sentence around it.
+pub(super) fn quote_value(value: &str) -> String {
+    const VALUE_BYTES_MAX: usize = 80;
+    let mut escaped = String::new();
+    for c in hide_secrets(&hide_signature(value), |_| false).chars() {
+        if escaped.len() >= VALUE_BYTES_MAX {
+            return format!("\"{escaped}\"...");
+        }
+        match c {
+            // `clean_reason` would turn it into a closing quote.
+            '`' => escaped.extend(c.escape_unicode()),
+            _ => escaped.extend(c.escape_default()),
+        }
+    }
+    format!("\"{escaped}\"")
+}
+
 /// Advice repeats a `Host` header only if the value has the form of a host.
 pub(super) fn show_host(host: &str) -> String {
     const HOST_BYTES_MAX: usize = 128;

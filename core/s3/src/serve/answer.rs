@@ -10,6 +10,7 @@ use crate::{
     body_stream::BodyStream,
     call::{Body, Response},
     error::{Code, S3Error},
+    health::HealthCheck,
     refusal,
 };
 
@@ -24,7 +25,10 @@ pub async fn send_response(cx: &Cx, visit: &RequestLog, response: Response) -> b
 /// Responds with an error, without reading the request.
 pub fn refuse_request(cx: &Cx, head: &RequestHead, error: &S3Error) {
     let visit = RequestLog::begin(cx, head);
-    log_error(cx, error, &visit);
+    match HealthCheck::parse(head) {
+        Some(_) => log_uncounted_error(cx, error, &visit),
+        None => log_error(cx, error, &visit),
+    }
     let response = error_response(error, &visit, &host_id(cx.view()));
     let status = response.head.status;
     let streamed = start_response(cx, &visit.id, response);
@@ -56,15 +60,23 @@ fn start_response(cx: &Cx, id: &str, Response { head, body }: Response) -> Optio
     None
 }
 
-/// Logs an error response, as a warning if the store is at fault, and keeps its reason for the trace.
+/// Logs an error response, and keeps its reason for the trace. If the store is at fault, the line is a warning, and the
+/// node's status counts a failed request.
 pub(crate) fn log_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
+    if error.code.is_server_fault() {
+        cx.record_failure();
+    }
+    log_uncounted_error(cx, error, visit);
+}
+
+/// Like [`log_error`], but without an effect on the node's status. "Not ready" is a correct answer to a health check.
+pub(super) fn log_uncounted_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
     if error.code == Code::NotModified {
         return;
     }
     let request = format!("{} {}", visit.method, hide_signature(&visit.path));
     let failure = refusal::describe_failure(error);
     if error.code.is_server_fault() {
-        cx.record_failure();
         // These messages are written for this store, and say more than the code.
         let kind = error.message.as_str();
         let cause = error.cause.as_deref().unwrap_or_default();

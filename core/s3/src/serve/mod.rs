@@ -23,13 +23,15 @@ use crate::{
     dispatch::run_operation,
     early_answer::{AnswerState, Handled, run_with_keep_alive},
     error::{Code, S3Error},
-    event, health, history,
+    event,
+    health::{self, HealthCheck},
+    history,
     object::{attributes, get},
     post,
-    refusal::{Refusal, diagnose::diagnose_error},
+    refusal::{Refusal, cors::trace_blocked_response, diagnose::diagnose_error},
     request::{self, Operation, Request},
     serve::{
-        answer::{error_response, host_id, log_error, send_response},
+        answer::{error_response, host_id, log_error, log_uncounted_error, send_response},
         resolve::Resolver,
     },
     sse,
@@ -51,16 +53,18 @@ pub async fn serve_request(cx: Cx, head: RequestHead) {
     let response = match result {
         Ok(response) => response,
         Err(error) => {
-            log_error(cx, &error, &visit);
+            if context.operation == HEALTH_LABEL {
+                log_uncounted_error(cx, &error, &visit);
+            } else {
+                log_error(cx, &error, &visit);
+            }
             error_response(&error, &visit, &host_id(cx.view()))
         }
     };
-    let response = match &context.cors_request {
-        Some(cors) => {
-            response.headers(&Box::pin(context.load_cors_headers(cx, cors, &visit)).await)
-        }
-        None => response,
-    };
+    if context.bucket.is_some() {
+        Box::pin(context.load_bucket_row(cx, &visit)).await;
+    }
+    let response = context.add_cors_headers(response);
     let status = response.head.status;
     let is_aborted = match answer {
         AnswerState::Unsent => send_response(cx, &visit, response).await,
@@ -85,7 +89,8 @@ pub fn handle_signed_request(
         }
         let key_id =
             auth::parse_claim(&request, cx.now().wall, &cx.view().config)?.key_id().to_owned();
-        let mut context = RequestContext::new(&head);
+        // CORS rules do not apply to the console.
+        let mut context = RequestContext { cors_request: None, ..RequestContext::new(&head) };
         let response = Box::pin(handle_request(cx, head, &mut context)).await?;
         Ok((key_id, response))
     })
@@ -97,9 +102,9 @@ async fn handle_request(
     mut head: RequestHead,
     context: &mut RequestContext,
 ) -> Result<Response, S3Error> {
-    if let Some(response) = health::handle_check(cx, &head).await {
+    if let Some(check) = HealthCheck::parse(&head) {
         context.operation = HEALTH_LABEL;
-        return response;
+        return health::run_check(cx, &head, check).await;
     }
     let parsed = health::refuse_minio_admin(&head)
         .and_then(|()| request::take_request(&mut head, &cx.view().config));
@@ -111,6 +116,9 @@ async fn handle_request(
         Ok(()) => run_call(cx, &call).await,
         Err(error) => Err(error),
     };
+    if let (Ok(_), Some(cors), Some(bucket)) = (&result, &context.cors_request, &call.bucket) {
+        trace_blocked_response(cx, cors, bucket);
+    }
     match result {
         Err(error) if call.bucket.is_none() => {
             let request = &call.request;
@@ -264,21 +272,22 @@ impl RequestContext {
         Self { operation: INVALID_LABEL, cors_request, bucket: None, bucket_row: None }
     }
 
-    /// Applies the CORS rules of the bucket. As on AWS, only a rule that allows the request adds fields. If the bucket is
-    /// not resolved, reads this node's copy only, so that no error response waits for other nodes.
-    async fn load_cors_headers(
-        &self,
-        cx: &Cx,
-        request: &CorsRequest,
-        visit: &RequestLog,
-    ) -> cors::CorsHeaders {
-        let mut row = self.bucket_row.clone();
-        if let (None, Some(name)) = (&row, &self.bucket) {
-            match find_bucket_locally(cx, name).await {
-                Ok(bucket) => row = bucket.map(|bucket| bucket.row),
-                Err(error) => log_error(cx, &error.into(), visit),
-            }
+    /// Finds the CORS rules for a request that has failed before its bucket was resolved. Reads this node's copy only, so
+    /// that no error response waits for other nodes.
+    async fn load_bucket_row(&mut self, cx: &Cx, visit: &RequestLog) {
+        let (None, Some(name)) = (&self.bucket_row, &self.bucket) else { return };
+        match find_bucket_locally(cx, name).await {
+            Ok(bucket) => self.bucket_row = bucket.map(|bucket| bucket.row),
+            Err(error) => log_error(cx, &error.into(), visit),
         }
-        row.and_then(|row| cors::allow_headers(&row.cors.value, request)).unwrap_or_default()
+    }
+
+    fn add_cors_headers(&self, response: Response) -> Response {
+        let Some(row) = &self.bucket_row else { return response };
+        // A refused preflight must not reveal that its bucket exists. Nobody caches that response.
+        if response.head.status >= 400 && self.operation == Operation::Options.name() {
+            return response;
+        }
+        response.headers(&cors::response_headers(&row.cors.value, self.cors_request.as_ref()))
     }
 }

@@ -7,6 +7,8 @@ use super::put_ok;
 
 const ORIGIN: &str = "https://app.example";
 
+const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
+
 const RULES: &str = "<CORSConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">
   <CORSRule>
     <ID>app</ID>
@@ -116,7 +118,7 @@ fn preflight_response_follows_the_cors_rules() {
         ("access-control-allow-credentials", "true"),
         ("access-control-expose-headers", "ETag"),
         ("access-control-max-age", "600"),
-        ("vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method"),
+        ("vary", VARY),
     ] {
         assert_eq!(reply.header(name), Some(value), "{name}");
     }
@@ -224,7 +226,7 @@ fn responses_have_cors_headers_for_allowed_origins() {
     {
         let reply = host.send(req);
         assert_eq!((reply.outcome(), allowed_origin(&reply)), ("200".to_owned(), None));
-        assert_eq!(reply.header("vary"), None);
+        assert_eq!(reply.header("vary"), Some(VARY));
     }
     assert_eq!(host.send(Req::new("DELETE", "/bucket?cors")).outcome(), "204");
     let reply = host.send(Req::get("/bucket/k").header("origin", ORIGIN));
@@ -232,6 +234,22 @@ fn responses_have_cors_headers_for_allowed_origins() {
         (reply.outcome(), allowed_origin(&reply), reply.header("vary")),
         ("200".to_owned(), None, None)
     );
+}
+
+#[test]
+fn cacheable_responses_vary_by_origin_also_without_one() {
+    let mut host = host_with_rules();
+    host.send(Req::put("/bucket/cat.png", "picture").header("x-amz-acl", "public-read"));
+    let picture = || Req::get("/bucket/cat.png").anonymous();
+    for (req, status) in [
+        (picture(), 200),
+        (picture().header("range", "bytes=1-"), 206),
+        (picture().header("if-none-match", "*"), 304),
+        (Req::get("/bucket/none"), 404),
+    ] {
+        let reply = host.send(req);
+        assert_eq!((reply.status, reply.header("vary")), (status, Some(VARY)));
+    }
 }
 
 #[test]
@@ -263,13 +281,7 @@ fn error_responses_have_cors_headers_for_allowed_origins() {
     for (req, outcome) in cases("https://other.example") {
         let reply = host.send(req);
         assert_eq!((reply.outcome().as_str(), allowed_origin(&reply)), (outcome, None));
-        if reply.status == 403 {
-            assert_eq!(
-                reply.header("vary"),
-                None,
-                "who is refused does not learn that there are rules"
-            );
-        }
+        assert_eq!(reply.header("vary"), Some(VARY));
     }
     let nowhere = host.send(Req::get("/none/k").header("origin", ORIGIN));
     assert_eq!((nowhere.outcome().as_str(), allowed_origin(&nowhere)), ("404 NoSuchBucket", None));

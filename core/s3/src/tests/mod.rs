@@ -13,6 +13,7 @@ mod delete;
 mod early_answer;
 mod future_size;
 mod get;
+mod health;
 mod isolation;
 mod levels;
 mod lifecycle;

@@ -214,7 +214,6 @@ fn suggested_grant_has_only_the_missing_permission_and_works() {
         ("--write", app_req("HEAD", "/bucket/in/k"), "--read"),
         ("--read", app_req("PUT", "/bucket/k"), "--write"),
         ("--read", app_req("PUT", "/bucket"), "--write"),
-        ("--read --write", app_req("DELETE", "/bucket?cors"), "--owner"),
         ("--read --write", app_req("PUT", "/new"), "--create-bucket"),
         ("--write", conditional.clone(), "--read"),
         ("--owner", conditional, "--read --write"),
@@ -306,4 +305,71 @@ fn presigned_urls_and_forms_get_reasons_without_their_signatures() {
     let form = post::signed_form(&post::encode_policy(""), &[("key", "out/k")], b"x");
     let traced = store.expect_refusal_of(Some(KEY_ID), form, "starts-with $key");
     assert_eq!(traced.entry["object"], "out/k");
+}
+
+#[test]
+fn no_advice_makes_a_key_an_owner() {
+    for granted in ["--read", "--read --write", "--read --prefix in/"] {
+        let mut store = Store::with_grant(granted);
+        for req in [app_req("GET", "/bucket?policy"), app_req("DELETE", "/bucket?cors")] {
+            let Traced { advice, .. } = store.expect_refusal(req, "lacks the permission owner");
+            assert!(!advice.contains("--owner") && !advice.contains("allow"), "{advice}");
+        }
+    }
+}
+
+const CORS_COMMAND: &str = "mews bucket cors bucket --allow ORIGIN";
+
+fn preflight_req(target: &str, origin: &str, method: &str) -> Req {
+    let req = Req::new("OPTIONS", target).anonymous();
+    req.header("origin", origin).header("access-control-request-method", method)
+}
+
+#[test]
+fn refused_preflight_names_the_sent_and_the_allowed_values() {
+    let mut store = Store::new();
+    let ask = |origin: &str, method: &str| preflight_req("/bucket/k", origin, method);
+    store.expect_refusal_of(None, ask("http://a", "PUT"), "no CORS rules");
+    let rules = json!({ "corsRules": [
+        { "AllowedOrigin": ["http://a"], "AllowedMethod": ["PUT"] },
+        { "AllowedOrigin": ["http://a"], "AllowedMethod": ["PUT"], "AllowedHeader": ["x-a"] },
+        { "AllowedOrigin": ["http://b/"], "AllowedMethod": ["POST"] },
+    ] });
+    let call = format!("UpdateBucket?id={}", store.bucket_id.as_str().unwrap());
+    store.cluster.admin(1, &call, &rules).ok();
+    let with_headers = ask("http://a", "PUT").header("access-control-request-headers", "x-a, x-b");
+    for (req, reason) in [
+        (ask("http://b", "POST"), r#""http://b". Allowed origins: "http://a", "http://b/"."#),
+        (ask("http://a", "POST"), r#""POST" for the origin "http://a". Allowed methods: "PUT"."#),
+        (with_headers, r#"these headers: "x-b". Allowed headers: "x-a"."#),
+        (ask("\"`\u{202e}", "PUT"), r#"origin "\"\u{60}\u{202e}". Allowed"#),
+        (ask(&"z.".repeat(1000), "PUT"), r#"z.".... Allowed origins: "http://a""#),
+    ] {
+        let traced = store.expect_refusal_of(None, req, reason);
+        assert_eq!(traced.command(), CORS_COMMAND);
+        assert_eq!(traced.entry["cause"], "AccessForbidden");
+    }
+    let elsewhere = preflight_req("/typo/k", "http://a", "PUT");
+    store.expect_refusal_of(None, elsewhere.clone(), "no known bucket");
+    store.expect_refusal_of(None, elsewhere.host("bucket.s3.example.org"), "virtual-hosted");
+}
+
+#[test]
+fn success_is_traced_as_a_failure_only_if_a_browser_hides_it() {
+    let mut store = Store::new();
+    let get = |origin: &str| Req::get("/bucket/in/k").header("origin", origin);
+    let fetch = |site: &str, mode: &str| {
+        get("http://a").header("sec-fetch-site", site).header("sec-fetch-mode", mode)
+    };
+    store.expect_success(get(&format!("http://{HOST}")));
+    store.expect_success(get("http://a").header("upgrade-insecure-requests", "1"));
+    store.expect_success(fetch("same-origin", "cors"));
+    store.expect_success(fetch("cross-site", "navigate"));
+    let found = store.cluster.admin(1, "ListRequests", &json!({ "failed": true })).ok();
+    assert_eq!(found["requests"], json!([]));
+    for req in [get("http://a"), fetch("cross-site", "cors")] {
+        let traced = store.expect_refusal_of(None, req, r#"the origin "http://a" is not allowed"#);
+        assert_eq!(traced.entry["status"], 200);
+        assert_eq!(traced.command(), CORS_COMMAND);
+    }
 }

@@ -70,19 +70,6 @@ fn read_permission_allows_tags_and_acl_but_not_the_policy() {
 }
 
 #[test]
-fn the_health_checks_of_minio_are_answered() {
-    let mut host = Host::new();
-    let req = |method, check| Req::new(method, &format!("/minio/health/{check}")).anonymous();
-    for check in ["live", "ready", "cluster"] {
-        assert_eq!(host.send(req("GET", check)).outcome(), "200", "{check}");
-        assert_eq!(host.send(req("HEAD", check)).outcome(), "200", "{check}");
-    }
-    assert_eq!(host.send(req("GET", "other")).outcome(), "404 NoSuchBucket");
-    assert_eq!(host.send(Req::put("/minio", "")).outcome(), "200");
-    assert_eq!(host.send(req("GET", "live")).outcome(), "403 AccessDenied", "a bucket hides them");
-}
-
-#[test]
 fn refusals_name_their_likely_cause() {
     let mut host = Host::new();
     let signature =

@@ -13,6 +13,7 @@ use crate::{
     call::{Body, Response},
     cors::{self, CorsRequest},
     error::{Code, S3Error},
+    refusal::cors::trace_blocked_response,
     serve::answer::{log_error, send_response},
 };
 
@@ -32,6 +33,7 @@ pub async fn serve(mut cx: Cx, head: RequestHead) {
     if let Some(head) =
         retry_head.filter(|_| response.head.status == Code::ServiceUnavailable.status())
     {
+        forget_failure(&cx);
         cx = cx.for_stale_reads();
         response = build_response(&cx, head, &visit).await.header(STALE_HEADER, "true");
     }
@@ -86,7 +88,7 @@ async fn handle_request(
     match head.method.as_str() {
         "GET" | "HEAD" => {}
         "OPTIONS" if CorsRequest::is_preflight(&head) => {
-            return Box::pin(handle_preflight(cx, &head)).await;
+            return Box::pin(handle_preflight(cx, &head, visit)).await;
         }
         "OPTIONS" => return Ok(Response::empty(200).header("allow", METHODS)),
         method => {
@@ -96,27 +98,50 @@ async fn handle_request(
     }
     let host = request_host(&head);
     let site = Site::find(cx, &host).await?.ok_or_else(|| no_such_website(&host))?;
+    record_target(cx, &site, visit);
+    let cors_request = CorsRequest::parse(&head);
+    let fields = cors::response_headers(&site.bucket.row.cors.value, cors_request.as_ref());
+    let cors_check = cors_request.map(|request| (request, site.bucket.clone()));
+    let response = PageRequest::new(head, host, site).respond(cx, visit).await;
+    if response.head.status < 400 {
+        forget_failure(cx);
+        if let Some((request, bucket)) = &cors_check {
+            trace_blocked_response(cx, request, bucket);
+        }
+    }
+    Ok(response.headers(&fields))
+}
+
+fn record_target(cx: &Cx, site: &Site, visit: &RequestLog) {
     cx.with_facts(|facts| {
         facts.bucket_id = Some(site.bucket.id);
         facts.bucket = site.bucket.name.clone();
         facts.key =
             percent_encoding::percent_decode_str(visit.path.trim_start_matches('/')).collect();
     });
-    let fields =
-        cors::response_headers(&site.bucket.row.cors.value, CorsRequest::parse(&head).as_ref());
-    Ok(PageRequest::new(head, host, site).respond(cx, visit).await.headers(&fields))
+}
+
+/// Keeps an error out of the trace, because a routing rule or a stale read replaces it.
+fn forget_failure(cx: &Cx) {
+    cx.with_facts(|facts| facts.failure = None);
 }
 
 /// Answers a CORS preflight. The error does not reveal which websites exist.
-async fn handle_preflight(cx: &Cx, head: &RequestHead) -> Result<Response, S3Error> {
+async fn handle_preflight(
+    cx: &Cx,
+    head: &RequestHead,
+    visit: &RequestLog,
+) -> Result<Response, S3Error> {
     let cors_request = cors::request::parse_preflight(head)?;
     let site = Site::find_matching(cx, &request_host(head), |bucket| {
         cors::find_rule(&bucket.row.cors.value, &cors_request).is_some()
     })
     .await?;
-    let fields =
-        site.and_then(|site| cors::allow_headers(&site.bucket.row.cors.value, &cors_request));
-    let fields = fields.ok_or_else(|| cors::request::forbidden_error(&cors_request, "OBJECT"))?;
+    let refuse = |bucket| cors::request::forbidden_error(&cors_request, "OBJECT", bucket);
+    let Some(site) = &site else { return Err(refuse(None)) };
+    record_target(cx, site, visit);
+    let fields = cors::allow_headers(&site.bucket.row.cors.value, &cors_request);
+    let fields = fields.ok_or_else(|| refuse(Some(&site.bucket)))?;
     Ok(Response::empty(200).headers(&fields))
 }
 

@@ -123,3 +123,18 @@ fn stale_node_consults_peers_before_refusing_a_preflight() {
     assert_eq!((reply.status, allowed_origin(&reply)), (200, Some(ORIGIN)));
     assert_eq!(cluster.send_web(2, build_preflight("bucket", "PUT")).status, 403);
 }
+
+#[test]
+fn trace_explains_the_cors_errors_of_a_website() {
+    let mut host = create_cors_site(None, &["a.html"]);
+    for origin in [ORIGIN, "https://other.example"] {
+        let reply = host.send_web(Req::get("/a.html").host("bucket").header("origin", origin));
+        assert_eq!(reply.status, 200);
+    }
+    host.send_web(build_preflight("bucket", "PUT"));
+    let found = host.admin("ListRequests", &json!({ "failed": true, "bucket": "bucket" })).ok();
+    assert_eq!(found["requests"].as_array().unwrap().len(), 2, "{found}");
+    for part in ["https://other.example", "Allowed methods"] {
+        assert!(found.to_string().contains(part), "{found}");
+    }
+}
