@@ -1,8 +1,12 @@
 //! The optional `mews.toml` in a node's directory, which needs only the options that it changes.
 
+use mews_base::shell::quote;
 use mews_cluster::node::Api;
 
-use crate::setup::Setup;
+use crate::{
+    args::Quickstart,
+    setup::{Listen, Setup},
+};
 
 /// Takes all that the file leaves open from `base`.
 pub(super) fn fill_defaults(setup: &mut Setup, base: &Setup, has_rpc_address: bool) {
@@ -43,4 +47,34 @@ pub(super) fn list_closed_ports(setup: &Setup) -> impl Iterator<Item = String> {
              closed. To keep that port, also set {option}"
         )
     })
+}
+
+/// A warning for each address of a flag, given now or remembered, that the file replaces or closes.
+pub(super) fn list_overridden_flags(setup: &Setup) -> Vec<String> {
+    let flags = &setup.last_start;
+    let defaults = Quickstart::with_dir(String::new());
+    // A node opens this port to all addresses without a flag, when it joins.
+    let rpc_addr = flags.rpc_addr.filter(|address| !address.ip().is_unspecified());
+    let all = [
+        ("--s3-addr", flags.s3_addr, defaults.s3_address(), setup.s3),
+        ("--rpc-addr", rpc_addr, defaults.rpc_address(), Some(setup.rpc)),
+        ("--web-addr", flags.web_addr, defaults.web_address(), setup.web),
+        ("--admin-addr", flags.admin_addr, defaults.admin_address(), setup.admin),
+    ];
+    let mut warnings = Vec::new();
+    for (flag, wanted, default, listen) in all {
+        // Port 0 selects any free port, so no client relies on it.
+        let Some(wanted) = wanted.filter(|it| *it != default && it.port() != 0) else { continue };
+        match listen {
+            Some(listen) if listen.address == wanted => {}
+            Some(Listen { option, address, .. }) => warnings.push(format!(
+                "{option} = \"{address}\" overrides {flag} {wanted}. If clients use that address, \
+                 set the option to \"{wanted}\". Otherwise, a start with {flag} {} ends this \
+                 warning",
+                quote(&address.to_string())
+            )),
+            None => warnings.push(format!("this file closes the port of {flag} {wanted}")),
+        }
+    }
+    warnings
 }

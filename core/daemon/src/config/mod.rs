@@ -543,6 +543,7 @@ fn collect_warnings(setup: &Setup) -> Vec<String> {
         notes.push("no [s3_api] api_bind_addr: the S3 API is disabled".to_owned());
     }
     if setup.quickstart_dir.is_some() {
+        notes.extend(folder::list_overridden_flags(setup));
         notes.extend(folder::list_closed_ports(setup));
     }
     if !setup.has_api(Api::Admin) {

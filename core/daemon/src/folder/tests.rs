@@ -210,3 +210,33 @@ fn tls_alone_closes_the_plain_port_with_a_warning() {
     assert!(valid.warnings.concat().contains("usually 3900, is closed"), "{:?}", valid.warnings);
     assert_eq!(parse("api_bind_addr = ':3900'").warnings, Vec::<String>::new());
 }
+
+#[test]
+fn file_that_overrides_a_remembered_flag_gets_a_warning() {
+    let list_warnings = |first_start: &str, next_start: &str, text: &str| {
+        let base = set_up_folder(&leave_folder(first_start, &[]), next_start).unwrap();
+        let source = ConfigSource {
+            path: "d/mews.toml",
+            text,
+            mode: 0,
+            read_env: &|_| None,
+            read_file: &|_| Err(String::new()),
+        };
+        parse_folder_config(&source, Some(&base)).unwrap().warnings.concat()
+    };
+    let open = "quickstart --s3-addr :3900 --web-addr :3902";
+    let local = "[s3_api]\napi_bind_addr = '127.0.0.1:9'";
+    let only_tls = "[tls]\nself_signed = true\n[s3_api]\ntls_bind_addr = ':443'";
+    for (text, expected) in [
+        (local, "overrides --s3-addr 0.0.0.0:3900"),
+        (only_tls, "closes the port of --s3-addr 0.0.0.0:3900"),
+        ("[s3_web]\nbind_addr = '[::]:80'", "a start with --web-addr '[::]:80' ends"),
+    ] {
+        let warnings = list_warnings(open, "", text);
+        assert!(warnings.contains(expected), "{warnings}");
+    }
+    assert_eq!(list_warnings(open, "--s3-addr 127.0.0.1:9", local), "");
+    assert_eq!(list_warnings(open, "", "[s3_api]\napi_bind_addr = ':3900'"), "");
+    assert_eq!(list_warnings("quickstart", "", local), "");
+    assert_eq!(list_warnings("join", "", "rpc_bind_addr = '10.0.0.2:7'"), "");
+}
