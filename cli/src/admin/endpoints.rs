@@ -12,6 +12,9 @@ use super::{
 };
 use crate::page::Page;
 
+const IPV6_CAUTION: &str = "[::] includes IPv6, which NAT does not shield: only a firewall keeps \
+     the internet from that port.";
+
 /// `None` if the token may not ask. The command has succeeded by then, and this is only a hint.
 fn fetch_own_info(client: &Client) -> Option<LocalGetNodeInfoResponse> {
     client.fetch(call::GetNodeInfo, &[("node", "self")]).ok()?.success.into_values().next()
@@ -34,14 +37,19 @@ pub(super) fn show_client_settings(client: &Client, key: &GetKeyInfoResponse) ->
     let admin = client.url();
     let public = info.s3_api.public_url.clone().flatten();
     match public.or_else(|| format_url(&info.s3_api, &admin.host, admin.scheme == "https")) {
-        Some(endpoint) => format_settings(&endpoint, &info.region, key),
+        Some(endpoint) => format_settings(&endpoint, &info, key),
         None => {
             Page::new().blank_line().line("This node has no S3 API. Use another one's address.")
         }
     }
 }
 
-fn format_settings(endpoint: &str, region: &str, key: &GetKeyInfoResponse) -> Page {
+fn format_settings(
+    endpoint: &str,
+    info: &LocalGetNodeInfoResponse,
+    key: &GetKeyInfoResponse,
+) -> Page {
+    let region = info.region.as_str();
     let rows = vec![
         labelled_row("endpoint", endpoint),
         labelled_row("region", region),
@@ -49,10 +57,7 @@ fn format_settings(endpoint: &str, region: &str, key: &GetKeyInfoResponse) -> Pa
     ];
     let mut page = Page::new().blank_line().line("Settings for applications:").pairs(rows);
     if ["://127.", "://[::1]", "://localhost"].iter().any(|host| endpoint.contains(host)) {
-        page = page.line(
-            "Other machines and containers use the name or address of this machine instead. The \
-             node of a folder needs --s3-addr :3900 for that.",
-        );
+        page = page.line(advise_other_machines(&info.s3_api));
     }
     let id = quote(&key.access_key_id);
     let secret = quote(key.secret_access_key.as_deref().unwrap_or("SECRET_KEY"));
@@ -70,6 +75,22 @@ fn format_settings(endpoint: &str, region: &str, key: &GetKeyInfoResponse) -> Pa
             "  rclone config create mews s3 provider=Other endpoint={endpoint} region={region} \\"
         ))
         .line(format!("    access_key_id={id} secret_access_key={secret}"))
+}
+
+/// With TLS, the configuration file decides the addresses, and the daemon refuses `--s3-addr`.
+fn advise_other_machines(s3: &NodeEndpoint) -> String {
+    match (s3.port, s3.tls_port) {
+        (Some(port), None) => format!(
+            "Other machines and containers use the name or address of this machine instead. The \
+             node of a folder needs --s3-addr :{port} for that, unless its mews.toml sets the \
+             address."
+        ),
+        (None, _) | (_, Some(_)) => {
+            "Other machines use this node's HTTPS address instead. Set it as public_url in \
+             [s3_api], so that it appears here and in shared links."
+                .to_owned()
+        }
+    }
 }
 
 /// The URL of a bucket's website, or what it lacks.
@@ -93,7 +114,8 @@ pub(super) fn show_website(client: &Client, bucket: &GetBucketInfoResponse) -> P
                 "No running node serves websites. Add this to a node's mews.toml, and restart it:",
             )
             .line("  [s3_web]")
-            .line("  bind_addr = \"[::]:3902\""),
+            .line("  bind_addr = \"[::]:3902\"")
+            .line(IPV6_CAUTION),
     }
 }
 
@@ -125,10 +147,12 @@ fn describe_website(web: &NodeEndpoint, bucket: &GetBucketInfoResponse) -> Page 
         ));
     }
     match web.port {
-        Some(port) if web.tls_port.is_none() && port != 80 => page.line(format!(
-            "For visitors, forward port 80 to port {port}. The node of a folder also needs \
-             --web-addr :{port}."
-        )),
+        Some(port) if web.tls_port.is_none() && port != 80 => page
+            .line(format!(
+                "For visitors, forward port 80 to port {port}. The node of a folder also needs \
+             --web-addr '[::]:{port}', unless its mews.toml sets the address."
+            ))
+            .line(IPV6_CAUTION),
         Some(_) | None => page,
     }
 }
@@ -141,6 +165,14 @@ mod tests {
     use crate::{admin::value::sample, page::Screen};
 
     #[test]
+    fn node_with_tls_gets_no_flag_that_it_would_refuse() {
+        let plain = advise_other_machines(&sample(&json!({ "port": 9000 })));
+        assert!(plain.contains("--s3-addr :9000"), "{plain}");
+        let secure = advise_other_machines(&sample(&json!({ "port": 3900, "tlsPort": 443 })));
+        assert!(secure.contains("public_url") && !secure.contains("--s3-addr"), "{secure}");
+    }
+
+    #[test]
     fn website_has_its_urls_or_asks_for_a_domain() {
         let describe = |web: Value, name: &str| {
             let bucket = sample(&json!({ "globalAliases": [name] }));
@@ -149,6 +181,7 @@ mod tests {
         let text = describe(json!({ "port": 3902, "rootDomain": "web.localhost" }), "blog");
         assert!(text.contains("machine: http://blog.web.localhost:3902/\n"), "{text}");
         assert!(text.contains("mews bucket alias blog www.example.org"), "{text}");
+        assert!(text.contains("--web-addr '[::]:3902'") && text.contains("NAT"), "{text}");
         let secure = json!({ "port": 80, "tlsPort": 443 });
         let expected = "URL, once that name leads to the node: https://www.example.org/\n";
         assert_eq!(describe(secure.clone(), "www.example.org"), expected);
