@@ -198,7 +198,10 @@ class Website:
             with self.take_turn():
                 if time.monotonic() > end:
                     break
-                rounds.append(self.time_fast_requests())
+                times = self.time_fast_requests()
+            # A long round also counts for those that it has displaced, or a percentile would hide a stall.
+            seconds = min(sum(times.values()), end - begin)
+            rounds += [times] * math.ceil(seconds / ROUND_PAUSE)
             time.sleep(ROUND_PAUSE)
         if not rounds:
             raise RuntimeError("other rows left no turn for fast requests; use --jobs 1")
