@@ -292,10 +292,42 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             Output::parse(json, |key: GetKeyInfoResponse| {
                 let name = format_id_and_name(&key);
                 let quotas = format_quotas(&key.quotas);
-                Page::new().line(format!("Quotas of the buckets that {name} owns: {quotas}."))
+                Page::new()
+                    .line(format!("Quotas of the buckets that {name} owns: {quotas}."))
+                    .append(warn_of_uncovered_buckets(&key))
             })
         }
     }
+}
+
+/// Names the buckets that the key can fill despite its quota.
+fn warn_of_uncovered_buckets(key: &GetKeyInfoResponse) -> Page {
+    if key.quotas.max_size.or(key.quotas.max_objects).is_none() {
+        return Page::new();
+    }
+    let mut names = Vec::new();
+    for bucket in key.buckets.iter().filter(|bucket| !bucket.permissions.owner) {
+        if bucket.permissions.write || bucket.prefixes.iter().any(|prefix| prefix.write) {
+            let alias = bucket.global_aliases.first().cloned();
+            names.push(alias.unwrap_or_else(|| shorten_id(&bucket.id)));
+        }
+    }
+    names.sort();
+    let owns_any = key.buckets.iter().any(|bucket| bucket.permissions.owner);
+    let example = match &names[..] {
+        [] if owns_any => return Page::new(),
+        [] => {
+            return Page::new().warning("The key owns no bucket, so its quota limits nothing yet.");
+        }
+        [name] => name.as_str(),
+        _ => "BUCKET",
+    };
+    let warning = format!(
+        "The quota does not cover {}, which the key may write to but does not own.",
+        names.join(", ")
+    );
+    let command = format!("mews bucket set-quotas {example} --max-size SIZE");
+    Page::new().warning(warning).line(format!("To limit a bucket itself: {command}"))
 }
 
 /// The change that grants or revokes the permission to create buckets.
@@ -447,7 +479,7 @@ fn show_key(key: GetKeyInfoResponse, traffic_rows: Vec<Vec<String>>) -> Page {
         rows.push(labelled_row("usage", usage.as_deref().unwrap_or("unknown; see `mews status`")));
     }
     rows.extend(traffic_rows);
-    let page = Page::new().pairs(rows).blank_line();
+    let page = Page::new().pairs(rows).append(warn_of_uncovered_buckets(&key)).blank_line();
     if key.buckets.is_empty() {
         return page.line(format!("It has no permissions on buckets. {}", format_grant_hint(&key)));
     }
