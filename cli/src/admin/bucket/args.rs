@@ -31,6 +31,8 @@ pub enum BucketCommand {
     Allow(BucketAllow),
     Deny(BucketDeny),
     Website(BucketWebsite),
+    Cors(BucketCors),
+    Expire(BucketExpire),
     SetQuotas(BucketSetQuotas),
     Public(BucketPublic),
     Versioning(BucketVersioning),
@@ -181,6 +183,59 @@ pub struct BucketWebsite {
     /// error document, or none
     #[argh(option, short = 'e', arg_name = "object")]
     pub error: Option<String>,
+}
+
+/// Show the CORS rules of a bucket, or allow or remove an origin. Other rules are unchanged.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "cors",
+    example = "  {command_name} photos --allow https://app.example.org",
+    note = "CORS grants no access: each request still needs a signature, or a public object."
+)]
+pub struct BucketCors {
+    /// bucket name or ID, or a unique prefix
+    #[argh(positional)]
+    pub bucket: String,
+    /// let the scripts of a site use all methods and headers: its address as the browser shows it, or '*' for all sites
+    #[argh(option, arg_name = "origin")]
+    pub allow: Option<String>,
+    /// remove this origin from all rules
+    #[argh(option, arg_name = "origin")]
+    pub remove: Option<String>,
+}
+
+/// Show the lifecycle rules of a bucket, or set or remove an expiry. Other rules are unchanged.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "expire",
+    example = "  {command_name} media --prefix cache/ --days 30\n  {command_name} photos --all \
+               --old-versions --days 90\n  {command_name} media --prefix cache/ --remove",
+    note = "An expiry also deletes existing objects. The command counts them first, and asks."
+)]
+pub struct BucketExpire {
+    /// full bucket name or ID
+    #[argh(positional)]
+    pub bucket: String,
+    /// delete objects this many days after their upload
+    #[argh(option, arg_name = "number")]
+    pub days: Option<String>,
+    /// only objects whose keys begin like this, such as cache/
+    #[argh(option)]
+    pub prefix: Option<String>,
+    /// all objects of the bucket
+    #[argh(switch)]
+    pub all: bool,
+    /// spare current objects: delete only old versions, counting the days from their replacement or deletion
+    #[argh(switch)]
+    pub old_versions: bool,
+    /// remove the expiry that was set with the same --prefix or --all, and --old-versions
+    #[argh(switch)]
+    pub remove: bool,
+    /// skip the confirmation
+    #[argh(switch)]
+    pub yes: bool,
 }
 
 /// Set the quotas of a bucket. Omitted quotas are unchanged.

@@ -1,50 +1,20 @@
-//! Deletes the contents of a bucket, for `mews bucket delete --force`. The admin token authorizes the requests, as those of
-//! the console.
+//! Deletes the contents of a bucket, for `mews bucket delete --force`.
 
 use std::time::SystemTime;
 
-use percent_encoding::percent_decode_str;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
 use time::{UtcDateTime, format_description::well_known::Rfc3339};
 
+use super::requests::{
+    VersionPageXml, VersionXml, decode_key, for_each_page, parse_xml, send_request,
+};
 use crate::{
     admin::{Client, Failure, wait::ProgressPrinter},
-    client::{HttpResponse, uri_encode},
     terminal,
 };
 
 /// The limit of S3 for one DeleteObjects.
 const DELETIONS_MAX: usize = 1000;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct VersionPageXml {
-    #[serde(default)]
-    version: Vec<VersionXml>,
-    #[serde(default)]
-    delete_marker: Vec<VersionXml>,
-    is_truncated: bool,
-    #[serde(default)]
-    next_key_marker: String,
-    #[serde(default)]
-    next_version_id_marker: String,
-}
-
-#[derive(Clone, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct VersionXml {
-    /// URL-encoded.
-    key: String,
-    version_id: String,
-    is_latest: bool,
-}
-
-impl VersionXml {
-    fn to_query(&self) -> String {
-        let key = uri_encode(&decode_key(&self.key), false);
-        format!("key={key}&versionId={}", uri_encode(&self.version_id, false))
-    }
-}
 
 /// Deletes all versions and delete markers. With object lock, it first checks that none is locked.
 pub fn delete_contents(
@@ -60,32 +30,11 @@ pub fn delete_contents(
     })
 }
 
-fn for_each_page(
-    client: &Client,
-    bucket_id: &str,
-    mut visit: impl FnMut(VersionPageXml) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut markers = Some(String::new());
-    while let Some(after) = markers {
-        let query = format!("versions=&encoding-type=url{after}");
-        let page: VersionPageXml = parse_xml(&send_request(client, "GET", bucket_id, &query, "")?)?;
-        markers = page.is_truncated.then(|| {
-            format!(
-                "&key-marker={}&version-id-marker={}",
-                uri_encode(&decode_key(&page.next_key_marker), false),
-                uri_encode(&page.next_version_id_marker, false)
-            )
-        });
-        visit(page)?;
-    }
-    Ok(())
-}
-
 /// Fails at the first locked version. If a lock cannot be read, or is set later, the deletion itself is refused.
 fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
     let mut checked = 0;
     let mut progress = ProgressPrinter::new();
-    for_each_page(client, bucket_id, |page| {
+    for_each_page(client, bucket_id, "", |page| {
         for version in &page.version {
             let read = |setting: &str, element: &str| {
                 let query = format!("{setting}=&{}", version.to_query());
@@ -121,7 +70,7 @@ fn delete_pages(client: &Client, bucket_id: &str) -> Result<(), Failure> {
     let mut current = Vec::new();
     let mut deleted = 0;
     let mut progress = ProgressPrinter::new();
-    for_each_page(client, bucket_id, |page| {
+    for_each_page(client, bucket_id, "", |page| {
         let has_more = page.is_truncated;
         for versions in order_deletions(page, &mut current) {
             delete_versions(client, bucket_id, versions.iter())?;
@@ -194,32 +143,6 @@ struct DeleteErrorXml {
     message: String,
 }
 
-fn send_request(
-    client: &Client,
-    method: &str,
-    bucket_id: &str,
-    query: &str,
-    body: &str,
-) -> Result<HttpResponse, Failure> {
-    let response = client.send_to_bucket(method, bucket_id, query, body)?;
-    if response.status == 404 && response.code().is_empty() {
-        return Err(Failure::failed(
-            "this node has `console = false` in [admin], or runs 0.1.0. Use another node, or \
-             delete the objects with an S3 client",
-        ));
-    }
-    response.require_success().map_err(Failure::Failed)
-}
-
-fn parse_xml<T: DeserializeOwned>(response: &HttpResponse) -> Result<T, Failure> {
-    quick_xml::de::from_str(&response.text())
-        .map_err(|error| Failure::Failed(format!("invalid answer: {error}")))
-}
-
-fn decode_key(encoded: &str) -> String {
-    percent_decode_str(&encoded.replace('+', " ")).decode_utf8_lossy().into_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -231,6 +154,7 @@ mod tests {
             key: name[..1].to_owned(),
             version_id: (*name).to_owned(),
             is_latest: name.ends_with('9'),
+            ..VersionXml::default()
         };
         VersionPageXml {
             version: versions.iter().map(to_version).collect(),
@@ -247,6 +171,7 @@ mod tests {
             key: key.clone(),
             version_id: "null".to_owned(),
             is_latest: true,
+            ..VersionXml::default()
         };
         for count in list_page_edges(1000) {
             let keys: Vec<_> = (0..count).map(|number| format!("{number:04}")).collect();

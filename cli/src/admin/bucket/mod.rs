@@ -1,8 +1,12 @@
 //! `mews bucket`.
 
 mod args;
+mod cors;
 mod empty;
+mod expire;
+mod origin;
 mod public;
+mod requests;
 mod show;
 pub mod site;
 
@@ -51,6 +55,8 @@ pub fn run_bucket(client: &Client, args: BucketArgs) -> Result<Output, Failure> 
             change_permissions(client, call::DenyBucketKey, &it.bucket, &it.key, it.prefix, flags)
         }
         BucketCommand::Website(args) => set_website(client, &args),
+        BucketCommand::Cors(args) => cors::run_cors(client, &args),
+        BucketCommand::Expire(args) => expire::run_expire(client, &args),
         BucketCommand::SetQuotas(args) => set_quotas(client, &args),
         BucketCommand::Public(args) => public::change_public_access(client, &args),
         BucketCommand::Versioning(args) => set_versioning(client, &args),
@@ -150,15 +156,7 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
     let mut effect = format!("this permanently deletes the bucket {shown}");
     let mut has_object_lock = false;
     if args.force {
-        // A mistyped name such as `cafe` may be the beginning of another bucket's ID.
-        if !bucket.names.contains(&args.bucket) && args.bucket.len() < shorten_id(&bucket.id).len()
-        {
-            return Err(Failure::Failed(format!(
-                "no bucket is named {}; --force needs the full name, or the ID as `mews bucket \
-                 list` shows it",
-                args.bucket
-            )));
-        }
+        refuse_short_id(bucket, &args.bucket, "--force")?;
         let info = fetch_bucket(client, &bucket.id)?;
         let usage = show::format_usage(&info);
         effect = format!("this deletes the bucket {shown} with all its contents ({usage})");
@@ -190,6 +188,18 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         other => other?,
     };
     Ok(Output::with_page(json, Page::new().line(format!("Deleted bucket {shown}.")).lines(advice)))
+}
+
+/// For options that delete objects. A mistyped name such as `cafe` may be the beginning of another bucket's ID.
+fn refuse_short_id(bucket: &find::NamedItem, wanted: &str, option: &str) -> Result<(), Failure> {
+    let is_name = bucket.names.iter().any(|name| name == wanted);
+    if is_name || wanted.len() >= shorten_id(&bucket.id).len() {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!(
+        "no bucket is named {wanted}; {option} needs the full name, or the ID as `mews bucket \
+         list` shows it"
+    )))
 }
 
 fn add_alias(client: &Client, args: &BucketAlias) -> Result<Output, Failure> {

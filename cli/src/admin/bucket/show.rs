@@ -156,7 +156,7 @@ pub fn describe_quotas(bucket: &GetBucketInfoResponse) -> String {
     format!("Quotas of bucket {}: {}.", display_name(bucket), format_quotas(&bucket.quotas))
 }
 
-fn format_cors_rule(rule: &api::CorsRuleResponse) -> String {
+pub fn format_cors_rule(rule: &api::CorsRuleResponse) -> String {
     let methods = rule.allowed_method.join(", ");
     let origins = rule.allowed_origin.join(", ");
     let origins = if origins == "*" { "any origin" } else { &origins };

@@ -171,9 +171,18 @@ impl Setting for BucketLifecycle {
     }
 
     fn to_xml(rules: &Vec<LifecycleRule>) -> Result<Bytes, S3Error> {
-        let rule = rules.iter().map(LifecycleRuleXml::from).collect();
-        xml::to_xml(ROOT, &LifecycleXml { rule, _updated_at: None })
+        format_rules(rules)
     }
+}
+
+/// Reads a document as a node does. `mews` edits the rules with this and [`format_rules`].
+pub fn parse_document(document: &[u8]) -> Result<Vec<LifecycleRule>, S3Error> {
+    BucketLifecycle::parse(document)
+}
+
+pub fn format_rules(rules: &[LifecycleRule]) -> Result<Bytes, S3Error> {
+    let rule = rules.iter().map(LifecycleRuleXml::from).collect();
+    xml::to_xml(ROOT, &LifecycleXml { rule, _updated_at: None })
 }
 
 fn count_elements(filter: &[RuleFilter]) -> usize {

@@ -7,6 +7,7 @@ mod buckets;
 mod cluster;
 mod disks;
 mod history;
+mod hosting;
 mod keys;
 mod losses;
 mod path;
@@ -19,6 +20,7 @@ mod tokens;
 mod trace;
 mod trust;
 mod undo;
+mod undo_accidents;
 mod words;
 
 use std::{

@@ -1,0 +1,262 @@
+//! `mews bucket expire`.
+
+mod count;
+mod rules;
+
+use count::{Coverage, Tally};
+use mews_admin_api::{api::GetBucketInfoResponse, call};
+use mews_base::{date, shell, time::Timestamp};
+use mews_cluster::placement::explain::BinarySize;
+use mews_s3::bucket::lifecycle::{format_rules, parse_document};
+use mews_store::table::lifecycle::LifecycleRule;
+use rules::{Scope, describe_rule, format_days};
+use serde_json::{Value, json};
+
+use super::{
+    args::BucketExpire,
+    fetch_bucket, refuse_short_id,
+    requests::{check_response, for_each_page, send_request},
+    show::display_name,
+    warn_of_odd_prefixes,
+};
+use crate::{
+    admin::{Client, Failure, Output, confirm::require_confirmation, find, value::format_count},
+    client::wall_clock,
+    page::Page,
+    terminal::{self, StatusLine},
+};
+
+const QUERY: &str = "lifecycle=";
+
+pub fn run_expire(client: &Client, args: &BucketExpire) -> Result<Output, Failure> {
+    let has_scope = args.prefix.is_some() || args.all || args.old_versions;
+    match (&args.days, args.remove) {
+        (None, false) if !has_scope => show_rules(client, &args.bucket),
+        (Some(days), false) => set_expiry(client, args, &parse_scope(args)?, parse_days(days)?),
+        (None, true) => remove_expiry(client, &args.bucket, &parse_scope(args)?),
+        (None, false) | (Some(_), true) => Err(Failure::usage("use either --days or --remove")),
+    }
+}
+
+fn parse_scope(args: &BucketExpire) -> Result<Scope, Failure> {
+    let prefix = match (args.prefix.as_deref(), args.all) {
+        // An unset variable of a script must not select the whole bucket.
+        (Some(""), _) => Err("--prefix is empty; for the whole bucket, use --all instead"),
+        // The printed command for its removal would not work.
+        (Some(prefix), _) if !args.remove && prefix.contains(terminal::is_control) => {
+            Err("--prefix has a control character, such as a line end; remove it")
+        }
+        (Some(prefix), false) => Ok(prefix),
+        (None, true) => Ok(""),
+        (Some(_), true) | (None, false) => {
+            Err("use either --prefix, or --all for the whole bucket")
+        }
+    };
+    let prefix = prefix.map_err(Failure::usage)?.to_owned();
+    Ok(Scope { prefix, is_old_versions: args.old_versions })
+}
+
+fn parse_days(text: &str) -> Result<u32, Failure> {
+    match text.parse::<i32>() {
+        Ok(days @ 1..) => Ok(days.unsigned_abs()),
+        Ok(_) | Err(_) => Err(Failure::Usage(format!(
+            "--days {text}: must be a whole number from 1, such as 30. To end an expiry, use \
+             --remove"
+        ))),
+    }
+}
+
+fn show_rules(client: &Client, wanted: &str) -> Result<Output, Failure> {
+    let id = find::bucket_id(client, wanted)?;
+    let json = client.call(call::GetBucketInfo, &[("id", &id)])?;
+    let name = display_name(&json.parse()?);
+    let (rules, _) = fetch_rules(client, &id)?;
+    if rules.is_empty() {
+        let hint = format!("Set an expiry: mews bucket expire {name} --prefix PREFIX --days DAYS");
+        return Ok(Output::with_line(
+            json,
+            format!("Bucket {name} has no lifecycle rules. {hint}"),
+        ));
+    }
+    Ok(Output::with_page(json, list_rules(&format!("Lifecycle rules of bucket {name}:"), &rules)))
+}
+
+fn set_expiry(
+    client: &Client,
+    args: &BucketExpire,
+    scope: &Scope,
+    days: u32,
+) -> Result<Output, Failure> {
+    let all = find::search_buckets(client, &args.bucket)?;
+    let found = find::by_full_name(find::BUCKETS, &all, &args.bucket)?;
+    refuse_short_id(found, &args.bucket, "--days")?;
+    warn_of_odd_prefixes(&args.prefix);
+    let bucket = fetch_bucket(client, &found.id)?;
+    let (rules, now) = fetch_rules(client, &bucket.id)?;
+    let coverage = count_coverage(client, &bucket.id, scope, days, now)?;
+    terminal::print_to_stderr(&show_plan(&bucket, scope, &rules, &coverage));
+
+    let start = if scope.is_old_versions { "replacement or deletion" } else { "upload" };
+    let name = display_name(&bucket);
+    let effect = format!("deletes {}, {} after their {start}", scope.describe(), format_days(days));
+    require_confirmation(args.yes, &format!("in bucket {name}, this {effect}"))?;
+
+    // The count and the question can take long. The old document would bring back a rule that was removed meanwhile.
+    let (rules, _) = fetch_rules(client, &bucket.id)?;
+    store_rules(client, &bucket.id, &scope.edit_rules(&rules, Some(days)))?;
+    let mut json = describe_change(&bucket.id, scope, Some(days), &rules);
+    json["covered"] = json!(coverage.covered);
+    json["due"] = json!(coverage.due);
+    Ok(Output::with_line(json, format!("Bucket {name} now {effect}. Rules run once a day.")))
+}
+
+fn remove_expiry(client: &Client, wanted: &str, scope: &Scope) -> Result<Output, Failure> {
+    let id = find::bucket_id_for_grant(client, wanted)?;
+    let (rules, _) = fetch_rules(client, &id)?;
+    let remaining = scope.edit_rules(&rules, None);
+    if remaining == rules {
+        return Err(Failure::Failed(format!(
+            "no expiry matches {}; nothing was removed. See `mews bucket expire {}`. To remove a \
+             rule with a date or with further conditions, use `mews console`",
+            scope.format_options(),
+            shell::quote(wanted)
+        )));
+    }
+    store_rules(client, &id, &remaining)?;
+    let page = Page::new()
+        .line(format!("Removed the expiry of {}.", scope.describe()))
+        .append(list_rules("These overlapping rules still apply:", &scope.list_overlaps(&rules)));
+    Ok(Output::with_page(describe_change(&id, scope, None, &rules), page))
+}
+
+/// Also returns the node's time, because the clock of this machine does not decide what is due.
+fn fetch_rules(client: &Client, id: &str) -> Result<(Vec<LifecycleRule>, Timestamp), Failure> {
+    let response = client.send_to_bucket("GET", id, QUERY, "")?;
+    let now = response.header("date").and_then(|text| date::parse_http(text.as_bytes()));
+    let now = now.unwrap_or_else(wall_clock);
+    if response.code() == "NoSuchLifecycleConfiguration" {
+        return Ok((Vec::new(), now));
+    }
+    // The parser refuses unknown elements, so no condition of a later release gets lost.
+    let rules = parse_document(&check_response(response)?.body).map_err(|error| {
+        Failure::Failed(format!(
+            "cannot read the lifecycle rules; use the `mews` of the node's release: {error}"
+        ))
+    })?;
+    Ok((rules, now))
+}
+
+fn store_rules(client: &Client, id: &str, rules: &[LifecycleRule]) -> Result<(), Failure> {
+    if rules.is_empty() {
+        return send_request(client, "DELETE", id, QUERY, "").map(drop);
+    }
+    let document = format_rules(rules).map_err(Failure::failed)?;
+    send_request(client, "PUT", id, QUERY, &String::from_utf8_lossy(&document)).map(drop)
+}
+
+fn count_coverage(
+    client: &Client,
+    id: &str,
+    scope: &Scope,
+    days: u32,
+    now: Timestamp,
+) -> Result<Coverage, Failure> {
+    let mut coverage = Coverage::new(scope.build_rule(String::new(), days), now);
+    let status = StatusLine::new();
+    let mut listed = 0;
+    let result = for_each_page(client, id, &scope.prefix, |mut page| {
+        listed += page.version.len();
+        status.update(|| format!("Counting: {listed} objects and versions so far."));
+        page.version.append(&mut page.delete_marker);
+        coverage.add_page(page.version)
+    });
+    terminal::clear_status_line();
+    let explain =
+        |reason: &str| format!("cannot count the objects, so no expiry was set: {reason}");
+    result.map_err(|failure| failure.map_reason(explain))?;
+    Ok(coverage)
+}
+
+fn show_plan(
+    bucket: &GetBucketInfoResponse,
+    scope: &Scope,
+    rules: &[LifecycleRule],
+    coverage: &Coverage,
+) -> Page {
+    let mut page = Page::new()
+        .line(format!("Covered: {}", format_tally(scope, &coverage.covered)))
+        .line(format!("Due within a day: {}", format_tally(scope, &coverage.due)));
+    if !scope.prefix.is_empty() && !scope.prefix.ends_with('/') {
+        let example = shell::quote(&format!("{}-2/file", scope.prefix));
+        page = page
+            .line(format!("The prefix has no final slash, so it also covers keys like {example}."));
+    }
+    for rule in rules {
+        if let Some(days) = scope.find_days(rule) {
+            page =
+                page.line(format!("This replaces the {} of rule {}.", format_days(days), rule.id));
+        }
+    }
+    let heading = "These rules overlap and stay. The earliest deletion wins:";
+    page = page.append(list_rules(heading, &scope.list_overlaps(rules)));
+    page = page.lines(explain_versioning(bucket, scope));
+    if bucket.object_lock {
+        page = page.line("Locked versions are counted, but stay until their lock ends.");
+    }
+    let undo = match scope.is_old_versions {
+        true => "`mews undo` cannot bring old versions back. To remove the rule",
+        false => "After a mistake, remove the rule first; only then can `mews undo` help",
+    };
+    let name = display_name(bucket);
+    page.line(format!("{undo}:"))
+        .line(format!("  mews bucket expire {name} {} --remove", scope.format_options()))
+}
+
+fn explain_versioning(bucket: &GetBucketInfoResponse, scope: &Scope) -> Option<&'static str> {
+    match (bucket.versioning.as_deref(), scope.is_old_versions) {
+        (None, false) => None,
+        (None, true) => Some("The rule has no effect until the bucket has versioning."),
+        (Some(_), true) => {
+            Some("Current objects stay. A deleted object loses its last version, too.")
+        }
+        (Some("Enabled"), false) => Some(
+            "This expires current objects. They become old versions, which keep their space until \
+             a rule with --old-versions deletes them.",
+        ),
+        (Some(_), false) => Some(
+            "Versioning is suspended: only objects that were written with versioning stay as old \
+             versions.",
+        ),
+    }
+}
+
+fn format_tally(scope: &Scope, tally: &Tally) -> String {
+    if tally.count == 0 {
+        return "nothing yet".to_owned();
+    }
+    let count = match scope.is_old_versions {
+        true => format_count(tally.count, "old version", "old versions"),
+        false => format_count(tally.count, "object", "objects"),
+    };
+    let examples: Vec<_> = tally.examples.iter().map(|key| shell::quote(key)).collect();
+    format!("{count}, {}, such as {}", BinarySize(tally.bytes), examples.join(", "))
+}
+
+/// Empty without rules.
+fn list_rules(heading: &str, rules: &[LifecycleRule]) -> Page {
+    if rules.is_empty() {
+        return Page::new();
+    }
+    Page::new().line(heading).lines(rules.iter().map(|rule| format!("  {}", describe_rule(rule))))
+}
+
+fn describe_change(id: &str, scope: &Scope, days: Option<u32>, rules: &[LifecycleRule]) -> Value {
+    let overlaps: Vec<_> = scope.list_overlaps(rules).into_iter().map(|rule| rule.id).collect();
+    json!({
+        "bucketId": id,
+        "prefix": scope.prefix,
+        "oldVersions": scope.is_old_versions,
+        "days": days,
+        "overlappingRules": overlaps,
+    })
+}
