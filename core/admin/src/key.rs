@@ -146,7 +146,7 @@ fn list_aliases(bucket: &BucketRow) -> Vec<String> {
 }
 
 /// `None` without a quota.
-async fn read_usage(cx: &Cx, key: &AccessKeyRow) -> Option<api::KeyUsage> {
+pub(super) async fn read_usage(cx: &Cx, key: &AccessKeyRow) -> Option<api::KeyUsage> {
     if key.quotas.value == Quotas::default() {
         return None;
     }

@@ -128,6 +128,59 @@ fn access_key_learns_only_its_own_grants() {
     }
 }
 
+fn describe_with_usage(cluster: &mut Cluster) -> Value {
+    let reply = send_to_console(cluster, sign_request("GET", "/").header("x-mews-usage", "true"));
+    serde_json::from_slice(&reply.body).expect("JSON")
+}
+
+#[test]
+fn access_key_sees_usage_and_quota_only_as_an_owner_or_a_reader_of_the_whole_bucket() {
+    let (mut cluster, photos) = cluster_with_key();
+    let quotas = json!({ "quotas": { "maxSize": 500, "maxObjects": null } });
+    cluster.admin(1, &format!("UpdateBucket?id={photos}"), &quotas).ok();
+    cluster.admin(1, &format!("UpdateKey?id={KEY_ID}"), &quotas).ok();
+    for (call, permission, prefix, is_shown, own_bytes) in [
+        ("AllowBucketKey", "write", None, true, 0),
+        ("DenyBucketKey", "read", None, false, 0),
+        ("AllowBucketKey", "read", Some("own/"), false, 0),
+        ("AllowBucketKey", "owner", None, true, 1),
+    ] {
+        let grant = json!({
+            "bucketId": photos, "accessKeyId": KEY_ID,
+            "permissions": { permission: true }, "prefix": prefix,
+        });
+        cluster.admin(1, call, &grant).ok();
+        let key = describe_with_usage(&mut cluster);
+        let bucket = &key["buckets"][0];
+        assert_eq!(bucket["usage"]["bytes"].as_u64(), is_shown.then_some(1), "{call} {grant}");
+        assert_eq!(bucket["quotas"]["maxSize"].as_u64(), is_shown.then_some(500));
+        assert_eq!(key["quotas"], quotas["quotas"]);
+        assert_eq!(key["usage"]["bytes"], own_bytes);
+    }
+}
+
+#[test]
+fn policy_that_hides_objects_from_a_reader_also_hides_the_usage() {
+    let (mut cluster, photos) = cluster_with_key();
+    for (action, resource, is_shown) in [
+        ("s3:DeleteObject", "photos/*", true),
+        ("s3:GetObject", "photos/private/*", false),
+        ("s3:GetObjectVersion", "photos/*", false),
+        ("s3:ListBucket", "photos", false),
+        ("s3:ListBucketVersions", "photos", false),
+    ] {
+        let policy = json!({ "Version": "2012-10-17", "Statement": [{
+            "Effect": "Deny", "Principal": "*", "Action": action,
+            "Resource": format!("arn:aws:s3:::{resource}"),
+        }] });
+        let line = format!("PUT {photos}?policy");
+        let stored = cluster.object_request(1, &line, "token", policy.to_string().as_bytes());
+        assert_eq!(stored.status, 204);
+        let key = describe_with_usage(&mut cluster);
+        assert_eq!(key["buckets"][0].get("usage").is_some(), is_shown, "{action}");
+    }
+}
+
 #[test]
 fn console_serves_no_public_object_without_a_valid_signature() {
     let (mut cluster, _) = cluster_with_key();

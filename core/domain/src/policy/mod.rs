@@ -224,6 +224,17 @@ impl BucketPolicy {
         })
     }
 
+    /// Whether no statement can keep this access key from reading or listing any object or version, under any condition.
+    pub fn hides_nothing_from(&self, key_id: &str) -> bool {
+        let names = ["GetObject", "GetObjectVersion", "ListBucket", "ListBucketVersions"];
+        let reads = ActionSet::select(|name, _| names.contains(&name));
+        !self.statements.iter().any(|each| {
+            each.effect == Effect::Deny
+                && each.actions.intersects(reads)
+                && each.matches_sender(Some(key_id))
+        })
+    }
+
     /// Whether the policy allows something to everybody, without a condition that restricts the senders.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(Statement::is_public)
