@@ -95,9 +95,10 @@ function readSessionTime({ offset, ends }) {
 }
 
 /** The access key's name and grants, the region, and the address and time of the S3 API. */
-export async function describeKey({ signal } = {}) {
+export async function describeKey({ signal, withUsage } = {}) {
+  const headers = withUsage ? { "x-mews-usage": "true" } : {};
   try {
-    return JSON.parse((await sendRequest("GET", "", {}, { type: "text", signal })).response);
+    return JSON.parse((await sendRequest("GET", "", {}, { type: "text", signal, headers })).response);
   } catch (error) {
     if (error.status !== 403 || error.isSignedOut) throw error;
     const reason = ["AccessDenied", "InvalidAccessKeyId"].includes(error.code) ? "the access key has expired or was deleted."

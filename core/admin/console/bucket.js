@@ -1,13 +1,14 @@
 // The settings of a bucket.
 
 import { elements, endpoints, post, s3, sendXml, text, xml } from "./api.js";
-import { audience, bucketName, loadBucket, size } from "./buckets.js";
-import { bytes, count, givenBytes, parseBytes, time } from "./format.js";
+import { audience, bucketName, loadBucket } from "./buckets.js";
+import { bytes, count, parseOrigin, time } from "./format.js";
 import { addGrant, grantButtons } from "./grants.js";
 import { deleteAllVersions } from "./operations.js";
+import { buildQuotaForm, describeLimits, hasQuota, showUsage } from "./quota.js";
 import { ruleSettings } from "./rules.js";
 import { badge, button, checkbox, confirm, confirmWork, dialog, field, h, link, section, setting, table, toast } from "./ui.js";
-import { describeWayBack, findDeletions, undoDeletions } from "./undo.js";
+import { announceDeletion, describeWayBack, undoDeletions } from "./undo.js";
 
 const lines = (value) => value.split("\n").map((line) => line.trim()).filter(Boolean);
 
@@ -79,22 +80,9 @@ function website(context, bucket, endpoints) {
 }
 
 function quotas(context, bucket) {
-  const { maxSize, maxObjects } = bucket.quotas;
-  const shown = maxSize ? givenBytes(maxSize).replace(" ", "") : "";
-  const body = [
-    field("Maximum size", input("size", shown), "Such as 500GB or 2TiB. Empty: no limit."),
-    field("Maximum number of objects", input("objects", maxObjects, { inputmode: "numeric" }), "Empty: no limit."),
-  ];
-  const changes = ({ size, objects }) => {
-    // Rounding for display must not change the quota.
-    const wanted = size === shown ? maxSize : size.trim() ? parseBytes(size) : null;
-    const maxObjects = objects.trim() ? Number(objects) : null;
-    if (size.trim() && !wanted) throw new Error(`“${size}” is not a valid size. Examples: 500GB, 2TiB.`);
-    if (maxObjects !== null && !(Number.isInteger(maxObjects) && maxObjects > 0)) throw new Error("The number of objects must be a whole number.");
-    return { quotas: { maxSize: wanted, maxObjects } };
-  };
-  const limits = [maxSize && givenBytes(maxSize), maxObjects && count(maxObjects, "object")].filter(Boolean).join(", ");
-  return setting("Quota", limits ? [`Limit: ${limits}`, size(bucket)] : `${bytes(bucket.bytes)}, no limit`, "Change", () => edit(context, bucket, "Quota", body, changes));
+  const { fields, readChange } = buildQuotaForm(bucket.quotas);
+  const state = hasQuota(bucket.quotas) ? [`Limit: ${describeLimits(bucket.quotas)}`, showUsage(bucket, bucket.quotas)] : `${bytes(bucket.bytes)}, no limit`;
+  return setting("Quota", state, "Change", () => edit(context, bucket, "Quota", fields, readChange));
 }
 
 function versioning(context, bucket) {
@@ -125,7 +113,7 @@ function cors(context, bucket) {
     body,
     submit: (values) => {
       const methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].filter((method) => values[method]);
-      const added = { AllowedOrigin: lines(values.origins), AllowedMethod: methods, AllowedHeader: lines(values.headers), ExposeHeader: ["ETag"] };
+      const added = { AllowedOrigin: lines(values.origins).map(parseOrigin), AllowedMethod: methods, AllowedHeader: lines(values.headers), ExposeHeader: ["ETag"] };
       return save([...rules, added]);
     },
   });
@@ -143,10 +131,11 @@ function oldVersionsText(effect) {
 /** A lifecycle rule in words. */
 function ruleText(rule) {
   const days = (field) => rule.getElementsByTagName(field)[0];
-  const objects = text(rule, "Prefix") ? `objects below ${text(rule, "Prefix")}` : "all objects";
+  const below = text(rule, "Prefix") ? ` below ${text(rule, "Prefix")}` : "";
+  const objects = below ? `objects${below}` : "all objects";
   const effects = [
     days("Expiration") && `delete ${objects} ${after(days("Expiration"), "Days")}`,
-    days("NoncurrentVersionExpiration") && `delete old versions ${oldVersionsText(days("NoncurrentVersionExpiration"))}`,
+    days("NoncurrentVersionExpiration") && `delete old versions${below} ${oldVersionsText(days("NoncurrentVersionExpiration"))}`,
     days("AbortIncompleteMultipartUpload") && `abort unfinished uploads ${after(days("AbortIncompleteMultipartUpload"), "DaysAfterInitiation")}`,
   ];
   const state = text(rule, "Status") === "Enabled" ? "" : " (disabled)";
@@ -182,7 +171,8 @@ async function lifecycle(context, bucket) {
     title: "Add a lifecycle rule",
     action: "Add",
     body: [
-      h("p", {}, "The rule also deletes existing objects and versions that are old enough, within a day. This cannot be undone."),
+      h("p", {}, "The rule also deletes existing objects and versions that are old enough, within a day."),
+      h("p", {}, describeWayBack(bucket.undoReach), bucket.undoReach && " Remove the rule first. Old versions do not come back."),
       field("Prefix", input("prefix"), "Empty: all objects."),
       field("Delete objects after days", input("days", "", whole)),
       field("Delete old versions after days", input("versions", "", whole)),
@@ -239,7 +229,8 @@ function emptySetting(context, bucket) {
   const work = async (progress) => {
     hasBegun = true;
     await post("CleanupIncompleteUploads", { bucketId: bucket.id, olderThanSecs: 0 });
-    toast(`The bucket is empty: ${count(await deleteAllVersions(bucket.id, progress), "version")} deleted.`);
+    const deleted = await deleteAllVersions(bucket.id, progress);
+    announceDeletion(`The bucket is empty: ${count(deleted, "version")} deleted.`, bucket, { name, refresh: context.refresh });
   };
   const versions = bucket.versioning && bucket.undoReach ? " Their old versions do not come back." : "";
   const text = `All objects are deleted with all their versions, and unfinished uploads are aborted. ${bucket.objectLock ? "Locked versions stay, and so does the current version of their objects. " : ""}${describeWayBack(bucket.undoReach)}${versions}`;
@@ -249,7 +240,7 @@ function emptySetting(context, bucket) {
 
 function undoSetting(context, bucket) {
   const undo = async () => {
-    if (await undoDeletions(bucket.id, bucketName(bucket), await findDeletions(bucket.id, bucket.undoReach))) context.refresh();
+    if (await undoDeletions(bucket.id, bucketName(bucket))) context.refresh();
   };
   const { since, hasTrash } = bucket.undoReach;
   return setting("Undo deletions", `Objects that were deleted or overwritten since ${time(since)} can come back${hasTrash ? "" : ", if they were older than a day"}.`, "Undo", undo);

@@ -1,9 +1,12 @@
 // The list of buckets.
 
-import { describeKey, get, getAll, keySession, post, readSetting, s3, text } from "./api.js";
-import { bytes, describeGrants, givenBytes, number } from "./format.js";
-import { badge, button, checkbox, dialog, field, h, link, meter, select, table, toast } from "./ui.js";
+import { describeKey, endpoints, get, getAll, keySession, post, readSetting, s3, text } from "./api.js";
+import { describeGrants, number } from "./format.js";
+import { hasQuota, showKeyQuota, showUsage } from "./quota.js";
+import { badge, button, checkbox, copyable, dialog, field, h, link, section, select, setting, table, toast } from "./ui.js";
 import { loadReach } from "./undo.js";
+
+const NAME_HINT = "3 to 63 lower-case letters, digits, hyphens and dots.";
 
 /** The name of a bucket for people: an alias, or its ID if no global alias exists. */
 export function bucketName(bucket) {
@@ -39,12 +42,6 @@ export function audience(bucket) {
   return badge(openings[0].setting === "prefixes" && bucket.publicRead.prefixes.length > 0 ? "partly public" : "public", "warning");
 }
 
-export function size(bucket) {
-  const { maxSize, maxObjects } = bucket.quotas;
-  if (maxSize) return meter(bucket.bytes, maxSize, `${bytes(bucket.bytes)} of ${givenBytes(maxSize)}`);
-  return maxObjects ? meter(bucket.objects, maxObjects, bytes(bucket.bytes)) : bytes(bucket.bytes);
-}
-
 async function create({ refresh }) {
   const keys = await getAll("ListKeys");
   const name = h("input", { name: "name", required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
@@ -53,7 +50,7 @@ async function create({ refresh }) {
     title: "Create a bucket",
     action: "Create",
     body: [
-      field("Name", name, "3 to 63 lower-case letters, digits and hyphens."),
+      field("Name", name, NAME_HINT),
       field("Access key with all permissions", select("key", options, "")),
       checkbox("Keep old versions, so that deleted and replaced files can be restored", "versioning"),
     ],
@@ -69,9 +66,19 @@ async function create({ refresh }) {
   refresh();
 }
 
+/** The quota of the session's access key, and the settings for its S3 clients. */
+function showOwnKey(key, reach) {
+  return section("This access key", h("div", { class: "settings" },
+    // Behind a load balancer, a node before release 0.8.0 may answer, without `quotas`.
+    key.quotas && hasQuota(key.quotas) && setting("Quota", ["For all buckets that it owns:", showKeyQuota(key, key.buckets)]),
+    setting("S3 endpoint", reach.s3 ? copyable(reach.s3) : "Ask an administrator."),
+    setting("Region", copyable(reach.region))));
+}
+
 /** The buckets of the session's access key. */
 async function showOwn(context) {
-  const { name, buckets, mayCreateBuckets } = await describeKey(context);
+  const [key, reach] = await Promise.all([describeKey({ signal: context.signal, withUsage: true }), endpoints(context)]);
+  const { name, buckets, mayCreateBuckets } = key;
   const askName = async (title, action, hint, prepare) => {
     const submit = async ({ name }) => {
       if (!/^[\w.-]{3,}$/.test(name.trim())) throw new Error("Enter the name of a bucket.");
@@ -80,17 +87,20 @@ async function showOwn(context) {
     };
     await dialog({ title, action, submit, body: field("Name", h("input", { name: "name", autocomplete: "off", autocapitalize: "off" }), hint) });
   };
-  const create = () => askName("Create a bucket", "Create", "3 to 63 lower-case letters, digits and hyphens.", (name) => s3("PUT", name, {}));
+  const create = () => askName("Create a bucket", "Create", NAME_HINT, (name) => s3("PUT", name, {}));
   const open = () => askName("Open another bucket", "Open", "Buckets that only a policy shares with this key are not listed.", (name) => loadBucket(name));
   const columns = [
     { label: "Name", main: true, cell: ({ name }) => link(name, `#/files/${name}`) },
     { label: "Permissions", cell: (grants) => describeGrants(grants).map(({ text }) => h("div", {}, text)) },
+    { label: "Objects", number: true, cell: ({ usage }) => usage && number(usage.objects) },
+    { label: "Size", number: true, cell: ({ usage, quotas }) => usage && showUsage(usage, quotas) },
   ];
   return [
     h("div", { class: "heading" }, h("h1", {}, "Buckets"),
       h("span", { class: "row" }, button("Open another bucket", open), mayCreateBuckets && button("Create a bucket", create, { class: "primary" }))),
     h("p", { class: "hint" }, `Signed in with the access key ${name || keySession.get().id}.`),
     table(columns, buckets.toSorted((a, b) => a.name.localeCompare(b.name)), { empty: "This access key has no bucket yet. An administrator can grant it access to one." }),
+    showOwnKey(key, reach),
   ];
 }
 
@@ -100,7 +110,7 @@ export async function show(context) {
   const columns = [
     { label: "Name", main: true, cell: (bucket) => link(bucketName(bucket), `#/files/${bucket.id}`) },
     { label: "Objects", number: true, cell: (bucket) => number(bucket.objects) },
-    { label: "Size", number: true, cell: size },
+    { label: "Size", number: true, cell: (bucket) => showUsage(bucket, bucket.quotas) },
     { label: "Access", cell: audience },
     { label: "Keys", number: true, cell: (bucket) => number(bucket.keys.length) },
     { label: "Settings", cell: (bucket) => link("Settings", `#/bucket/${bucket.id}`, { "aria-label": `Settings of ${bucketName(bucket)}` }) },

@@ -1,17 +1,20 @@
 // Pure functions: formats for people, and rules that need no browser. `node --test` runs their tests.
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+const DECIMAL_UNITS = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 
 /** A size, rounded down as `mews` prints it: 1.5 MiB. */
-export function bytes(count) {
+export const bytes = (count) => scaleBytes(count, 1024, UNITS);
+
+function scaleBytes(count, base, units) {
   if (count === null || count === undefined) return "–";
   let unit = 0;
-  while (count >= 1024 && unit < UNITS.length - 1) {
-    count /= 1024;
+  while (count >= base && unit < units.length - 1) {
+    count /= base;
     unit += 1;
   }
   const rounded = unit > 0 && count < 100 ? (Math.floor(count * 10) / 10).toFixed(1) : Math.floor(count);
-  return `${rounded} ${UNITS[unit]}`;
+  return `${rounded} ${units[unit]}`;
 }
 
 /** A size that somebody has chosen, in the unit that was given: 20 GB, and not 18.6 GiB. */
@@ -24,6 +27,20 @@ export function givenBytes(count) {
     }
   }
   return bytes(count);
+}
+
+/** Uses the limit's kind of units for both: a full quota must not read “186 GiB of 200 GB”. */
+export function bytesOfLimit(count, limit) {
+  const given = givenBytes(limit);
+  return `${given.endsWith("iB") ? bytes(count) : scaleBytes(count, 1000, DECIMAL_UNITS)} of ${given}`;
+}
+
+/** The origin that a browser sends for the pages at this address. Patterns and the schemes of apps only lose their path. */
+export function parseOrigin(address) {
+  if (address === "*") return address;
+  const site = /^[a-z*][a-z\d+.*-]*:\/\/[^/?#]+/i.exec(address)?.[0];
+  if (!site) throw new Error(`“${address}” is no origin. Begin it with https:// or http://.`);
+  return /^https?:[^*]+$/i.test(site) ? new URL(site).origin : site;
 }
 
 /** The bytes of a size such as `1.5 TB` or `20GiB`; null if it is none. */

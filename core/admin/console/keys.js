@@ -4,10 +4,14 @@ import { endpoints, get, getAll, post } from "./api.js";
 import { bucketName } from "./buckets.js";
 import { bytes, clientSettings, count, exactTime, localHint, time } from "./format.js";
 import { addGrant, grantButtons } from "./grants.js";
+import { buildQuotaForm, hasQuota, listUncovered, showKeyQuota } from "./quota.js";
 import { badge, button, checkbox, confirm, copyable, dialog, field, h, link, section, select, table, tabs, toast } from "./ui.js";
 
 /** An expiry for a key or token: the values of a select, in days. */
 const LIVES = [["", "Never"], ["1", "In a day"], ["7", "In a week"], ["30", "In 30 days"], ["365", "In a year"]];
+
+/** How long the old secret stays valid after a rotation, in days. */
+const OVERLAPS = [["0", "At once"], ["1", "In a day"], ["7", "In a week"], ["30", "In 30 days"]];
 
 const expiry = (days) => (days ? new Date(Date.now() + days * 86400000).toISOString() : undefined);
 
@@ -54,6 +58,43 @@ async function create(context, buckets) {
   if (!key) return;
   await showSecret(key, key.bucket && bucketName(key.bucket));
   context.refresh();
+}
+
+const nameBuckets = (key) => key.buckets.map((bucket) => ({ ...bucket, name: bucket.globalAliases[0] ?? bucket.localAliases[0] ?? bucket.id.slice(0, 16) }));
+
+async function rotateSecret(context, key) {
+  const overlapEnd = key.previousSecretExpiration;
+  const rotated = await dialog({
+    title: `Rotate the secret of ${key.name}`,
+    action: "Rotate",
+    isDangerous: true,
+    body: [
+      h("p", {}, "The key gets a new secret, and keeps its ID and its permissions. Clients, shared links and sessions stop working when their secret ends."),
+      overlapEnd && h("p", { class: "warning" }, `An earlier secret is valid until ${time(overlapEnd)}. Before then, a rotation ends both secrets at once.`),
+      field("The old secret ends", select("days", overlapEnd ? OVERLAPS.slice(0, 1) : OVERLAPS, "0"), "After a theft, end it at once."),
+    ],
+    submit: ({ days }) => post("RotateKey", { overlapSecs: days * 86400 }, { id: key.accessKeyId }),
+  });
+  if (!rotated) return;
+  await showSecret(rotated);
+  context.refresh();
+}
+
+async function setQuota(context, key) {
+  const { fields, readChange } = buildQuotaForm(key.quotas);
+  const uncovered = listUncovered(nameBuckets(key));
+  const done = await dialog({
+    title: `Quota of ${key.name}`,
+    action: "Save",
+    body: [
+      h("p", {}, "The quota limits the sum of all buckets that the key owns: those for which it has the permission “settings”."),
+      uncovered.length > 0 && h("p", { class: "warning" },
+        `It does not cover ${uncovered.join(", ")}, which the key may write to but does not own. To limit a bucket itself, open its settings.`),
+      fields,
+    ],
+    submit: (values) => post("UpdateKey", readChange(values), { id: key.accessKeyId }),
+  });
+  if (done) context.refresh();
 }
 
 async function manage(context, key) {
@@ -112,10 +153,10 @@ function loadTraffic(context, keys) {
   return { column: { label: "Traffic", cell: ({ accessKeyId }) => cells.get(accessKeyId) }, note };
 }
 
-function keyTable(context, keys, traffic) {
+function keyTable(context, keys, traffic, scope) {
+  const mayCall = (call) => scope.includes("*") || scope.includes(call);
   const grantsOf = (key) => {
-    const named = key.buckets.map((bucket) => ({ ...bucket, name: bucket.globalAliases[0] ?? bucket.localAliases[0] ?? bucket.id.slice(0, 16) }));
-    const items = named.toSorted((a, b) => a.name.localeCompare(b.name)).flatMap((bucket) => {
+    const items = nameBuckets(key).toSorted((a, b) => a.name.localeCompare(b.name)).flatMap((bucket) => {
       const buttons = grantButtons(context, key, bucket, bucket);
       return buttons.length > 0 ? [h("li", { class: "row" }, link(bucket.name, `#/bucket/${bucket.id}`), buttons)] : [];
     });
@@ -123,12 +164,17 @@ function keyTable(context, keys, traffic) {
     return items.length > 0 ? h("ul", { class: "grants" }, items) : "none";
   };
   const name = (key) => [button(key.name || key.accessKeyId, () => manage(context, key), { class: "link" }), h("code", { class: "hint block" }, key.accessKeyId)];
+  const listActions = (key) => h("span", { class: "row actions" },
+    button("Grant access", () => addGrant(context, { accessKeyId: key.accessKeyId }), { class: "small", "aria-label": `Grant access to ${key.name}` }),
+    mayCall("UpdateKey") && button("Quota", () => setQuota(context, key), { class: "small", "aria-label": `Quota of ${key.name}` }),
+    mayCall("RotateKey") && button("Rotate", () => rotateSecret(context, key), { class: "small", "aria-label": `Rotate the secret of ${key.name}` }));
   const columns = [
     { label: "Access key", main: true, cell: name },
     { label: "Grants", cell: grantsOf },
+    { label: "Quota", cell: (key) => (hasQuota(key.quotas) ? showKeyQuota(key, nameBuckets(key)) : "none") },
     ...(traffic ? [traffic.column] : []),
     { label: "Expires", cell: ({ expiration, expired }) => (expired ? badge("expired", "bad") : expiration ? time(expiration) : "never") },
-    { label: "Actions", cell: ({ accessKeyId, name }) => button("Grant access", () => addGrant(context, { accessKeyId }), { class: "small", "aria-label": `Grant access to ${name}` }) },
+    { label: "Actions", cell: listActions },
   ];
   return table(columns, keys.toSorted((a, b) => a.name.localeCompare(b.name)), { empty: "No access keys yet. S3 clients need one." });
 }
@@ -183,7 +229,7 @@ export async function show(context) {
   const traffic = current.scope.includes("*") ? loadTraffic(context, keys) : null;
   return [
     h("div", { class: "heading" }, h("h1", {}, "Keys"), button("Create an access key", () => create(context, buckets.sort(byName)), { class: "primary" })),
-    keyTable(context, keys, traffic),
+    keyTable(context, keys, traffic, current.scope),
     traffic?.note,
     tokens(context, all, current.id),
   ];

@@ -55,6 +55,7 @@ files! {
     "overview.js" SCRIPT,
     "plot.js" SCRIPT,
     "protection.js" SCRIPT,
+    "quota.js" SCRIPT,
     "remedy.js" SCRIPT,
     "rules.js" SCRIPT,
     "sentences.js" SCRIPT,
@@ -98,6 +99,7 @@ pub(super) fn serve_file(head: &RequestHead) -> Option<(ResponseHead, &'static s
 #[cfg(test)]
 mod tests {
     use mews_admin_api::call::{Call, Effect};
+    use mews_cluster::job::Job;
     use mews_s3::request::{Requirement, operations};
 
     use super::*;
@@ -113,6 +115,19 @@ mod tests {
         for name in calls.map(|call| call.name()).chain(of_buckets) {
             assert!(sentences.contains(&format!("\n  {name}: ")), "add {name} to sentences.js");
         }
+    }
+
+    #[test]
+    fn console_describes_each_job_and_no_other() {
+        let script = include_str!("../console/activity.js");
+        let (_, rest) = script.split_once("const JOBS = {\n").unwrap();
+        let (list, _) = rest.split_once("};").unwrap();
+        let mut described: Vec<&str> =
+            list.lines().map(|line| line.trim().split_once(':').unwrap().0).collect();
+        let mut names = Job::ALL.map(Job::name);
+        described.sort_unstable();
+        names.sort_unstable();
+        assert_eq!(described, names, "update JOBS in activity.js");
     }
 
     #[test]

@@ -121,6 +121,18 @@ fn the_console_finds_shares_and_traces_a_file() {
     ClientScript::Browser("console_trace.mjs").run(&Daemon::start(programs::mewsd()));
 }
 
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_console_manages_and_serves_a_key_on_a_phone() {
+    ClientScript::Browser("console_keys.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn a_web_application_fetches_a_cached_picture_and_uploads() {
+    ClientScript::Browser("website_browser.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
 fn the_console_replaces_destroyed_nodes(binary: &Path) {
     run_with_own_daemons(ClientScript::Browser("console_nodes.mjs"), binary);
 }

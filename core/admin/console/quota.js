@@ -1,0 +1,52 @@
+// The quotas of buckets and access keys.
+
+import { bytes, bytesOfLimit, count, givenBytes, number, parseBytes } from "./format.js";
+import { field, h, meter } from "./ui.js";
+
+/** Zero is a quota, too. */
+export const hasQuota = ({ maxSize, maxObjects }) => maxSize !== null || maxObjects !== null;
+
+export function describeLimits({ maxSize, maxObjects }) {
+  return [maxSize !== null && givenBytes(maxSize), maxObjects !== null && count(maxObjects, "object")].filter(Boolean).join(", ");
+}
+
+/** The size, and a bar for each limit. */
+export function showUsage(usage, { maxSize, maxObjects }) {
+  return h("span", { class: "usage" },
+    maxSize === null ? bytes(usage.bytes) : meter(usage.bytes, maxSize, bytesOfLimit(usage.bytes, maxSize)),
+    maxObjects !== null && meter(usage.objects, maxObjects, `${number(usage.objects)} of ${count(maxObjects, "object")}`));
+}
+
+/** The names of the buckets that a key can fill despite its quota. */
+export function listUncovered(buckets) {
+  const isUncovered = ({ permissions, prefixes }) => !permissions.owner && (permissions.write || prefixes.some(({ write }) => write));
+  return buckets.filter(isUncovered).map(({ name }) => name).sort();
+}
+
+/** The quota of a key that has one. Its usage is missing while too few nodes answer. */
+export function showKeyQuota({ quotas, usage }, buckets) {
+  const uncovered = listUncovered(buckets);
+  return [
+    usage ? showUsage(usage, quotas) : `${describeLimits(quotas)}; usage unknown`,
+    uncovered.length > 0 && h("div", { class: "hint" }, `Does not cover ${uncovered.join(", ")}`),
+  ];
+}
+
+/** The `fields` of a dialog, and a function that turns their values into the body of an update. */
+export function buildQuotaForm(quotas) {
+  const shownSize = quotas.maxSize === null ? "" : givenBytes(quotas.maxSize).replace(" ", "");
+  const fields = [
+    field("Maximum size", h("input", { name: "size", value: shownSize, autocomplete: "off" }), "Such as 500GB or 2TiB. Empty: no limit."),
+    field("Maximum number of objects", h("input", { name: "objects", value: quotas.maxObjects, autocomplete: "off", inputmode: "numeric" }), "Empty: no limit."),
+  ];
+  const readChange = ({ size, objects }) => {
+    // Rounding for display must not change the quota.
+    const maxSize = size === shownSize ? quotas.maxSize : parseBytes(size);
+    const maxObjects = objects.trim() ? Number(objects) : null;
+    if (size !== shownSize && size.trim() && !maxSize) throw new Error(`“${size}” is not a valid size. Examples: 500GB, 2TiB.`);
+    const isCountValid = maxObjects === null || maxObjects === quotas.maxObjects || (Number.isInteger(maxObjects) && maxObjects > 0);
+    if (!isCountValid) throw new Error("The number of objects must be a whole number from 1.");
+    return { quotas: { maxSize, maxObjects } };
+  };
+  return { fields, readChange };
+}
