@@ -13,15 +13,17 @@ mod owner;
 mod report;
 mod run;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 pub use args::BackupArgs;
 use args::BackupCommand;
+use mews_backup::Folder;
 use run::Backup;
 
 use crate::{
     admin::{Client, Output, backups},
     failure::Failure,
+    terminal,
 };
 
 /// The limit for `--connections`. It leaves half of the Admin API's connections to the operator.
@@ -48,6 +50,7 @@ pub fn run_backup(
         (None, None) => Err(Failure::usage("missing folder; example: mews backup /mnt/usb/mews")),
         (None, Some(dir)) => {
             check_usage(&args)?;
+            check_target(dir)?;
             let client = connect()?;
             owner::assume_owner(&client, dir)?;
             let backup = Backup::new(client, &args, dir)?;
@@ -66,6 +69,19 @@ pub fn check_connections(count: usize) -> Result<(), Failure> {
     } else {
         Err(Failure::usage(format!("--connections must be from 1 to {CONNECTIONS_MAX}")))
     }
+}
+
+/// Refuses a remote target before the first run, because `--every` outlives failed runs.
+fn check_target(dir: &Path) -> Result<(), Failure> {
+    Folder::check_target(dir).map_err(Failure::failed)?;
+    if mews_backup::looks_remote(dir) {
+        terminal::print_warning(&format!(
+            "{} is a local folder on this machine, not a remote target. If you want that, put ./ \
+             before its name",
+            dir.display()
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses options that contradict each other, or are probably a mistake.

@@ -11,6 +11,12 @@ pub enum BackupError {
     NoBackup(PathBuf),
     #[error("{dir} is below {mount_point}, which is not mounted. Mount it first")]
     NotMounted { dir: PathBuf, mount_point: String },
+    #[error(
+        "{0} looks like a remote target, but Mews writes only to local folders. For a copy \
+         elsewhere, see docs/backup.md#off-site-and-cloud-backups. For a local folder of this \
+         name, put ./ before it"
+    )]
+    RemoteTarget(PathBuf),
     #[error("the folder above {0} does not exist. Check that its disk is mounted")]
     NoParent(PathBuf),
     #[error(

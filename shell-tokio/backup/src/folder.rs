@@ -27,6 +27,7 @@ use crate::{
     },
     fstab,
     journal::Journal,
+    remote::looks_remote,
 };
 
 pub const DEFAULT_KEEP: Duration = Duration::from_secs(30 * 86_400);
@@ -67,6 +68,14 @@ impl Folder {
         Ok(has(IDENTITY_FILE)? || has(RUNS_DIR)?)
     }
 
+    /// Refuses a target that looks remote, unless an earlier run has made a backup there.
+    pub fn check_target(dir: &Path) -> Result<(), BackupError> {
+        if looks_remote(dir) && !Self::is_backup(dir)? {
+            return Err(BackupError::RemoteTarget(dir.to_owned()));
+        }
+        Ok(())
+    }
+
     /// A file that belongs to the user of the last run. `None` without a backup.
     pub fn locate_last_write(dir: &Path) -> Option<PathBuf> {
         let files = [SPARE_RUN_FILE, IDENTITY_FILE].map(|name| dir.join(name));
@@ -92,6 +101,7 @@ impl Folder {
     ///
     /// The backup of another cluster is refused, unless `adopts` is set (`--adopt`).
     pub fn open_for_run(dir: &Path, cluster_id: &str, adopts: bool) -> Result<Self, BackupError> {
+        Self::check_target(dir)?;
         let is_new = !Self::is_backup(dir)?;
         if is_new {
             create_folder(dir)?;
