@@ -3,17 +3,23 @@
 //! If `/mnt/usb` is in `/etc/fstab` but not mounted, it is an ordinary folder. A backup below it
 //! would fill the system's disk, and nobody would notice.
 
-use std::{fs, io::ErrorKind, path::Path};
+use std::{
+    fs,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
 
 use crate::BackupError;
+
+/// Ends a cycle of symbolic links. Linux has the same limit.
+const LINKS_MAX: u8 = 40;
 
 /// The mount point above `path` that is in `/etc/fstab`, but not mounted. Returns `None` if there
 /// is none, or if the system lacks or hides these tables.
 pub fn find_missing_mount(path: &Path) -> Result<Option<String>, BackupError> {
     let Some(fstab) = read_table(Path::new("/etc/fstab"))? else { return Ok(None) };
     let Some(mounts) = read_table(Path::new("/proc/self/mounts"))? else { return Ok(None) };
-    let existing = path.ancestors().find_map(|folder| folder.canonicalize().ok());
-    Ok(existing.and_then(|existing| find_in_tables(&existing, &fstab, &mounts)))
+    Ok(find_in_tables(path, &fstab, &mounts))
 }
 
 fn read_table(file: &Path) -> Result<Option<String>, BackupError> {
@@ -29,9 +35,33 @@ fn read_table(file: &Path) -> Result<Option<String>, BackupError> {
 
 /// Like [`find_missing_mount`], with the texts of `/etc/fstab` and `/proc/self/mounts`.
 fn find_in_tables(path: &Path, fstab: &str, mounts: &str) -> Option<String> {
-    let is_mounted =
-        |point: &str| list_points(mounts).any(|mounted| Path::new(&mounted) == Path::new(point));
-    list_points(fstab).find(|point| point != "/" && path.starts_with(point) && !is_mounted(point))
+    let path = resolve_existing_part(path, LINKS_MAX)?;
+    let is_mounted = |point: &Path| list_points(mounts).any(|it| Path::new(&it) == point);
+    let is_missing = |point: &Path| {
+        // A mounted share may hang, so its path is not resolved.
+        if point.is_relative() || is_mounted(point) {
+            return false;
+        }
+        // `/etc/fstab` may name a link, but the kernel lists real paths.
+        point.canonicalize().is_ok_and(|real| path.starts_with(&real) && !is_mounted(&real))
+    };
+    list_points(fstab).find(|point| point != "/" && is_missing(Path::new(point)))
+}
+
+/// The real path of the nearest existing folder at or above `path`. It also follows a link whose
+/// target is missing, such as a folder on an unmounted disk.
+fn resolve_existing_part(path: &Path, links_left: u8) -> Option<PathBuf> {
+    for folder in path.ancestors() {
+        if let Ok(real) = folder.canonicalize() {
+            return Some(real);
+        }
+        // With a final slash, the system would follow the link instead of reading it.
+        if let Ok(target) = folder.components().as_path().read_link() {
+            let target = folder.parent()?.join(target);
+            return resolve_existing_part(&target, links_left.checked_sub(1)?);
+        }
+    }
+    None
 }
 
 /// The mount points of a table: the second field of each line. Spaces and tabs are escaped there.
@@ -55,13 +85,43 @@ mod tests {
         assert!(read_table(folder.path()).is_err());
     }
 
+    /// A temporary folder with these subfolders, and its real path.
+    fn create_tree(names: &[&str]) -> (tempfile::TempDir, String) {
+        let tree = tempfile::tempdir().unwrap();
+        for name in names {
+            fs::create_dir_all(tree.path().join(name)).unwrap();
+        }
+        let root = tree.path().canonicalize().unwrap().display().to_string();
+        (tree, root)
+    }
+
     #[test]
     fn only_a_listed_disk_above_the_path_can_be_missing() {
-        let fstab = "# /dev/sdz /mnt ext4\n/dev/sda / ext4\n\
-                     LABEL=a /mnt/usb\\040disk/ exfat nofail\n\
-                     /dev/sdb /srv xfs\n/swap none swap";
-        let find = |path| find_in_tables(Path::new(path), fstab, "/dev/sdb /srv xfs rw 0 0");
-        assert_eq!(find("/mnt/usb disk/mews").as_deref(), Some("/mnt/usb disk/"));
-        assert_eq!(["/mnt/usb disk2", "/srv/mews", "/mnt"].map(find), [None, None, None]);
+        let (tree, root) = create_tree(&["mnt/usb disk", "mnt/usb disk2", "srv"]);
+        let fstab = format!(
+            "#/dev/sdz {root}/mnt ext4\n/dev/sda / ext4\n\
+             LABEL=a {root}/mnt/usb\\040disk/ exfat nofail\n\
+             /dev/sdb {root}/srv xfs\n/swap none swap"
+        );
+        let mounts = format!("/dev/sdb {root}/srv xfs rw 0 0");
+        let find = |path| find_in_tables(&tree.path().join(path), &fstab, &mounts);
+        assert_eq!(find("mnt/usb disk/mews"), Some(format!("{root}/mnt/usb disk/")));
+        assert_eq!(["mnt/usb disk2", "srv/mews", "mnt"].map(find), [None, None, None]);
+    }
+
+    #[test]
+    fn unmounted_disk_is_found_behind_symbolic_links() {
+        let (tree, root) = create_tree(&["var/mnt/usb"]);
+        for (link, target) in [("mnt", "var/mnt"), ("backup", "mnt/usb/mews"), ("cycle", "cycle")] {
+            std::os::unix::fs::symlink(target, tree.path().join(link)).unwrap();
+        }
+        let fstab = format!("/dev/sdb {root}/mnt/usb ext4");
+        let mounted = format!("/dev/sdb {root}/var/mnt/usb ext4");
+        let find = |path, mounts: &str| find_in_tables(&tree.path().join(path), &fstab, mounts);
+        for path in ["mnt/usb/mews", "var/mnt/usb/mews", "backup", "backup/", "backup/daily"] {
+            assert_eq!(find(path, ""), Some(format!("{root}/mnt/usb")), "{path}");
+            assert_eq!(find(path, &mounted), None, "{path}");
+        }
+        assert_eq!(find("cycle", ""), None);
     }
 }
