@@ -15,6 +15,13 @@ pub struct NamedNodes {
 
 pub fn resolve_name(current: &CurrentState, name: &str) -> Result<NamedNodes, Failure> {
     let named = current.nodes.iter().filter(|node| node.names.iter().any(|it| it == name));
+    let running = named.clone().filter(|node| !current.down_nodes.contains(&node.id)).count();
+    if running > 1 {
+        return Err(Failure::Failed(format!(
+            "{running} running nodes have the name {name}. Use their IDs from `mews node list`, or \
+             give them different names. With Helm, each zone needs its own release name"
+        )));
+    }
     let has_role =
         |id: &&String| current.layout.iter().flat_map(|it| &it.roles).any(|role| role.id == **id);
     let (members, mut others): (Vec<_>, Vec<_>) = named.map(|node| &node.id).partition(has_role);

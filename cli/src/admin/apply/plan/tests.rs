@@ -229,7 +229,8 @@ fn lost_node_is_replaced_by_its_namesake_only_on_request() {
     };
     assert_eq!(plan(&["old"], true, 2), "- node old: lost\n~ node new: zone z, 1 TB\n");
     assert_eq!(plan(&["old"], false, 2), "");
-    for down in [&[][..], &["new"], &["old", "new"]] {
+    assert!(plan(&[], false, 2).contains("2 running nodes have the name pod"));
+    for down in [&["new"][..], &["old", "new"]] {
         assert_eq!(plan(down, true, 2), "", "{down:?}");
     }
     assert!(plan(&["old"], true, 1).contains("only one copy"));
