@@ -171,15 +171,15 @@ pub enum StartupError {
     /// There are blocks, but no database that counts them.
     #[error(
         "{}\n{UNKNOWN_BLOCKS}.",
-        describe_no_database(meta, data, *is_owner)
+        describe_no_database(meta, data, *former)
     )]
     NoDatabase {
         /// The metadata directory.
         meta: String,
         /// The data directory with the blocks.
         data: String,
-        /// False if the blocks are those of a node whose key is missing.
-        is_owner: bool,
+        /// The owner of the blocks, if that is a node whose key is missing.
+        former: Option<NodeId>,
     },
     /// The disks have the mark of a ban that this node lacks, and that does not name it as a member.
     #[error(
@@ -275,23 +275,25 @@ fn advise_replacement(node: NodeId) -> String {
     )
 }
 
-fn describe_no_database(meta: &str, data: &str, is_owner: bool) -> String {
+fn describe_no_database(meta: &str, data: &str, former: Option<NodeId>) -> String {
     const MOUNT: &str = "First check that its disk is mounted. Otherwise:";
     const RESTORE: &str = "Single node: run `mewsd restore --from SNAPSHOT` with the same --dir or \
          --config, or all objects are lost.";
     // With its key, it is still a member.
-    if is_owner {
+    let Some(former) = former else {
         return format!(
             "{meta} has no database, but {data} has blocks.\n\
              {MOUNT}\n  \
              In a cluster: start once with --adopt-data. This node then fetches its metadata.\n  \
              {RESTORE}"
         );
-    }
+    };
     format!(
         "{meta} has no metadata, but {data} has blocks.\n\
          {MOUNT}\n  \
          In a cluster: run `mews fix` at another node, and its `mewsd join` command here.\n  \
+         In a cluster on Kubernetes: set this option in the chart's `config` instead.\n    \
+         adopt_data_of = \"{former}\"\n  \
          {RESTORE}\n    \
          Then start once with --adopt-data.\n  \
          Copied disk: to fill a new node, join with --adopt-data."
@@ -306,10 +308,12 @@ mod tests {
 
     #[test]
     fn missing_database_warns_a_single_node_and_lets_copied_blocks_join() {
-        let describe = |is_owner| describe_no_database("meta", "data", is_owner);
-        let foreign = describe(false);
+        let describe = |former| describe_no_database("meta", "data", former);
+        let id = "1f".repeat(32);
+        let foreign = describe(NodeId::from_hex(&id));
+        assert!(foreign.contains(&format!("adopt_data_of = \"{id}\"\n")), "{foreign}");
         assert!(foreign.contains("to fill a new node, join with --adopt-data"), "{foreign}");
-        for text in [foreign, describe(true)] {
+        for text in [foreign, describe(None)] {
             assert!(text.contains("or all objects are lost"), "{text}");
             assert!(text.lines().all(|line| line.len() <= 110), "{text}");
         }

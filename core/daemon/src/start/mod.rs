@@ -279,7 +279,7 @@ impl Planner<'_> {
         Err(StartupError::NoDatabase {
             meta: facts.meta_dir.clone(),
             data: dir.path.clone(),
-            is_owner: owner.is_none_or(|owner| facts.has_key && owner == facts.node),
+            former: owner.filter(|owner| !facts.has_key || *owner != facts.node),
         })
     }
 

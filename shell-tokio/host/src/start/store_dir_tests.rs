@@ -28,7 +28,9 @@ pub(crate) struct TestHome(pub PathBuf);
 
 impl TestHome {
     pub(crate) fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("mews-place-{name}-{}", std::process::id()));
+        // Messages name real paths, and the temporary folder of macOS is behind a link.
+        let parent = std::env::temp_dir().canonicalize().expect("a temporary folder");
+        let path = parent.join(format!("mews-place-{name}-{}", std::process::id()));
         drop(fs::remove_dir_all(&path));
         Self(path)
     }
@@ -390,7 +392,7 @@ fn daily_snapshot_is_named_and_restored_after_the_loss_of_the_metadata_directory
     fs::remove_dir_all(home.meta("")).expect("removed");
     let meta = String::new();
     let data = String::new();
-    let lost = mews_core::daemon::startup::StartupError::NoDatabase { meta, data, is_owner: true };
+    let lost = mews_core::daemon::startup::StartupError::NoDatabase { meta, data, former: None };
     let refusal = crate::db::snapshots::Snapshots::new(&home.setup()).name_in_refusal(lost);
     assert!(refusal.to_string().contains(name), "{refusal}");
     let report = StoreDir::restore(&home.setup(), name, Timestamp(2)).expect("it is found");
