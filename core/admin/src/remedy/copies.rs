@@ -151,7 +151,7 @@ pub(crate) fn describe_outcome(plan: &LayoutPlan) -> Vec<String> {
     let nodes: Vec<NodeId> = stores.map(|node| node.node).collect();
     let zones = if plan.zones == 1 { "1 zone".to_owned() } else { format!("{} zones", plan.zones) };
     let mut lines = vec![format!(
-        "Each object gets {}, in {zones}. Data is stored on {}, with room for {}.",
+        "Each object gets {}, in {zones}. Data is stored on {}, with a usable capacity of {}.",
         format_copies(plan.replication),
         format_ids(&nodes),
         RoundSize(plan.usable_capacity())
