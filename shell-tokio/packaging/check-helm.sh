@@ -64,4 +64,27 @@ if helm template mews "$chart" --set backup.enabled=true > /dev/null 2>&1; then
   echo "expected a refusal of a backup without a claim" >&2
   exit 1
 fi
+
+# The nodes and the Job; the backup needs only the pull secret.
+render '{backup: {enabled: true, claim: usb}, resources: {limits: {memory: 1Gi}}, pod: {imagePullSecrets: [{name: own-registry}],
+  nodeSelector: {arch: arm64}, tolerations: [{key: storage}], affinity: {nodeAffinity: {a: b}, podAntiAffinity: {a: b}}}}'
+expect 3 'name: own-registry'
+expect 2 'arch: arm64'
+expect 2 'key: storage'
+expect 2 'nodeAffinity'
+expect 1 'podAntiAffinity'
+expect 2 'memory: 1Gi'
+expect 1 'cpu: 10m'
+
+# As a dependency, no name comes from the parent's release.
+values=enabled=true,fullnameOverride=store,backup.enabled=true,backup.claim=usb,serviceMonitor.enabled=true
+helm template parent "$chart" --set "$values" --set 'ingress.s3.hosts={s3.example.org}' > "$work/all"
+expect 0 parent
+expect 1 'serviceName: store-nodes'
+
+values='config.bootstrap_peers={mews-0.mews-nodes.first.svc:3901}'
+helm template office "$chart" --namespace second --set "$values" > /dev/null
+helm template mews "$chart" --namespace first --set "$values" > /dev/null
+helm template mews "$chart" --namespace second --set "$values" > "$work/all" 2>&1 || true
+expect 1 'give each zone its own release name'
 echo "the chart writes valid configurations"

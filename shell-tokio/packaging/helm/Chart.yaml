@@ -4,3 +4,6 @@ description: Mews, a lightweight, S3-compatible object store
 type: application
 version: 0.8.0
 appVersion: 0.8.0
+annotations:
+  # publish.sh replaces it.
+  imageRepository: mews

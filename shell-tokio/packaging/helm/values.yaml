@@ -1,7 +1,13 @@
-# Image with the programs. Default: mews:VERSION, which packaging/build.sh builds.
+# Image with the programs. Default: the image that was published with this chart; in a clone, mews:VERSION.
 image: ""
 
-# Nodes, each with volumes of its own. Before you reduce the number, run `mews layout remove` for the last ones.
+# Name of the Service, and the beginning of all other names. Default: the name of the release. As a dependency of another chart,
+# set it, or the two Services may collide. Never change it after the installation: the nodes would get new, empty volumes.
+fullnameOverride: ""
+
+# Nodes, each with volumes of its own. To reduce the number:
+# 1. Run `mews node remove` for each of the last pods, and wait until it says that you can switch the node off.
+# 2. Lower `replicas` in the very next `helm upgrade`. Any other upgrade would give these nodes their roles back.
 replicas: 3
 
 # Secret with the variables MEWS_RPC_SECRET, MEWS_ENCRYPTION_KEY and MEWS_ADMIN_TOKEN. The chart does not create it,
@@ -18,8 +24,9 @@ config:
   admin:
     api_bind_addr: "[::]:3903"
 
-# Zone of all these nodes. For more zones, install the chart again for each, with the same Secret, another zone, and a node of
-# the first installation in config.bootstrap_peers: mews-0.mews-nodes.NAMESPACE.svc:3901. `pod` binds them to a zone.
+# Zone of all these nodes. For more zones, install the chart again for each, with the same Secret, another release name,
+# another zone, and a node of the first installation in config.bootstrap_peers: mews-0.mews-nodes.NAMESPACE.svc:3901.
+# `pod` binds them to a zone.
 zone: default
 
 # Volumes of each node. Kubernetes does not allow changes after the installation.
@@ -100,5 +107,6 @@ resources:
     cpu: 100m
     memory: 256Mi
 
-# More fields of the pods, such as nodeSelector, affinity and tolerations.
+# More fields of the pods, such as imagePullSecrets, nodeSelector, affinity and tolerations. The Job that applies the layout
+# also gets these, but of the affinity only nodeAffinity. The backup gets imagePullSecrets.
 pod: {}

@@ -1,10 +1,16 @@
-{{- define "mews.labels" -}}
-app.kubernetes.io/name: mews
-app.kubernetes.io/instance: {{ .Release.Name }}
+{{- /* The beginning of all names. Another default would give existing installations new, empty volumes. */}}
+{{- define "mews.name" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
 {{- end }}
 
+{{- define "mews.labels" -}}
+app.kubernetes.io/name: mews
+app.kubernetes.io/instance: {{ include "mews.name" . }}
+{{- end }}
+
+{{- /* The default is no value, because `helm upgrade --reuse-values` would keep the old image. */}}
 {{- define "mews.image" -}}
-{{ .Values.image | default (printf "mews:%s" .Chart.AppVersion) }}
+{{ .Values.image | default (printf "%s:%s" .Chart.Annotations.imageRepository .Chart.AppVersion) }}
 {{- end }}
 
 {{- /* The security context of all pods. Without the policy, each start would change the permissions of all files. */}}
@@ -23,7 +29,7 @@ seccompProfile:
 
 {{- /* The host name of a node, for all namespaces of the Kubernetes cluster. */}}
 {{- define "mews.host" -}}
-{{ .Release.Name }}-{{ .node }}.{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc
+{{ include "mews.name" . }}-{{ .node }}.{{ include "mews.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}
 
 {{- /* The number of copies: the configured one, or one for each node, up to three. */}}

@@ -1,13 +1,14 @@
+{{- $name := include "mews.name" . -}}
 {{- /* `helm upgrade --reuse-values` from an earlier chart has no such values. */}}
 {{- $backup := .Values.backup | default dict }}
 {{- if $backup.enabled }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ .Release.Name }}-backup
+  name: {{ $name }}-backup
   labels:
     app.kubernetes.io/name: mews-backup
-    app.kubernetes.io/instance: {{ .Release.Name }}
+    app.kubernetes.io/instance: {{ $name }}
 spec:
   schedule: {{ $backup.schedule | quote }}
   concurrencyPolicy: Forbid
@@ -19,13 +20,13 @@ spec:
         metadata:
           labels:
             app.kubernetes.io/name: mews-backup
-            app.kubernetes.io/instance: {{ .Release.Name }}
+            app.kubernetes.io/instance: {{ $name }}
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           enableServiceLinks: false
           securityContext: {{- include "mews.security" . | nindent 12 }}
-          {{- with $backup.pod }}
+          {{- with merge (dict) ($backup.pod | default dict) (pick (.Values.pod | default dict) "imagePullSecrets") }}
           {{- toYaml . | nindent 10 }}
           {{- end }}
           containers:
@@ -37,7 +38,7 @@ spec:
                 - /backup/mews
                 # The default has the name of the pod, which changes with each run.
                 - --name
-                - {{ $backup.name | default (printf "%s/%s" .Release.Namespace .Release.Name) | quote }}
+                - {{ $backup.name | default (printf "%s/%s" .Release.Namespace $name) | quote }}
                 - --overdue-after
                 - {{ $backup.overdueAfter | quote }}
                 {{- range $backup.options }}
@@ -45,7 +46,7 @@ spec:
                 {{- end }}
               env:
                 - name: MEWS_ADMIN_URL
-                  value: http://{{ .Release.Name }}-admin.{{ .Release.Namespace }}.svc:3903
+                  value: http://{{ $name }}-admin.{{ .Release.Namespace }}.svc:3903
                 - name: MEWS_ADMIN_TOKEN
                   valueFrom:
                     secretKeyRef:
@@ -69,10 +70,10 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-admin
+  name: {{ $name }}-admin
   labels:
     app.kubernetes.io/name: mews-backup
-    app.kubernetes.io/instance: {{ .Release.Name }}
+    app.kubernetes.io/instance: {{ $name }}
 spec:
   selector: {{- include "mews.labels" . | nindent 4 }}
   ports:

@@ -1,7 +1,8 @@
+{{- $name := include "mews.name" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{- include "mews.labels" . | nindent 4 }}
 data:
   {{- $peers := list }}
@@ -17,7 +18,7 @@ data:
     "bootstrap_peers" (concat (without $peers $address) ($.Values.config.bootstrap_peers | default list))
   }}
   {{- $_ := set $own "replication_factor" (int (include "mews.copies" $)) }}
-  {{ $.Release.Name }}-{{ $node }}.toml: |
+  {{ $name }}-{{ $node }}.toml: |
     {{- include "mews.toml" (merge (omit $.Values.config "bootstrap_peers" "replication_factor") $own) | trim | nindent 4 }}
   {{- end }}
   cluster.toml: |
@@ -27,7 +28,7 @@ data:
     replication_factor = {{ include "mews.copies" . }}
     {{- end }}
     {{- range $node := until (int .Values.replicas) }}
-    [layout.nodes.{{ $.Release.Name }}-{{ $node }}]
+    [layout.nodes.{{ $name }}-{{ $node }}]
     zone = {{ toJson $.Values.zone }}
     capacity = {{ toJson $.Values.storage.data.size }}
     {{- end }}

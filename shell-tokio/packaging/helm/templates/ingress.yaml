@@ -1,3 +1,4 @@
+{{- $name := include "mews.name" . -}}
 {{- /* One for each API, because S3 needs other annotations than websites. */}}
 {{- range $api, $ingress := .Values.ingress }}
 {{- if $ingress.hosts }}
@@ -5,7 +6,7 @@
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ $.Release.Name }}-{{ $api }}
+  name: {{ $name }}-{{ $api }}
   labels: {{- include "mews.labels" $ | nindent 4 }}
   {{- with $ingress.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -28,7 +29,7 @@ spec:
             pathType: Prefix
             backend:
               service:
-                name: {{ $.Release.Name }}
+                name: {{ $name }}
                 port:
                   name: {{ $api }}
     {{- end }}

@@ -1,8 +1,9 @@
+{{- $name := include "mews.name" . -}}
 {{- if (.Values.serviceMonitor | default dict).enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels:
     {{- include "mews.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}

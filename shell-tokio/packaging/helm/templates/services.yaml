@@ -1,8 +1,9 @@
+{{- $name := include "mews.name" . -}}
 # For clients.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{- include "mews.labels" . | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -17,10 +18,10 @@ spec:
     - name: web
       port: 3902
       targetPort: web
-    {{- range $name, $section := dict "s3" .Values.config.s3_api "web" .Values.config.s3_web }}
+    {{- range $kind, $section := dict "s3" .Values.config.s3_api "web" .Values.config.s3_web }}
     {{- with ($section | default dict).tls_bind_addr }}
     {{- $port := regexFind "[0-9]+$" . }}
-    - name: {{ $name }}-tls
+    - name: {{ $kind }}-tls
       port: {{ $port }}
       targetPort: {{ $port }}
     {{- end }}
@@ -30,7 +31,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
+  name: {{ $name }}-nodes
   labels: {{- include "mews.labels" . | nindent 4 }}
 spec:
   clusterIP: None

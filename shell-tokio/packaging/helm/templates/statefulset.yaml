@@ -1,11 +1,12 @@
+{{- $name := include "mews.name" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{- include "mews.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
-  serviceName: {{ .Release.Name }}-nodes
+  serviceName: {{ $name }}-nodes
   # Nodes are ready only together.
   podManagementPolicy: Parallel
   # An update waits until the others are connected to the new pod.
@@ -91,14 +92,14 @@ spec:
       volumes:
         - name: config
           configMap:
-            name: {{ .Release.Name }}
+            name: {{ $name }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
-    {{- range $name, $volume := .Values.storage }}
+    {{- range $kind, $volume := .Values.storage }}
     - metadata:
-        name: {{ $name }}
+        name: {{ $kind }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with $volume.class }}
@@ -112,7 +113,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels: {{- include "mews.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
