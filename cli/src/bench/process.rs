@@ -71,6 +71,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn usage_of_the_current_process_is_readable() {
         let usage = read_usage(std::process::id()).unwrap();
         assert!(usage.peak_memory > 100_000, "{usage:?}");

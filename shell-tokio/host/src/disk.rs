@@ -351,12 +351,14 @@ mod tests {
 
     /// Like FUSE, `/proc` answers `syncfs` with success and does nothing. Unlike it, it refuses the sync of a file.
     #[test]
+    #[cfg(target_os = "linux")]
     fn files_are_synced_singly_where_syncfs_is_unreliable() {
         let group = vec!["version".to_owned(); SYNCFS_FILES_MIN];
         assert!(StdDisk::new(Path::new("/proc")).sync(&group).is_err());
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn syncs_are_not_deferred_where_syncfs_is_unreliable() {
         let disk = StdDisk::new(Path::new("/"));
         assert_eq!(disk.watch_file_system("proc"), Ok(false));

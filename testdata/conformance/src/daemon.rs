@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -29,6 +29,9 @@ pub(crate) const LAST_ADDRESS_LABEL: &str = "\n  node        ";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The daemon gives requests in flight eight seconds. The rest of its shutdown must be short.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The highest limit of open files that every release of macOS accepts.
+const OPEN_FILES_WANTED: u64 = 10_240;
 
 /// A running daemon with its own directory. Killed when dropped, and the test fails if the daemon has panicked.
 #[derive(Debug)]
@@ -67,6 +70,7 @@ impl Daemon {
         args: Vec<String>,
         env_vars: Vec<(String, String)>,
     ) -> Self {
+        raise_open_file_limit();
         let mut command = build_command(binary, &args);
         command.envs(env_vars.iter().cloned());
         let mut child = command.spawn().expect("the daemon's binary runs");
@@ -273,7 +277,11 @@ impl Daemon {
     }
 
     /// The present and the maximum resident memory, in bytes, without the mapped program. Its size varies with the build.
+    /// Both are zero outside Linux, so tests check their bounds of memory only there.
     pub fn memory_usage(&self) -> (u64, u64) {
+        if !cfg!(target_os = "linux") {
+            return (0, 0);
+        }
         let status = format!("/proc/{}/status", self.child.id());
         let status = std::fs::read_to_string(status).expect("the process is alive");
         let field = |name: &str| {
@@ -312,6 +320,16 @@ pub(crate) fn quickstart_args(dir: &Path) -> Vec<String> {
     let key = ["--bucket", BUCKET, "--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY];
     args.extend(key.map(str::to_owned));
     args
+}
+
+/// The tests share one process, and together open more sockets than the 256 that macOS allows by default.
+fn raise_open_file_limit() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.unwrap_or(u64::MAX).min(OPEN_FILES_WANTED);
+    if current.is_some_and(|current| current < wanted) {
+        let limit = Rlimit { current: Some(wanted), maximum };
+        setrlimit(Resource::Nofile, limit).expect("it is within the hard limit");
+    }
 }
 
 fn to_owned_pairs(env_vars: &[(&str, &str)]) -> Vec<(String, String)> {

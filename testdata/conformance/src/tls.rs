@@ -60,7 +60,13 @@ fn websites_and_the_s3_api_have_a_shared_port(binary: &Path) {
     assert_eq!(signed::put(&daemon, "kept", b"over plain HTTP").status, 200);
     // Port 0 cannot be shared. This listener keeps other tests from its number.
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = SocketAddr::from(([127, 0, 0, 2], reserved.local_addr().expect("bound").port()));
+    let mut address = reserved.local_addr().expect("bound");
+    if cfg!(target_os = "linux") {
+        address.set_ip([127, 0, 0, 2].into());
+    } else {
+        // Other systems have only one loopback address.
+        drop(reserved);
+    }
     let section = |name| format!("tls_bind_addr = '{address}'\nroot_domain = '{name}.localhost'");
     let s3 = section("s3");
     let web = section("web");

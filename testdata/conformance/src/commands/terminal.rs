@@ -12,6 +12,7 @@ use std::{
 
 use rustix::{
     fs::{Mode, OFlags},
+    io::{FdFlags, fcntl_setfd},
     pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
 };
 
@@ -118,9 +119,13 @@ fn control_characters_in_names_are_shown_as_text(binary: &Path) {
 
 /// The side of the user, and that of the program.
 fn open_terminal() -> (File, File) {
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;
     // Without CLOEXEC, the daemons of other tests would inherit the terminal and keep it open.
-    let master =
-        openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a terminal");
+    // macOS can set it only in a second step.
+    #[cfg(target_os = "linux")]
+    let flags = flags | OpenptFlags::CLOEXEC;
+    let master = openpt(flags).expect("a terminal");
+    fcntl_setfd(&master, FdFlags::CLOEXEC).expect("it is open");
     grantpt(&master).and_then(|()| unlockpt(&master)).expect("it is ours");
     let name = ptsname(&master, Vec::new()).expect("it has a name");
     let terminal =
