@@ -32,12 +32,12 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
-      # For cargo-deny and mc.
+      # For cargo-deny, mc, helm and actionlint.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup component add clippy rustfmt && rustup target add armv7-unknown-linux-gnueabihf
+      - run: rustup component add clippy rustfmt && rustup target add armv7-unknown-linux-gnueabihf aarch64-apple-darwin
       - run: '".ci/$SCRIPT"'
         env:
           SCRIPT: ${{ inputs.script || 'run' }}

@@ -1,4 +1,4 @@
-# For a tag such as v0.3.0: runs all checks, builds the packages and images, and attaches them to a draft release.
+# For a tag such as v0.3.0: runs all checks, and publishes the packages, the image and the Helm chart.
 name: Release
 
 on:
@@ -24,7 +24,10 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    # armv6 is untested, so a release can lack it.
+    continue-on-error: ${{ matrix.arch == 'armv6' }}
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { arch: x86_64, target: x86_64-unknown-linux-gnu, compiler: gcc }
@@ -99,17 +102,37 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      packages: write
     steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
           path: dist
           merge-multiple: true
-      - name: Create a draft release
+      # The runner has skopeo, helm and jq.
+      - name: Push the image and the chart to the repository's registry
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          # The name of an image has no capitals.
+          image=ghcr.io/${GITHUB_REPOSITORY,,}
+          echo "IMAGE=$image" >> "$GITHUB_ENV"
+          skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          shell-tokio/packaging/publish.sh "$image" dist/*.image.tar
+      - name: Create the release
         working-directory: dist
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: |
           sha256sum mews-* > SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Mews ${GITHUB_REF_NAME#v}" \
-            --notes "See CHANGELOG.md for the changes, and core/docs/install.md for the installation." ./*
+          version=${GITHUB_REF_NAME#v}
+          gh release create "$GITHUB_REF_NAME" --verify-tag --title "Mews $version" --notes-file - ./* <<END
+          * Image: \`$IMAGE:$version\`
+          * Helm chart: \`oci://$IMAGE/charts/mews\`
+
+          See CHANGELOG.md for the changes, and core/docs/install.md for the installation.
+          END

@@ -96,10 +96,10 @@ fn container_examples_publish_the_console_on_localhost_only() {
 }
 
 #[test]
-fn release_workflow_uses_the_oldest_supported_compiler() {
-    let workflow = include_str!("../../.github/workflows/release.yml");
-    let version = line_after_prefix(workflow, "  RUSTUP_TOOLCHAIN:").trim_matches('"');
-    assert_eq!(version, env!("CARGO_PKG_RUST_VERSION"));
+fn workflows_use_the_oldest_supported_compiler() {
+    let setting = format!("RUSTUP_TOOLCHAIN: \"{}\"\n", env!("CARGO_PKG_RUST_VERSION"));
+    assert!(include_str!("../../.github/workflows/release.yml").contains(&setting));
+    assert!(include_str!("../../.github/workflows/platforms.yml").contains(&setting));
 }
 
 #[test]
@@ -239,4 +239,11 @@ fn helm_chart_version_matches_the_crate_version() {
     for key in ["version:", "appVersion:"] {
         assert_eq!(line_after_prefix(chart, key), env!("CARGO_PKG_VERSION"));
     }
+}
+
+/// `mews layout remove` only stages a change, so the pods would end while they still have the data.
+#[test]
+fn helm_chart_advises_to_move_the_data_before_pods_end() {
+    let values = include_str!("../packaging/helm/values.yaml");
+    assert!(values.contains("`mews node remove`") && !values.contains("layout remove"));
 }
