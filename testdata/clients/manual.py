@@ -9,6 +9,8 @@ import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from manual_machine import Network, Page, create_token, follow_all, start_without_invitations, wait_until
+from manual_offsite import OFFSITE_BLOCKS, follow_offsite_copy
+from manual_websites import follow_websites
 
 # Too large for the metadata, so it is stored in a block.
 PHOTO = "a cat\n" * 5000
@@ -43,16 +45,11 @@ def follow_buckets(home):
     home.run(withdraw)
     home.run_refused(download, "403")
 
-    home.write("public/index.html", "the blog")
-    home.write("public/404.html", "no such page")
-    home.run(page.take("bucket website"), expect="the blog")
-    public = [bucket["globalAliases"] for bucket in home.query("ListBucketsInfo") if bucket["websiteAccess"]]
-    assert public == [["www.example.org"]], "only the bucket for pages is a website"
-
     home.run(page.take("--max-size 10M"))
     home.write("large", "x" * 11_000_000)
     home.run_refused("aws s3 cp large s3://files/", "QuotaExceeded")
-    for part in ("bucket versioning", "put-bucket-lifecycle", "put-bucket-cors"):
+    home.run(page.take("bucket expire").replace("--days", "--yes --days"), expect="delete objects after 30 days")
+    for part in ("bucket versioning", "bucket cors"):
         home.run(page.take(part))
     preflight = "--request OPTIONS --header 'Origin: https://app.example.org' --header 'Access-Control-Request-Method: PUT'"
     home.run(f"{download} --include {preflight}", expect="access-control-allow-origin: https://app.example.org")
@@ -225,6 +222,8 @@ def follow_tutorial(folder, programs):
         find, restore = backup.take("backup find").splitlines()
         home.run(find, expect="photos/cat.jpg")
         home.run(restore, expect="Copied 1 object")
+        for part in OFFSITE_BLOCKS:
+            backup.take(part)
         backup.assert_all_taken()
     page.assert_all_taken()
 
@@ -281,4 +280,4 @@ def follow_cluster(folder, programs):
     page.assert_all_taken()
 
 
-follow_all(follow_single_node_pages, follow_configuration_file, follow_tutorial, follow_cluster)
+follow_all(follow_single_node_pages, follow_websites, follow_configuration_file, follow_tutorial, follow_offsite_copy, follow_cluster)
