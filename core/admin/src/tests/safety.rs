@@ -1,5 +1,7 @@
 //! What the status promises, and what its plans and remedies risk, for statuses that are made up.
 
+mod namesakes;
+
 use mews_admin_api::api::{self, ChoiceKind};
 use mews_base::level::Level;
 use mews_cluster::{

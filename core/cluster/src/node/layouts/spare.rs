@@ -113,8 +113,12 @@ fn assign_spare_nodes(status: &Status, mut vacancies: Vec<(NodeId, Role)>) -> Ne
     heirs.sort_by_key(|(node, _)| find_namesake(status, &vacancies, node).is_none());
     for (node, mut role) in heirs {
         if !vacancies.is_empty() {
-            let (_, inherited) =
-                vacancies.remove(find_namesake(status, &vacancies, node).unwrap_or(0));
+            let namesake = find_namesake(status, &vacancies, node);
+            let (_, inherited) = vacancies.remove(namesake.unwrap_or(0));
+            // The volume of a pod may report the size of a whole shared disk.
+            if namesake.is_some() && inherited.capacity.is_some() {
+                role.capacity = role.capacity.min(inherited.capacity);
+            }
             role = Role { capacity: role.capacity, ..inherited };
         }
         spare.insert(node.id, Some(role));
