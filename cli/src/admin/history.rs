@@ -66,6 +66,7 @@ pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure
         before,
         limit,
         group: false,
+        bursts: false,
     };
     let json = client.post(call::ListHistory, &request)?;
     let answer = json.parse()?;

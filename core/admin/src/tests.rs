@@ -5,6 +5,7 @@ mod aliases;
 mod backup_access;
 mod backup_reports;
 mod buckets;
+mod bursts;
 mod connecting;
 mod deletion;
 mod differences;
@@ -35,6 +36,7 @@ mod undo;
 mod undo_buckets;
 mod undo_lost;
 mod undo_trash;
+mod undo_until;
 mod uploads;
 mod websites;
 

@@ -101,6 +101,8 @@ pub enum Feature {
     RestorationRequests,
     /// Scans that the answering node filters.
     FilteredScans,
+    /// Searches of the history for bursts of deletions.
+    Bursts,
 }
 
 impl Feature {
@@ -147,7 +149,7 @@ impl Feature {
             | Self::DoubtStates
             | Self::Undo => Level(6),
             Self::Trash | Self::Trace => Level(7),
-            Self::RestorationRequests | Self::FilteredScans => Level(8),
+            Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
         }
     }
 }

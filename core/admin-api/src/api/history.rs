@@ -1,6 +1,6 @@
 //! The history of changes, deletions and slow requests.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,9 @@ pub struct ListHistoryRequest {
     // Nodes before 0.6.0 refuse the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub group: bool,
+    /// Find the `bursts` for the menu of an undo, instead of entries. Ignores `kind`, `limit` and `group`; not with `before`. Needs 0.8.0 on all nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bursts: bool,
 }
 
 impl ListHistoryRequest {
@@ -50,6 +53,28 @@ pub struct ListHistoryResponse {
     pub missing_nodes: BTreeMap<String, String>,
     /// Sentences about entries that are dropped or damaged, and about the missing nodes.
     pub warnings: Vec<String>,
+    /// Only on request, and only from `ListHistory`: the three largest bursts, then the three newest of the others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bursts: Vec<DeletionBurst>,
+}
+
+/// The deletions of one actor in one bucket, up to a quiet minute.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DeletionBurst {
+    /// The deletions, joined into one entry.
+    pub entry: HistoryEntry,
+    /// The `since` of an `UndoDeletions` for this burst.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub since: String,
+    /// The `until` of that call.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub until: String,
+}
+
+impl DeletionBurst {
+    /// An undo reaches this far beyond both ends: a deletion can be older than its entry in the history, and clocks differ.
+    pub const MARGIN: Duration = Duration::from_secs(60);
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 
 use mews_admin_api::api::HistoryEntry;
 use mews_base::{date, sort, time::Timestamp};
-use mews_cluster::history::search::{GROUP_PAUSE_MAX, is_groupable};
+use mews_cluster::history::search::{Grouping, is_groupable};
 
-fn parse_time(text: &str) -> Timestamp {
+pub(super) fn parse_time(text: &str) -> Timestamp {
     date::parse_iso8601(text.as_bytes()).unwrap_or(Timestamp(0))
 }
 
-fn find_start(entry: &HistoryEntry) -> Timestamp {
+pub(super) fn find_start(entry: &HistoryEntry) -> Timestamp {
     parse_time(entry.first_time.as_ref().unwrap_or(&entry.time))
 }
 
 /// Joins by the rule of each node's search. The result is in the order of the cursors.
-pub(super) fn join_groups(mut entries: Vec<HistoryEntry>) -> Vec<HistoryEntry> {
+pub(super) fn join_groups(mut entries: Vec<HistoryEntry>, grouping: Grouping) -> Vec<HistoryEntry> {
+    let pause_max = grouping.pause_max();
     sort::by_key(&mut entries, find_start);
     let mut joined: Vec<HistoryEntry> = Vec::new();
     let mut latest = BTreeMap::new();
@@ -28,7 +29,7 @@ pub(super) fn join_groups(mut entries: Vec<HistoryEntry>) -> Vec<HistoryEntry> {
         let key = (entry.kind.clone(), entry.bucket_id.clone(), actor);
         let group = latest.get(&key).and_then(|index: &usize| joined.get_mut(*index));
         match group {
-            Some(group) if find_start(&entry) <= parse_time(&group.time).after(GROUP_PAUSE_MAX) => {
+            Some(group) if find_start(&entry) <= parse_time(&group.time).after(pause_max) => {
                 extend_group(group, entry);
             }
             Some(_) | None => {
@@ -78,7 +79,7 @@ mod tests {
             build_group("a", (25, 26), 5),
             build_group("a", (32, 33), 7),
         ];
-        let joined = join_groups(entries);
+        let joined = join_groups(entries, Grouping::Overview);
         let summary: Vec<_> =
             joined.iter().map(|it| (find_start(it).0 / 60_000, it.count)).collect();
         assert_eq!(summary, [(5, Some(3)), (1, Some(17)), (32, Some(7))]);

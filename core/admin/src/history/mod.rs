@@ -1,5 +1,6 @@
 //! Lists the [history](mews_cluster::history) of one node, or of all.
 
+mod bursts;
 pub(super) mod change;
 mod group;
 
@@ -20,7 +21,7 @@ use mews_cluster::{
     flow::{Either, either},
     history::{
         EntryKind,
-        search::{Entry, Filter},
+        search::{Entry, Filter, Grouping},
     },
     problem::format_id,
     rpc::RPC_TIMEOUT,
@@ -52,8 +53,19 @@ fn parse_cursor(cursor: &str, own: NodeId) -> Option<(Timestamp, u64)> {
 }
 
 fn parse_filter(request: Option<ListHistoryRequest>, own: NodeId) -> Result<Filter, AdminError> {
-    let ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit, group } =
-        request.unwrap_or_default();
+    let ListHistoryRequest {
+        kind,
+        bucket,
+        key,
+        prefix,
+        actor,
+        since,
+        until,
+        before,
+        limit,
+        group,
+        bursts,
+    } = request.unwrap_or_default();
     let parse_kind = |name: String| {
         EntryKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
             let known = EntryKind::ALL.map(EntryKind::name).join(", ");
@@ -73,6 +85,15 @@ fn parse_filter(request: Option<ListHistoryRequest>, own: NodeId) -> Result<Filt
     if group && before.is_some() {
         return Err(AdminError::invalid("`group` and `before` are mutually exclusive"));
     }
+    if bursts && before.is_some() {
+        return Err(AdminError::invalid("`bursts` and `before` are mutually exclusive"));
+    }
+    let grouping = match (bursts, group) {
+        (true, _) => Some(Grouping::Bursts),
+        (false, true) => Some(Grouping::Overview),
+        (false, false) => None,
+    };
+    let limit = if bursts { max } else { limit };
     let invalid = || AdminError::invalid("invalid `before`; use the cursor of an entry");
     let before = before.map(|cursor| parse_cursor(&cursor, own).ok_or_else(invalid)).transpose()?;
     let until = until.map(parse_time).transpose()?.map(|time| (time, u64::MAX));
@@ -88,7 +109,7 @@ fn parse_filter(request: Option<ListHistoryRequest>, own: NodeId) -> Result<Filt
         until,
         before_number,
         limit: limit as usize,
-        is_grouped: group,
+        grouping,
     })
 }
 
@@ -122,6 +143,7 @@ pub(super) async fn list_own_entries(
         entries: found.entries.into_iter().map(|it| describe_entry(it, &node, &names)).collect(),
         has_more: found.has_more,
         missing_nodes: BTreeMap::new(),
+        bursts: Vec::new(),
     })
 }
 
@@ -156,21 +178,32 @@ pub(super) async fn list_entries(
     request: Option<ListHistoryRequest>,
     body: &[u8],
 ) -> Result<ListHistoryResponse, AdminError> {
-    let Filter { limit, is_grouped, .. } = parse_filter(request.clone(), cx.view().node)?;
+    let Filter { limit, grouping, .. } = parse_filter(request.clone(), cx.view().node)?;
     let mut body = body.to_vec();
     if !cx.view().supports(Feature::Undo) {
         body = remove_group(&body);
     }
-    let call = NodeCall::ListNodeHistory(call::ListNodeHistory);
-    let answers = per_node::fan_out(cx, call, Some("*"), &body).await?;
-    let names = NodeNames::from_status(&cluster::read_status(cx).await);
-    if !is_grouped {
-        return Ok(merge_answers(answers, limit, &names));
+    match grouping {
+        None => search_all_nodes(cx, &body, limit).await,
+        Some(Grouping::Overview) => {
+            let mut merged = search_all_nodes(cx, &body, usize::MAX).await?;
+            merged.entries = group::join_groups(merged.entries, Grouping::Overview);
+            keep_newest(&mut merged, limit);
+            Ok(merged)
+        }
+        Some(Grouping::Bursts) => bursts::list_bursts(cx, request.unwrap_or_default()).await,
     }
-    let mut merged = merge_answers(answers, usize::MAX, &names);
-    merged.entries = group::join_groups(merged.entries);
-    keep_newest(&mut merged, limit);
-    Ok(merged)
+}
+
+async fn search_all_nodes(
+    cx: &Cx,
+    body: &[u8],
+    limit: usize,
+) -> Result<ListHistoryResponse, AdminError> {
+    let call = NodeCall::ListNodeHistory(call::ListNodeHistory);
+    let answers = per_node::fan_out(cx, call, Some("*"), body).await?;
+    let names = NodeNames::from_status(&cluster::read_status(cx).await);
+    Ok(merge_answers(answers, limit, &names))
 }
 
 fn remove_group(body: &[u8]) -> Vec<u8> {

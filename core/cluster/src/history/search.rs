@@ -1,16 +1,35 @@
 //! Finds the newest matching entries, in bounded memory. The host feeds the lines.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mews_base::{id::BucketId, time::Timestamp};
 
-use super::{EntryKind, GAP_OPERATION, Section, push_escaped};
+use super::{ActorKind, EntryKind, GAP_OPERATION, Section, push_escaped};
 
 /// The lines of one result. Also as JSON with escapes, they fit into a message between nodes.
 const RESULT_BYTES_MAX: usize = 512 << 10;
 
-/// The longest pause within a group of entries.
-pub const GROUP_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// How entries are joined, so that one stands for many: see [`is_groupable`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grouping {
+    /// For a person who reads the history. A full result drops its oldest groups.
+    Overview,
+    /// For the menu of an undo. A full result drops its smallest groups, so that days of routine deletions hide no accident.
+    Bursts,
+}
+
+impl Grouping {
+    /// The longest pause within a group.
+    pub fn pause_max(self) -> Duration {
+        match self {
+            Self::Overview => Duration::from_secs(300),
+            Self::Bursts => Duration::from_secs(60),
+        }
+    }
+}
 
 /// The Admin call whose pages form groups, as deletions do.
 const UNDO_OPERATION: &str = "UndoDeletions";
@@ -38,8 +57,7 @@ pub struct Filter {
     /// At the time `until`, only entries with a lesser [`Entry::number`] match.
     pub before_number: Option<u64>,
     pub limit: usize,
-    /// Whether one entry stands for a whole group: see [`is_groupable`].
-    pub is_grouped: bool,
+    pub grouping: Option<Grouping>,
 }
 
 /// A decoded entry. Unknown texts are empty.
@@ -130,6 +148,8 @@ pub struct Search {
     found: BTreeMap<Place, Match>,
     /// The latest group of each key, while it is in `found`.
     groups: BTreeMap<GroupKey, Place>,
+    /// The counts and places of the bursts in `found` that can grow no more.
+    ended_bursts: BTreeSet<(u64, Place)>,
     found_bytes: usize,
     /// The newest match that found no room.
     omitted: Option<Place>,
@@ -149,6 +169,7 @@ impl Search {
             filter,
             found: BTreeMap::new(),
             groups: BTreeMap::new(),
+            ended_bursts: BTreeSet::new(),
             found_bytes: 0,
             omitted: None,
             numbers: BTreeMap::new(),
@@ -157,6 +178,10 @@ impl Search {
     }
 
     pub fn needs_section(&self, section: Section) -> bool {
+        if self.filter.grouping == Some(Grouping::Bursts) {
+            // The work of a lifecycle rule is no accident, and an undo leaves it alone.
+            return section.kind == EntryKind::Deletion && section.actor != ActorKind::Lifecycle;
+        }
         self.filter.kind.is_none_or(|kind| kind == section.kind)
     }
 
@@ -181,27 +206,44 @@ impl Search {
         let mut found =
             Match { section, line: line.to_owned(), count: 1, first_at: entry.at, group: None };
         let has_failed = !entry.failure.is_empty();
-        if self.filter.is_grouped && is_groupable(section.kind.name(), entry.operation, has_failed)
+        if self.filter.grouping.is_some()
+            && is_groupable(section.kind.name(), entry.operation, has_failed)
         {
             found.group = Some((section, entry.bucket_id, entry.actor_id.to_owned()));
         }
         let (place, found) = self.join_group(place, found);
-        if let Some(group) = &found.group {
-            self.groups.insert(group.clone(), place);
-        }
+        let ended = match &found.group {
+            Some(group) => self.groups.insert(group.clone(), place).filter(|last| *last != place),
+            None => Some(place),
+        };
         self.found_bytes += found.line.len();
         self.found.insert(place, found);
+        if self.filter.grouping == Some(Grouping::Bursts)
+            && let Some(place) = ended
+            && let Some(burst) = self.found.get(&place)
+        {
+            self.ended_bursts.insert((burst.count, place));
+        }
         while (self.found.len() > self.filter.limit || self.found_bytes > RESULT_BYTES_MAX)
-            && let Some((place, evicted)) = self.found.pop_first()
+            && let Some(evicted) = self.evict_match()
         {
             self.found_bytes -= evicted.line.len();
-            self.omitted = Some(place);
-            if let Some(group) = evicted.group
-                && self.groups.get(&group) == Some(&place)
-            {
-                self.groups.remove(&group);
-            }
         }
+    }
+
+    /// Removes the smallest burst that has ended, or else the oldest match.
+    fn evict_match(&mut self) -> Option<Match> {
+        if let Some((_, place)) = self.ended_bursts.pop_first() {
+            return self.found.remove(&place);
+        }
+        let (place, evicted) = self.found.pop_first()?;
+        self.omitted = Some(place);
+        if let Some(group) = &evicted.group
+            && self.groups.get(group) == Some(&place)
+        {
+            self.groups.remove(group);
+        }
+        Some(evicted)
     }
 
     /// Takes the group that a new match continues out of `found`, and returns both as one.
@@ -210,7 +252,7 @@ impl Search {
         let Some(&last_place) = last else { return (place, new) };
         // Concurrent requests write their entries slightly out of order.
         let pause = Duration::from_millis(place.0.0.abs_diff(last_place.0.0));
-        if pause > GROUP_PAUSE_MAX {
+        if self.filter.grouping.is_none_or(|grouping| pause > grouping.pause_max()) {
             return (place, new);
         }
         let Some(last) = self.found.remove(&last_place) else { return (place, new) };

@@ -67,9 +67,21 @@ fn a_grouped_search_joins_deletions_until_a_pause() {
     let pause = 300_001;
     let times = [10, 30, 20, 40, 40 + pause, 50 + pause];
     let text = times.map(|at| encode_line(at, &at.to_string())).concat();
-    let found = search_text(&text, Filter { is_grouped: true, ..Filter::default() });
+    let found =
+        search_text(&text, Filter { grouping: Some(Grouping::Overview), ..Filter::default() });
     let groups: Vec<_> =
         found.entries.iter().map(|it| (it.first_at.0, it.at.0, it.count)).collect();
     assert_eq!(groups, [(10, 40, 4), (40 + pause, 50 + pause, 2)]);
     assert_eq!((found.entries[0].key.as_str(), found.has_more), ("40", false));
+}
+
+#[test]
+fn a_full_result_keeps_the_largest_burst_and_the_newest() {
+    // Three deletions in the third minute, and then one every two minutes.
+    let minutes = [1, 3, 3, 3, 5, 7, 9];
+    let text = minutes.map(|minute| encode_line(minute * 60_000, "key")).concat();
+    let found =
+        search_text(&text, Filter { grouping: Some(Grouping::Bursts), ..Filter::default() });
+    let bursts: Vec<_> = found.entries.iter().map(|it| (it.at.0 / 60_000, it.count)).collect();
+    assert_eq!(bursts, [(3, 3), (9, 1)]);
 }
