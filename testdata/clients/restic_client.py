@@ -1,8 +1,10 @@
 """restic: a repository, a backup of this project's sources, a check of every byte, a restore, a prune, and the undo of a wipe."""
 
 import os
+import pty
+import re
+import subprocess
 import time
-from datetime import UTC, datetime
 
 import boto3
 from common import ENDPOINT, check, read, run, step, work, write
@@ -15,6 +17,21 @@ os.environ["RESTIC_CACHE_DIR"] = work("restic-cache")
 
 def restic(*arguments):
     return run("restic", *arguments)
+
+
+def undo_newest_burst():
+    """Answers the menu at a terminal, as a person would."""
+    keyboard, terminal = pty.openpty()
+    command = [os.environ["MEWS"], "--admin", os.environ["ADMIN"], "--token", os.environ["ADMIN_TOKEN"], "undo", "restic"]
+    undo = subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE, stderr=terminal)
+    os.close(terminal)
+    menu = b""
+    while b"Undo which one?" not in menu:
+        menu += os.read(keyboard, 4096)
+    number = re.findall(rb"\n +(\d) .*\(newest\)", menu)[0]
+    os.write(keyboard, number + b"\ny\n")
+    plan, _ = undo.communicate()
+    check(undo.returncode == 0, f"the undo: {(menu + plan).decode()}")
 
 
 restic("init")
@@ -38,13 +55,13 @@ step("forget, prune")
 
 bucket = boto3.resource("s3", endpoint_url=ENDPOINT).Bucket("restic")
 keys = [each.key for each in bucket.objects.all()]
-# --since has whole seconds here, and must follow the prune.
-time.sleep(1)
-since = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+# The prune and the locks must be another burst than the wipe.
+time.sleep(180)
 bucket.objects.all().delete()
 check(not list(bucket.objects.all()), "the repository is wiped")
-run(os.environ["MEWS"], "--admin", os.environ["ADMIN"], "--token", os.environ["ADMIN_TOKEN"], "undo", "restic", "--since", since, "--yes")
+undo_newest_burst()
 check([each.key for each in bucket.objects.all()] == keys, "the repository is back, without pruned packs and old locks")
 restic("check", "--read-data")
 check(restic("dump", "latest", latest) == read(latest), "the last backup is back")
-step("wipe, undo")
+restic("backup", latest)
+step("wipe, undo, next backup")

@@ -93,7 +93,7 @@ impl BucketAccess<'_> {
             "X-Amz-Algorithm=AWS4-HMAC-SHA256".to_owned(),
             format!("X-Amz-Credential={}", utf8_percent_encode(&credential, QUERY_ESCAPES)),
             format!("X-Amz-Date={now}"),
-            "X-Amz-Expires=60".to_owned(),
+            "X-Amz-Expires=600".to_owned(),
             format!("X-Amz-SignedHeaders={}", names.join("%3B")),
         ];
         // The canonical form has hexadecimal digits in upper case.

@@ -11,7 +11,7 @@ use mews_admin_api::{
 use mews_base::shell;
 use mews_cluster::placement::explain::BinarySize;
 
-use super::deletions::{find_since, list_groups, may_be_accident};
+use super::deletions::{Choice, cover_group, fetch_bursts, list_groups, may_be_accident};
 use crate::admin::{Client, find::fetch_status, value::format_time};
 
 /// A deletion that the operator may want to undo.
@@ -57,7 +57,7 @@ pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
 
 /// The lines that tell how to undo an accident. They are only a hint, so a failure leaves them out.
 pub fn advise_undo(client: &Client, accident: Accident<'_>) -> Vec<String> {
-    choose_advice(client, fetch_reach(client).as_ref(), accident)
+    choose_advice(client, fetch_reach(client).as_ref(), accident, None)
 }
 
 /// The advice below the entries that `mews history` shows for a filter.
@@ -70,21 +70,23 @@ pub fn advise_after_history(
     let reach = fetch_reach(client);
     // Groups have no cursor, so the time of the last entry stands for `--before`.
     let until = Some(last.time.clone());
-    let groups = list_groups(client, ListHistoryRequest { until, ..filter.clone() });
-    // A node before 0.6.0 makes no groups.
-    let groups = groups.unwrap_or_else(|_| shown.to_vec());
-    let oldest = reach.as_ref().and_then(find_oldest_time);
-    let Some(group) = select_largest(&groups, oldest) else { return Vec::new() };
-    let (Some(bucket_id), Some(since)) = (&group.bucket_id, find_since(group)) else {
-        return Vec::new();
+    let filter = ListHistoryRequest { until, ..filter.clone() };
+    let choice = if let Ok(Some(menu)) = fetch_bursts(client, &filter) {
+        menu.choices.into_iter().next()
+    } else {
+        // A node before 0.6.0 makes no groups either.
+        let groups = list_groups(client, filter.clone()).unwrap_or_else(|_| shown.to_vec());
+        select_largest(&groups, reach.as_ref().and_then(find_oldest_time)).and_then(cover_group)
     };
+    let Some(Choice { deletions, period }) = choice else { return Vec::new() };
+    let Some(bucket_id) = &deletions.bucket_id else { return Vec::new() };
     let accident = Accident {
         bucket_id,
-        bucket_name: group.bucket.as_deref(),
-        since: &since,
+        bucket_name: deletions.bucket.as_deref(),
+        since: &period.since,
         prefix: filter.key.as_deref().or(filter.prefix.as_deref()),
     };
-    choose_advice(client, reach.as_ref(), accident)
+    choose_advice(client, reach.as_ref(), accident, period.until.as_deref())
 }
 
 /// `None` if the token may not read the status.
@@ -109,7 +111,12 @@ fn select_largest<'a>(
     candidates.rev().max_by_key(|group| group.count.unwrap_or(1))
 }
 
-fn choose_advice(client: &Client, reach: Option<&UndoResp>, accident: Accident<'_>) -> Vec<String> {
+fn choose_advice(
+    client: &Client,
+    reach: Option<&UndoResp>,
+    accident: Accident<'_>,
+    until: Option<&str>,
+) -> Vec<String> {
     if let Some(undo) = reach.filter(|undo| !undo.is_available) {
         return advise_export(undo, accident);
     }
@@ -118,6 +125,7 @@ fn choose_advice(client: &Client, reach: Option<&UndoResp>, accident: Accident<'
         let request = UndoRequest {
             bucket: Some(bucket.to_owned()),
             since: accident.since.to_owned(),
+            until: until.map(str::to_owned),
             prefix: accident.prefix.map(str::to_owned),
             dry_run: true,
             ..UndoRequest::default()
@@ -129,7 +137,7 @@ fn choose_advice(client: &Client, reach: Option<&UndoResp>, accident: Accident<'
         if !is_promising(&page) {
             return Vec::new();
         }
-        let command = format_undo(bucket, accident.since, accident.prefix);
+        let command = format_undo(bucket, &request);
         return vec![format!("To bring the objects back: {command}")];
     }
     Vec::new()
@@ -148,9 +156,27 @@ fn advise_export(undo: &UndoResp, accident: Accident<'_>) -> Vec<String> {
     format_export(accident.bucket_id, accident.since)
 }
 
-pub(super) fn format_undo(bucket: &str, since: &str, prefix: Option<&str>) -> String {
-    let prefix = prefix.map(|prefix| format!(" --prefix {}", shell::quote(prefix)));
-    format!("mews undo {} --since {since}{}", shell::quote(bucket), prefix.unwrap_or_default())
+/// The command for a request. It never has `--allow-access`: each run asks for that anew.
+pub(super) fn format_undo(bucket: &str, request: &UndoRequest) -> String {
+    let mut command = format!("mews undo {} {}", shell::quote(bucket), format_times(request));
+    if let Some(prefix) = &request.prefix {
+        command += &format!(" --prefix {}", shell::quote(prefix));
+    }
+    if request.overwrite {
+        command += " --overwrite";
+    }
+    if let Some(to) = &request.to {
+        command += &format!(" --to {}", shell::quote(to));
+    }
+    command
+}
+
+/// The flags that select the same period again. An age such as `2h` would mean a later time by then.
+pub(super) fn format_times(request: &UndoRequest) -> String {
+    match &request.until {
+        Some(until) => format!("--since {} --until {until}", request.since),
+        None => format!("--since {}", request.since),
+    }
 }
 
 /// Names no node: the one with the oldest snapshot may have been off, and lack most objects.
@@ -219,8 +245,8 @@ mod tests {
             { "kind": "deletion", "time": "2026-03-02T11:00:00.000Z", "count": 10 },
             { "kind": "deletion", "time": "2026-03-02T12:00:00.000Z" },
         ]));
-        let since = select_largest(&groups, Some(OLDEST)).and_then(find_since);
-        assert_eq!(since.as_deref(), Some("2026-03-02T09:59:00Z"));
+        let choice = select_largest(&groups, Some(OLDEST)).and_then(cover_group).unwrap();
+        assert_eq!(choice.period.since, "2026-03-02T09:59:00Z");
     }
 
     #[test]

@@ -3,14 +3,15 @@
 use argh::{ArgsInfo, FromArgs};
 use mews_base::time::Timestamp;
 
-use crate::times::parse_since;
+use crate::times::{parse_since, parse_until};
 
 /// Bring deleted or overwritten objects back, from the trash and the snapshots of all nodes.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
     name = "undo",
-    example = "Undo the deletions of the last two hours:\n  {command_name} photos --since 2h",
+    example = "Choose the accident from a menu:\n  {command_name} photos",
+    example = "Undo the deletions of one hour:\n  {command_name} photos --since 3h --until 2h",
     example = "Undo an attack that has overwritten objects:\n  {command_name} documents --since \
                8h --overwrite",
     note = "An object can come back for four days after its deletion, if the nodes have room for \
@@ -22,9 +23,12 @@ pub struct UndoArgs {
     /// full name or ID of a bucket, also of a deleted one
     #[argh(positional)]
     pub bucket: String,
-    /// a time before the deletion: an age such as 2h, or 2026-01-31T12:00:00Z (default at a terminal: choose from the last deletions)
+    /// a time before the deletion: an age such as 2h, or 2026-01-31T12:00:00Z (default at a terminal: choose from a menu)
     #[argh(option, from_str_fn(parse_since))]
     pub since: Option<Timestamp>,
+    /// a time after the deletion, in the same form; later deletions and overwrites stay
+    #[argh(option, from_str_fn(parse_until))]
+    pub until: Option<Timestamp>,
     /// only objects whose keys begin like this, such as 2026/
     #[argh(option)]
     pub prefix: Option<String>,

@@ -1,14 +1,13 @@
-//! Finds the time of an accident in the history, which joins the deletions of one actor into groups.
-
-use std::time::Duration;
+//! Finds the times of an accident in the history, and shows the menu. The node chooses its bursts.
 
 use mews_admin_api::{
-    api::{HistoryEntry, ListHistoryRequest},
+    api::{DeletionBurst, HistoryEntry, ListHistoryRequest},
     call,
 };
 use mews_base::{date, time::Timestamp};
 use mews_cluster::history::{ActorKind, EntryKind};
 
+use super::plan::{advise_on_prefix, describe_prefix};
 use crate::{
     admin::{
         Client, Failure,
@@ -19,22 +18,36 @@ use crate::{
     terminal,
 };
 
-/// The deletions of a request can be older than its entry in the history, and clocks differ.
-const MARGIN: Duration = Duration::from_secs(60);
+/// The length of the menu if the nodes find no bursts.
+const GROUPS_MAX: usize = 5;
 
-const CHOICES_MAX: usize = 5;
+const NO_BURSTS: &str = "To undo a single burst of deletions, the menu needs 0.8.0 on all nodes.";
 
 const SINCE_ADVICE: &str = "add --since with a time before the deletion, such as --since 2h";
 
-/// The `--since` that covers a deletion at this time.
-pub fn subtract_margin(deleted_at: Timestamp) -> String {
-    format_time(&date::to_iso8601(deleted_at.before(MARGIN)))
+/// The `--since` and the `--until` of an undo.
+#[derive(Clone, Debug)]
+pub(super) struct Period {
+    pub since: String,
+    pub until: Option<String>,
 }
 
-/// The `--since` that covers all deletions of a group.
-pub(super) fn find_since(group: &HistoryEntry) -> Option<String> {
+/// Deletions that one undo brings back.
+pub(super) struct Choice {
+    pub deletions: HistoryEntry,
+    pub period: Period,
+}
+
+/// The `--since` that covers a deletion at this time.
+pub fn subtract_margin(deleted_at: Timestamp) -> String {
+    format_time(&date::to_iso8601(deleted_at.before(DeletionBurst::MARGIN)))
+}
+
+/// The undo of a group and of all later deletions.
+pub(super) fn cover_group(group: &HistoryEntry) -> Option<Choice> {
     let first_time = group.first_time.as_ref().unwrap_or(&group.time);
-    date::parse_iso8601(first_time.as_bytes()).map(subtract_margin)
+    let since = subtract_margin(date::parse_iso8601(first_time.as_bytes())?);
+    Some(Choice { deletions: group.clone(), period: Period { since, until: None } })
 }
 
 /// The work of a lifecycle rule is no accident, and an undo leaves it alone.
@@ -59,43 +72,109 @@ pub(super) fn list_groups(
     Ok(groups)
 }
 
-/// Lets the operator choose among the last deletions in a bucket. Returns the `--since` for the choice.
-pub(super) fn ask_for_time(client: &Client, bucket: &str) -> Result<String, Failure> {
+pub(super) struct Menu {
+    pub choices: Vec<Choice>,
+    /// Sentences about deletions that the choices may lack or include.
+    warnings: Vec<String>,
+}
+
+/// The largest bursts that match a filter, and then the newest. `None` if a node is older than 0.8.0.
+pub(super) fn fetch_bursts(
+    client: &Client,
+    filter: &ListHistoryRequest,
+) -> Result<Option<Menu>, Failure> {
+    let request = ListHistoryRequest { before: None, bursts: true, ..filter.clone() };
+    let answer = match client.post(call::ListHistory, &request) {
+        // An old node refuses the field with 400, and a new one with old peers with 501.
+        Err(Failure::Api { status: 400 | 501, .. }) => return Ok(None),
+        answer => answer?.parse()?,
+    };
+    let choices = answer.bursts.into_iter().map(|burst| Choice {
+        deletions: burst.entry,
+        period: Period { since: burst.since, until: Some(burst.until) },
+    });
+    Ok(Some(Menu { choices: choices.collect(), warnings: answer.warnings }))
+}
+
+fn fetch_menu(client: &Client, filter: ListHistoryRequest) -> Result<Menu, Failure> {
+    if let Some(menu) = fetch_bursts(client, &filter)? {
+        return Ok(menu);
+    }
+    let groups = list_groups(client, filter)?;
+    let choices = groups.iter().rev().filter_map(cover_group).take(GROUPS_MAX).collect();
+    Ok(Menu { choices, warnings: vec![NO_BURSTS.to_owned()] })
+}
+
+/// Lets the operator choose among the deletions in a bucket.
+pub(super) fn ask_for_period(
+    client: &Client,
+    bucket: &str,
+    prefix: Option<&str>,
+) -> Result<Period, Failure> {
     if !can_ask() {
         return Err(Failure::usage(SINCE_ADVICE));
     }
-    let filter = ListHistoryRequest { bucket: Some(bucket.to_owned()), ..Default::default() };
-    let groups = list_groups(client, filter).map_err(|failure| {
+    let filter = ListHistoryRequest {
+        bucket: Some(bucket.to_owned()),
+        prefix: prefix.map(str::to_owned),
+        ..ListHistoryRequest::default()
+    };
+    let Menu { choices, warnings } = fetch_menu(client, filter).map_err(|failure| {
         Failure::Failed(format!("cannot read the history: {failure}\nInstead, {SINCE_ADVICE}"))
     })?;
-    let choices: Vec<&HistoryEntry> = groups.iter().rev().take(CHOICES_MAX).collect();
-    if choices.is_empty() {
-        return Err(Failure::Usage(format!(
-            "the history has no deletion in {bucket}; {SINCE_ADVICE}"
-        )));
-    }
-    let lines = choices.iter().enumerate().map(|(at, group)| format_choice(at + 1, group));
-    let heading = Page::new().line(format!("The last deletions in {bucket}:"));
-    terminal::print_to_stderr(&heading.lines(lines));
+    terminal::print_to_stderr(&warnings.iter().fold(Page::new(), Page::warning));
+    let place = format!("{bucket}{}", describe_prefix(prefix));
+    let Some(first) = choices.first() else {
+        let mut lines = vec![format!("the history has no deletion in {place}; {SINCE_ADVICE}")];
+        lines.extend(prefix.map(|prefix| advise_on_prefix(bucket, prefix)));
+        return Err(Failure::Usage(lines.join("\n")));
+    };
+    let (heading, question) = match first.period.until {
+        Some(_) => ("The largest and the newest deletions", "Undo which one? "),
+        None => ("The last deletions", "Undo which one, with all later ones? "),
+    };
+    let heading = Page::new().line(format!("{heading} in {place}:"));
+    terminal::print_to_stderr(&heading.lines(format_choices(&choices)));
     loop {
-        let answer = ask_for_line("Undo which one, with all later ones? ").ok_or_else(abort)?;
+        let answer = ask_for_line(question).ok_or_else(abort)?;
         let index = answer.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        if let Some(group) = index.and_then(|index| choices.get(index)) {
-            return find_since(group).ok_or_else(|| Failure::usage(SINCE_ADVICE));
+        if let Some(choice) = index.and_then(|index| choices.get(index)) {
+            return Ok(choice.period.clone());
         }
         terminal::print_message(&format!("Enter a number from 1 to {}.", choices.len()));
     }
 }
 
-fn format_choice(number: usize, group: &HistoryEntry) -> String {
-    let time = format_time(group.first_time.as_ref().unwrap_or(&group.time));
-    let objects = match (group.count, &group.key) {
-        (None, Some(key)) => format!("{key:?}"),
-        (count, _) => format_count(count.unwrap_or(1), "object", "objects"),
+fn format_choices(choices: &[Choice]) -> Vec<String> {
+    // The times have one format, so their texts sort like them.
+    let newest = choices.iter().map(|choice| &choice.deletions.time).max();
+    let lines = choices.iter().zip(1..).map(|(Choice { deletions, .. }, number)| {
+        let mark = if Some(&deletions.time) == newest { "  (newest)" } else { "" };
+        format!("  {number}  {}{mark}", format_deletions(deletions))
+    });
+    lines.collect()
+}
+
+fn format_deletions(group: &HistoryEntry) -> String {
+    let first_time = group.first_time.as_ref().unwrap_or(&group.time);
+    let key = group.key.as_deref().unwrap_or_default();
+    let objects = match (group.count, count_minutes(first_time, &group.time)) {
+        (None, _) => format!("{key:?}"),
+        (Some(count), None | Some(0)) => format!("{count} objects, such as {key:?}"),
+        (Some(count), Some(minutes)) => {
+            let length = format_count(minutes, "minute", "minutes");
+            format!("{count} objects in {length}, such as {key:?}")
+        }
     };
     let actor = match group.actor_name.as_ref().or(group.actor_id.as_ref()) {
         Some(actor) => format!("by {actor:?}"),
         None => "unsigned".to_owned(),
     };
-    format!("  {number}  {time}  {objects}  {actor}")
+    format!("{}  {objects}  {actor}", format_time(first_time))
+}
+
+fn count_minutes(first_time: &str, last_time: &str) -> Option<u64> {
+    let first = date::parse_iso8601(first_time.as_bytes())?;
+    let last = date::parse_iso8601(last_time.as_bytes())?;
+    Some(last.0.saturating_sub(first.0) / 60_000)
 }

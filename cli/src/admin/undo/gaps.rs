@@ -46,9 +46,9 @@ fn describe_gap(gap: &UndoGap, nodes: &str) -> String {
             )
         }
         UndoGapKind::RowsEvicted => format!(
-            "For lack of room or after damage, {nodes} dropped records of deletions and overwrites \
-             in this bucket up to {until}. Objects may be missing, or come back with earlier \
-             contents, without being named."
+            "For lack of room, or after damage or a change of disks, {nodes} dropped records of \
+             deletions and overwrites in this bucket up to {until}. Objects may be missing, or \
+             come back with earlier contents, without being named."
         ),
         UndoGapKind::BlocksEvicted => format!(
             "For lack of room, {nodes} freed some data that was deleted up to {until}. The undo \

@@ -10,18 +10,24 @@ mod former_bucket;
 mod gaps;
 mod pages;
 mod plan;
+mod reversal;
 
 pub(super) use advice::{Accident, advise_after_history, advise_undo, describe_reach};
 pub use args::UndoArgs;
+use deletions::Period;
 pub(super) use deletions::subtract_margin;
-use mews_admin_api::api::{ErrorCode, UndoRequest, UndoTargetState};
+use mews_admin_api::{
+    api::{ErrorCode, UndoPage, UndoRequest, UndoTargetState},
+    call,
+};
 use mews_base::date;
 use pages::{Printer, Sums, read_pages};
+use reversal::Reversal;
 use serde_json::json;
 
 use super::{
     Client, Failure, Output,
-    confirm::{ask_yes_or_no, can_ask, require_confirmation},
+    confirm::{abort, ask_for_line, ask_yes_or_no, can_ask, require_confirmation},
     find::fetch_status,
     value::format_count,
 };
@@ -30,90 +36,200 @@ use crate::{page::Page, terminal::StatusLine};
 /// The characters of the progress bar.
 const BAR_WIDTH: u64 = 20;
 
+/// The operator's answer to a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    Proceed,
+    IncludeLater,
+}
+
 /// `mews undo`.
 pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output, Failure> {
-    let printer = Printer { as_json };
-    let since = match args.since {
-        Some(since) => date::to_iso8601(since),
-        None => deletions::ask_for_time(client, &args.bucket)?,
+    let period = match (args.since, args.until) {
+        (Some(since), Some(until)) if until < since => {
+            return Err(Failure::usage("--until is earlier than --since; swap the two times"));
+        }
+        (Some(since), until) => {
+            Period { since: date::to_iso8601(since), until: until.map(date::to_iso8601) }
+        }
+        (None, Some(_)) => {
+            return Err(Failure::usage("--until needs --since; for a menu, leave out both"));
+        }
+        (None, None) => deletions::ask_for_period(client, &args.bucket, args.prefix.as_deref())?,
     };
-    let mut request = UndoRequest {
-        bucket: Some(args.bucket.clone()),
-        bucket_id: None,
-        since,
+    let request = UndoRequest {
+        bucket: Some(args.bucket),
+        since: period.since,
+        until: period.until,
         prefix: args.prefix,
         to: args.to,
         overwrite: args.overwrite,
         allow_access: args.allow_access,
         dry_run: true,
-        cursor: None,
+        ..UndoRequest::default()
     };
-    let plan = make_plan(client, &request, args.dry_run, printer)
-        .map_err(|failure| add_export_advice(failure, &args.bucket, &request.since))?;
-    printer.print(&plan::describe_plan(&plan, &request))?;
-    printer.print(&describe_missing_sources(client, &plan, &Sums::default()))?;
-
-    let mut work = None;
-    let mut total = 0;
-    if !args.dry_run {
-        ask_about_access(client, &mut request, &plan, printer)?;
-        total = prepare_work(&mut request, &plan);
-        if total == 0 {
-            printer.print(&Page::new().line(plan::describe_no_work(&plan)))?;
-        } else {
-            let objects = format_count(total, "object", "objects");
-            let effect = format!("this brings {objects} back into the bucket {}", plan.target.name);
-            require_confirmation(args.yes, &effect)?;
-            let done = run_work(client, &request, &plan, total, printer)?;
-            printer.print(&describe_missing_sources(client, &done, &plan))?;
-            let back = format_count(done.restored.objects, "object is", "objects are");
-            printer.print(&Page::new().line(format!("{back} back.")))?;
-            work = Some(done);
-        }
-        // Also without work: an earlier undo may have been interrupted before this step.
-        let target = &work.as_ref().unwrap_or(&plan).target;
-        if let (Some(former), Some(id)) = (&plan.former_bucket, &target.id) {
-            let has_former_name = request.to.is_none();
-            former_bucket::offer_access(
-                client,
-                former,
-                id,
-                &target.name,
-                has_former_name,
-                printer,
-            )?;
-        }
-    }
-    let last = work.as_ref().unwrap_or(&plan);
-    let mut reasons = Vec::from_iter(find_missing_objects(last, total));
-    let eviction = gaps::find_eviction(&plan.gaps).or(gaps::find_eviction(&last.gaps));
-    reasons.extend(eviction.map(str::to_owned));
-    if lacks_node_with_data(client, &plan, last) {
-        reasons.push(describe_missing_snapshots(&plan, &request.since));
-    }
-    let failure = if reasons.is_empty() { None } else { Some(reasons.join("\n")) };
-    let json = json!({ "since": request.since, "plan": plan, "work": work });
-    Ok(Output::with_page(json, Page::new()).with_failure(failure))
+    let mode = Mode {
+        is_from_menu: args.since.is_none(),
+        is_dry_run: args.dry_run,
+        is_confirmed: args.yes,
+    };
+    plan_and_undo(client, request, mode, Printer { as_json })
 }
 
-fn make_plan(
+/// The arguments that decide which questions the command asks.
+#[derive(Clone, Copy, Debug)]
+struct Mode {
+    is_from_menu: bool,
+    is_dry_run: bool,
+    is_confirmed: bool,
+}
+
+fn plan_and_undo(
+    client: &Client,
+    wanted: UndoRequest,
+    mode: Mode,
+    printer: Printer,
+) -> Result<Output, Failure> {
+    let mut request = wanted.clone();
+    let bucket = wanted.bucket.as_deref().unwrap_or_default();
+    if mode.is_from_menu {
+        let command = advice::format_undo(bucket, &request);
+        printer.print(&Page::new().line(format!("As a command: {command}")))?;
+    }
+    let mut plan = make_plan(client, &mut request, mode.is_dry_run, printer)
+        .map_err(|failure| explain_refused_until(client, failure, &wanted))
+        .map_err(|failure| add_export_advice(failure, bucket, &wanted.since))?;
+    printer.print(&plan::describe_plan(&plan, &request, mode.is_from_menu))?;
+    printer.print(&describe_missing_sources(client, &plan, &Sums::default()))?;
+    if mode.is_dry_run {
+        return Ok(report_outcome(client, &request, &plan, None, 0));
+    }
+
+    ask_about_access(client, &mut request, &mut plan, printer)?;
+    let total = prepare_work(&mut request, &plan);
+    let has_work = total > 0 || plan::revives_bucket(&plan, &request);
+    if confirm_plan(&plan, total, has_work, mode)? == Answer::IncludeLater {
+        return plan_and_undo(client, UndoRequest { until: None, ..wanted }, mode, printer);
+    }
+    let mut work = None;
+    if has_work {
+        let done = run_work(client, &request, &plan, total, printer)?;
+        printer.print(&describe_missing_sources(client, &done, &plan))?;
+        let back = format_count(done.restored.objects, "object is", "objects are");
+        printer.print(&Page::new().line(format!("{back} back.")))?;
+        work = Some(done);
+    } else {
+        printer.print(&Page::new().line(plan::describe_no_work(&plan)))?;
+    }
+    // Also without work: an earlier undo may have been interrupted before this step.
+    let target = &work.as_ref().unwrap_or(&plan).target;
+    if let (Some(former), Some(id)) = (&plan.former_bucket, &target.id) {
+        let has_former_name = request.to.is_none();
+        former_bucket::offer_access(client, former, id, &target.name, has_former_name, printer)?;
+    }
+    Ok(report_outcome(client, &request, &plan, work.as_ref(), total))
+}
+
+/// A slow wipe has several bursts, so the menu offers the later ones. A habitual `y` never includes them.
+fn confirm_plan(plan: &Sums, total: u64, has_work: bool, mode: Mode) -> Result<Answer, Failure> {
+    let objects = format_count(total, "object", "objects");
+    let effect = format!("this brings {objects} back into the bucket {}", plan.target.name);
+    if !mode.is_from_menu || mode.is_confirmed || plan.deleted_later == 0 {
+        require_confirmation(mode.is_confirmed || !has_work, &effect)?;
+        return Ok(Answer::Proceed);
+    }
+    let question =
+        format!("{effect}; `later` includes all later deletions. Continue? [y/N/later] ");
+    match ask_for_line(&question).unwrap_or_default().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(Answer::Proceed),
+        "l" | "later" => Ok(Answer::IncludeLater),
+        _ => Err(abort()),
+    }
+}
+
+/// The document of `--json`, and the reasons for an exit code of 1. `total` objects should be back.
+fn report_outcome(
     client: &Client,
     request: &UndoRequest,
+    plan: &Sums,
+    work: Option<&Sums>,
+    total: u64,
+) -> Output {
+    let last = work.unwrap_or(plan);
+    let mut reasons = Vec::from_iter(find_missing_objects(last, total));
+    reasons.extend(plan::describe_skipped(plan, request));
+    let eviction = gaps::find_eviction(&plan.gaps).or(gaps::find_eviction(&last.gaps));
+    reasons.extend(eviction.map(str::to_owned));
+    if lacks_node_with_data(client, plan, last) {
+        reasons.push(describe_missing_snapshots(plan, &advice::format_times(request)));
+    }
+    let failure = if reasons.is_empty() { None } else { Some(reasons.join("\n")) };
+    let UndoRequest { since, until, .. } = request;
+    let json = json!({ "since": since, "until": until, "plan": plan, "work": work });
+    Output::with_page(json, Page::new()).with_failure(failure)
+}
+
+/// If the plan exceeds a quota, `request` then skips the short-lived objects, which would take the room of older ones.
+fn make_plan(
+    client: &Client,
+    request: &mut UndoRequest,
     lists_keys: bool,
     printer: Printer,
+) -> Result<Sums, Failure> {
+    let print_keys = |page: &UndoPage| {
+        if !lists_keys || page.returning.is_empty() {
+            return Ok(());
+        }
+        printer.print(&Page::new().lines(page.returning.iter().map(plan::format_returning)))
+    };
+    let mut has_quota = false;
+    let plan = sum_plan(client, request, |page| {
+        // With a quota, only the sum of all pages tells which objects come back.
+        has_quota |= page.quota_room.is_some();
+        if !has_quota {
+            print_keys(page)?;
+        }
+        printer.print_exceptions(page, &Sums::default())
+    })?;
+    let exceeds_quota = plan.quota_room.is_some_and(|room| !room.admits_growth(plan.growth));
+    let must_skip = exceeds_quota && plan.short_lived.objects > 0 && plan.supports_until;
+    request.skip_short_lived |= must_skip;
+    if must_skip || (has_quota && lists_keys) {
+        return sum_plan(client, request, print_keys);
+    }
+    Ok(plan)
+}
+
+fn sum_plan(
+    client: &Client,
+    request: &UndoRequest,
+    mut visit: impl FnMut(&UndoPage) -> Result<(), Failure>,
 ) -> Result<Sums, Failure> {
     let status = StatusLine::new();
     let mut plan = Sums::default();
     read_pages(client, request, |page| {
-        if lists_keys && !page.returning.is_empty() {
-            printer.print(&Page::new().lines(page.returning.iter().map(plan::format_returning)))?;
-        }
-        printer.print_omissions(&page.omitted, &[])?;
+        visit(&page)?;
         plan.add_page(page);
         status.update(|| format!("Making the plan: {} deleted so far", plan.deleted.objects));
         Ok(())
     })?;
     Ok(plan)
+}
+
+/// A node before 0.8.0 refuses `until` like any invalid request. A dry run without it shows whether that is the cause.
+fn explain_refused_until(client: &Client, failure: Failure, dry_run: &UndoRequest) -> Failure {
+    if dry_run.until.is_none() || !matches!(failure, Failure::Api { status: 400, .. }) {
+        return failure;
+    }
+    let request = UndoRequest { until: None, ..dry_run.clone() };
+    match client.post(call::UndoDeletions, &request).and_then(|json| json.parse()) {
+        Ok(page) if page.supports_until => failure,
+        Ok(_) => Failure::failed(
+            "--until needs 0.8.0 on this node; nothing was changed. Upgrade the node, or leave out \
+             --until, which also undoes all later deletions",
+        ),
+        Err(other_failure) => other_failure,
+    }
 }
 
 /// A cluster with a node before 0.6.0 has only the export. The error names the node to upgrade.
@@ -131,7 +247,7 @@ fn add_export_advice(failure: Failure, bucket: &str, since: &str) -> Failure {
 fn ask_about_access(
     client: &Client,
     request: &mut UndoRequest,
-    plan: &Sums,
+    plan: &mut Sums,
     printer: Printer,
 ) -> Result<(), Failure> {
     if plan.exposed + plan.public_acls == 0 || request.allow_access || !can_ask() {
@@ -140,8 +256,8 @@ fn ask_about_access(
     request.allow_access = ask_yes_or_no(&plan::format_access_question(plan));
     if request.allow_access && plan.exposed > 0 && plan.quota_room.is_some() {
         // The first plan has not counted the exposed objects towards the quota.
-        let larger_plan = make_plan(client, request, false, printer)?;
-        printer.print(&Page::new().lines(plan::describe_quota(&larger_plan)))?;
+        *plan = make_plan(client, request, false, printer)?;
+        printer.print(&Page::new().lines(plan::describe_quota(plan)))?;
     }
     Ok(())
 }
@@ -168,6 +284,7 @@ fn run_work(
     let status = StatusLine::new();
     let mut done = Sums::default();
     let replaces_objects = request.overwrite && plan.target.state == UndoTargetState::Same;
+    let mut reversal = None;
     let result = read_pages(client, request, |page| {
         if page.is_waiting {
             status
@@ -176,22 +293,21 @@ fn run_work(
         }
         // This page precedes the first write, so an interrupted undo has the line, too.
         if replaces_objects && done.reversal_time.is_none() {
-            let command =
-                advice::format_undo(&page.target.name, &page.time, request.prefix.as_deref());
-            let line = format!("To get the present contents again: {command} --overwrite");
+            let line = reversal.insert(Reversal::begin(request, &page)).describe_beginning();
             printer.print(&Page::new().line(line))?;
             done.reversal_time = Some(page.time.clone());
         }
-        printer.print_omissions(&page.omitted, &plan.omitted)?;
+        printer.print_exceptions(&page, plan)?;
         done.add_page(page);
         status.update(|| format_progress(done.restored.objects, total));
         Ok(())
     });
+    printer.print(&Page::new().lines(reversal.and_then(Reversal::describe_end)))?;
     if let Err(failure) = result {
-        // An age such as `2h` would mean a later time by then.
         let advice = format!(
-            "Back so far: {} of {total}. To go on, repeat the command with --since {}",
-            done.restored.objects, request.since
+            "Back so far: {} of {total}. To go on, repeat the command with {}",
+            done.restored.objects,
+            advice::format_times(request)
         );
         return Err(failure.map_reason(|reason| format!("{reason}\n{advice}")));
     }
@@ -252,8 +368,8 @@ fn lacks_node_with_data(client: &Client, plan: &Sums, last: &Sums) -> bool {
     })
 }
 
-/// A reason for an exit code of 1. It names the time, because an age such as `2h` will mean a later one.
-fn describe_missing_snapshots(plan: &Sums, since: &str) -> String {
+/// A reason for an exit code of 1. `times` are the flags for a repetition.
+fn describe_missing_snapshots(plan: &Sums, times: &str) -> String {
     let for_older_versions = if plan.target.state == UndoTargetState::Same {
         "Objects that came back in an older version then need --overwrite. That flag also \
          replaces later uploads, so select only those objects with --prefix"
@@ -269,7 +385,7 @@ fn describe_missing_snapshots(plan: &Sums, since: &str) -> String {
     };
     format!(
         "the undo may be incomplete, because the snapshots or the trash of a node are missing. If \
-         that node is down, repeat the undo with --since {since} when it is up. \
+         that node is down, repeat the undo with {times} when it is up. \
          {for_older_versions}"
     )
 }
@@ -319,7 +435,7 @@ mod tests {
             let mut plan = Sums::default();
             plan.target.name = "photos".to_owned();
             plan.target.state = state;
-            let reason = describe_missing_snapshots(&plan, "2026-01-02T03:04:05Z");
+            let reason = describe_missing_snapshots(&plan, "--since 2026-01-02T03:04:05Z");
             assert!(reason.contains(advice), "{reason}");
             assert!(reason.contains("--since 2026-01-02T03:04:05Z"), "{reason}");
         }

@@ -25,6 +25,9 @@ use crate::{
 /// The objects of each list that are kept for `--json`. All of them are printed as they arrive.
 const LISTED_MAX: usize = 1000;
 
+/// The number of short-lived objects that a plan names.
+const EXAMPLES_MAX: usize = 5;
+
 /// How long a page is repeated after a 503. A node restarts within that time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -61,6 +64,16 @@ pub(super) struct Sums {
     /// The first [`LISTED_MAX`] objects that would come back.
     pub returning: Vec<ReturningObject>,
     pub short_lived: ObjectCount,
+    /// A few short-lived objects of all pages, public ones first.
+    #[serde(skip)]
+    pub examples: Vec<ReturningObject>,
+    pub skipped: ObjectCount,
+    pub supports_until: bool,
+    pub deleted_later: u64,
+    pub overwritten_later: u64,
+    /// The first [`LISTED_MAX`] keys that come back without a date.
+    pub undated: Vec<String>,
+    pub public_since: Option<String>,
     pub rewritten: u64,
     pub first_rewrite: Option<String>,
     pub growth: ObjectCount,
@@ -100,6 +113,16 @@ impl Sums {
         self.oldest_snapshot = self.oldest_snapshot.take().or(page.oldest_snapshot);
         self.is_shortened |= page.is_shortened;
         self.has_versions |= page.has_versions;
+        self.examples.extend(page.returning.iter().filter(|it| it.is_short_lived).cloned());
+        self.examples.sort_by_key(|object| !object.is_public);
+        self.examples.truncate(EXAMPLES_MAX);
+        add_count(&mut self.skipped, page.skipped);
+        self.supports_until = page.supports_until;
+        self.deleted_later += page.deleted_later;
+        self.overwritten_later += page.overwritten_later;
+        self.undated.extend(page.undated);
+        self.undated.truncate(LISTED_MAX);
+        self.public_since = self.public_since.take().or(page.public_since);
         let room = LISTED_MAX - self.returning.len();
         self.returning.extend(page.returning.into_iter().take(room));
         add_count(&mut self.short_lived, page.short_lived);
@@ -176,14 +199,17 @@ impl Printer {
             .map_err(|error| Failure::Failed(format!("cannot write the output: {error}")))
     }
 
-    /// Leaves out the omissions in `printed`.
-    pub fn print_omissions(
-        self,
-        omissions: &[UndoOmission],
-        printed: &[UndoOmission],
-    ) -> Result<(), Failure> {
-        let new = omissions.iter().filter(|omission| !printed.contains(omission));
-        let lines: Vec<String> = new.map(|it| format!("! {}: {}", it.key, it.message)).collect();
+    /// Names the omitted and the undated objects of a page, except those in `printed`.
+    pub fn print_exceptions(self, page: &UndoPage, printed: &Sums) -> Result<(), Failure> {
+        let mut lines = Vec::new();
+        for omission in page.omitted.iter().filter(|it| !printed.omitted.contains(it)) {
+            lines.push(format!("! {}: {}", omission.key, omission.message));
+        }
+        for key in page.undated.iter().filter(|key| !printed.undated.contains(key)) {
+            lines.push(format!(
+                "? {key}: it comes back, but may have been deleted or overwritten after --until"
+            ));
+        }
         if lines.is_empty() {
             return Ok(());
         }
@@ -197,6 +223,17 @@ mod tests {
 
     use super::*;
     use crate::admin::value::sample;
+
+    #[test]
+    fn public_object_of_a_late_page_is_the_first_example() {
+        let private = vec![json!({ "key": "tmp", "isShortLived": true }); LISTED_MAX];
+        let public = [json!({ "key": "www/.env", "isShortLived": true, "isPublic": true })];
+        let mut sums = Sums::default();
+        sums.add_page(sample(&json!({ "returning": private })));
+        sums.add_page(sample(&json!({ "returning": public })));
+        assert_eq!(sums.examples.len(), EXAMPLES_MAX);
+        assert_eq!(sums.examples[0].key, "www/.env");
+    }
 
     #[test]
     fn sums_keep_the_first_keys_and_the_earliest_rewrite() {

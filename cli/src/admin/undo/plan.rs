@@ -6,27 +6,36 @@ use mews_admin_api::api::{
 use mews_base::shell;
 use mews_cluster::placement::explain::BinarySize;
 
-use super::{advice::format_undo, pages::Sums};
+use super::{
+    advice::{format_times, format_undo},
+    pages::Sums,
+};
 use crate::{
     admin::value::{format_count, format_time},
     page::Page,
 };
+
+const QUOTA_ADVICE: &str =
+    "Raise it with `mews bucket set-quotas`, or with `mews key set-quotas` for the bucket's owner.";
 
 fn count_objects(number: u64) -> String {
     format_count(number, "object", "objects")
 }
 
 fn format_amount(count: ObjectCount) -> String {
-    format!("{}, {}", count_objects(count.objects), BinarySize(count.bytes))
+    format!("{} ({})", count_objects(count.objects), BinarySize(count.bytes))
 }
 
-pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest) -> Page {
+pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> Page {
     Page::new()
-        .lines(describe_changes(plan, request))
-        .lines(describe_exceptions(plan))
+        .lines(describe_changes(plan, request, is_from_menu))
+        .lines(describe_exceptions(plan, request))
         .lines(describe_rewrites(plan, request))
         .lines(describe_quota(plan))
         .lines(describe_limits(plan, request))
+        .lines(describe_fruitless_prefix(plan, request))
+        // The question about access follows this line.
+        .lines(describe_publication(plan))
 }
 
 /// A line of `--dry-run`.
@@ -42,6 +51,10 @@ pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
         "Nothing comes back with this --since. For the overwritten objects, see the command above."
     } else if plan.overwritten.objects + plan.exposed > 0 {
         "Nothing comes back without the flags that are named above."
+    } else if plan.skipped.objects > 0 {
+        "Nothing comes back with this quota."
+    } else if plan.deleted_later + plan.overwritten_later > 0 {
+        "Nothing comes back with this --until."
     } else {
         "There is nothing to bring back."
     }
@@ -51,72 +64,152 @@ fn has_returning_objects(plan: &Sums, request: &UndoRequest) -> bool {
     plan.deleted.objects > 0 || (request.overwrite && plan.overwritten.objects > 0)
 }
 
-/// The objects that come back, and their bucket.
-fn describe_changes(plan: &Sums, request: &UndoRequest) -> Vec<String> {
+/// A deleted bucket comes back even if all its objects were deleted after `--until`.
+pub(super) fn revives_bucket(plan: &Sums, request: &UndoRequest) -> bool {
+    request.until.is_some() && request.to.is_none() && plan.target.id.is_none()
+}
+
+/// Continues a sentence about deletions.
+pub(super) fn describe_prefix(prefix: Option<&str>) -> String {
+    prefix.map(|prefix| format!(" with the prefix {prefix:?}")).unwrap_or_default()
+}
+
+/// For a prefix that has matched nothing. It may be meant as a path, a URL or a pattern.
+pub(super) fn advise_on_prefix(bucket: &str, prefix: &str) -> String {
+    let path = prefix.strip_prefix("s3://").unwrap_or(prefix);
+    let path = path.trim_start_matches("./").trim_start_matches('/');
+    let key = path.strip_prefix(&format!("{bucket}/")).unwrap_or(path);
+    let plain = key.split('*').next().unwrap_or_default();
+    if plain == prefix {
+        return "Check the prefix, or try without --prefix.".to_owned();
+    }
+    let remedy = match plain {
+        "" => "without --prefix".to_owned(),
+        plain => format!("--prefix {}", shell::quote(plain)),
+    };
+    format!(
+        "The prefix is taken literally: it needs no bucket name, leading slash or wildcard. Try \
+         {remedy}"
+    )
+}
+
+fn describe_fruitless_prefix(plan: &Sums, request: &UndoRequest) -> Option<String> {
+    let prefix = request.prefix.as_deref()?;
+    let changed = plan.deleted.objects + plan.overwritten.objects + plan.written;
+    let left_out = plan.omitted_objects + plan.skipped.objects + plan.expired;
+    let at_other_times = plan.deleted_earlier + plan.deleted_later + plan.overwritten_later;
+    if changed + left_out + at_other_times > 0 {
+        return None;
+    }
+    Some(advise_on_prefix(request.bucket.as_deref().unwrap_or(&plan.bucket_id), prefix))
+}
+
+fn describe_deleted(plan: &Sums, request: &UndoRequest) -> String {
     let since = format_time(&request.since);
-    let mut lines = Vec::new();
-    if plan.deleted.objects > 0 {
-        let amount = format_amount(plan.deleted);
-        lines.push(format!("Deleted since {since}: {amount}. They come back."));
-    } else {
-        lines.push(format!("Deleted since {since}: nothing to bring back."));
+    let period = match &request.until {
+        Some(until) => format!("between {since} and {}", format_time(until)),
+        None => format!("since {since}"),
+    };
+    let prefix = describe_prefix(request.prefix.as_deref());
+    let amount = format_amount(plan.deleted);
+    match plan.deleted.objects {
+        0 => format!("Deleted {period}{prefix}: nothing to bring back."),
+        1 => {
+            let object = plan.returning.iter().find(|object| !object.is_overwritten);
+            let name = object.map(|object| format!(": {:?}", object.key)).unwrap_or_default();
+            format!("{amount} was deleted {period}, and comes back{name}.")
+        }
+        _ => format!("{amount} were deleted {period}, and come back."),
     }
-    if plan.short_lived.objects > 0 {
-        lines.push(format!(
-            "Of these, created since then: {}. They may include temporary files and locks.",
-            format_amount(plan.short_lived)
-        ));
+}
+
+/// Objects that were created after `--since` are often temporary files, locks or withdrawn uploads.
+fn describe_short_lived(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> Vec<String> {
+    let is_named_already =
+        plan.deleted.objects == 1 && !plan.examples.iter().any(|object| object.is_public);
+    if plan.short_lived.objects == 0 || is_named_already {
+        return Vec::new();
     }
+    let objects = format_count(plan.short_lived.objects, "object was", "objects were");
+    let mut lines =
+        vec![format!("{objects} also created in that time, and perhaps deleted on purpose:")];
+    for object in &plan.examples {
+        let remark = if object.is_public { ", which becomes public again" } else { "" };
+        lines.push(format!("  {:?}{remark}", object.key));
+    }
+    let unnamed = plan.short_lived.objects.saturating_sub(plan.examples.len() as u64);
+    if unnamed > 0 {
+        lines.push(format!("  and {unnamed} more, which --dry-run lists"));
+    }
+    if request.until.is_none() && plan.supports_until && !is_from_menu {
+        let line = "Without --since, a menu lets you undo only one accident.";
+        lines.push(line.to_owned());
+    }
+    lines
+}
+
+/// The objects that come back, and their bucket.
+fn describe_changes(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> Vec<String> {
+    let mut lines = vec![describe_deleted(plan, request)];
+    lines.extend(describe_short_lived(plan, request, is_from_menu));
     if plan.overwritten.objects > 0 {
         let fate = if request.overwrite {
-            "Their earlier contents come back."
+            "The earlier contents come back."
         } else {
-            "They stay as they are; --overwrite brings back their earlier contents."
+            "Only --overwrite brings back the earlier contents."
         };
-        lines.push(format!("Overwritten since then: {}. {fate}", format_amount(plan.overwritten)));
+        let amount = format_amount(plan.overwritten);
+        lines.push(format!("Overwritten in that time: {amount}. {fate}"));
     }
     let name = &plan.target.name;
     let has_objects = has_returning_objects(plan, request);
     if has_objects && plan.target.state == UndoTargetState::Existing {
-        lines.push(format!("They go into the bucket {name}. Nothing is replaced there."));
+        lines.push(format!("The objects go into the bucket {name}. Nothing is replaced there."));
     }
-    if has_objects && plan.target.id.is_none() {
+    if (has_objects && plan.target.id.is_none()) || revives_bucket(plan, request) {
         lines.push(format!("The bucket {name} is created: private, and without permissions."));
     }
     lines
 }
 
 /// The objects that do not come back, or not as they last were.
-fn describe_exceptions(plan: &Sums) -> Vec<String> {
+fn describe_exceptions(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let last_deletion = match &plan.last_earlier_deletion {
-        Some(time) => format!("The last of these deletions was at {}. ", format_time(time)),
+        Some(time) => format!("The last such deletion was at {}. ", format_time(time)),
         None => String::new(),
     };
-    let earlier = format!("{last_deletion}For them, use an earlier --since.");
+    let earlier = format!("{last_deletion}An earlier --since includes more.");
+    let later = "A later --until includes more.";
+    // New objects and later edits are normal. They matter only if they may hide an overwrite.
+    let is_trash_complete = plan.has_trash && plan.gaps.is_empty();
+    let written = if is_trash_complete && !request.overwrite { 0 } else { plan.written };
+    let overwritten_later = if request.overwrite { plan.overwritten_later } else { 0 };
     let fate_of_written = if plan.has_trash {
-        "They stay."
+        "New objects stay."
     } else {
-        "They stay. Any object under a day old that they have replaced cannot come back."
+        "New objects stay. Any object under a day old that they have replaced cannot come back."
     };
     let exceptions = [
-        (plan.too_new, "In neither the trash nor a snapshot", "They are listed above."),
-        (plan.written, "New since then", fate_of_written),
+        (plan.too_new, "In neither the trash nor a snapshot", "See the lines with `!`."),
+        (written, "New since then", fate_of_written),
         (
             plan.outdated,
-            "Changed since then, before their deletion",
-            "They come back as they were before. For their last contents, use a later --since.",
+            "Changed in that time, and then deleted",
+            "The contents from before come back. For the last contents, use a later --since.",
         ),
-        (plan.deleted_earlier, "Deleted before then", earlier.as_str()),
+        (plan.deleted_earlier, "Deleted earlier, and not coming back", earlier.as_str()),
+        (plan.deleted_later, "Deleted later, and not coming back", later),
+        (overwritten_later, "Overwritten later, and staying so", later),
         (
             plan.expired,
-            "Expired by a lifecycle rule",
-            "They do not come back. If the rule is a mistake, remove it first.",
+            "Expired by a lifecycle rule, and not coming back",
+            "If the rule is a mistake, remove it first.",
         ),
-        (plan.public_acls, "With a public ACL", "They come back private; --allow-access keeps it."),
+        (plan.public_acls, "Coming back without the public ACL", "--allow-access keeps it."),
         (
             plan.exposed,
             "Would get new readers",
-            "They are listed above, and come back only with --allow-access, or --to a new bucket.",
+            "Such objects come back only with --allow-access, or --to a new bucket.",
         ),
     ];
     let mut lines = Vec::new();
@@ -133,8 +226,7 @@ fn describe_exceptions(plan: &Sums) -> Vec<String> {
 fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let Some(since) = &plan.first_rewrite else { return Vec::new() };
     let bucket = request.bucket.as_deref().unwrap_or(&plan.bucket_id);
-    let command = format_undo(bucket, since, request.prefix.as_deref());
-    let to = request.to.as_deref().map(|to| format!(" --to {}", shell::quote(to)));
+    let later = UndoRequest { since: since.clone(), overwrite: true, ..request.clone() };
     // An undo replaces no object in another bucket, or in one that it has created again.
     let caveat = if plan.target.state == UndoTargetState::Same {
         "This command also reverts harmless edits after its time; --dry-run lists them"
@@ -148,11 +240,37 @@ fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
             count_objects(plan.rewritten)
         ),
         format!("{caveat}:"),
-        format!("  {command} --overwrite{}", to.unwrap_or_default()),
+        format!("  {}", format_undo(bucket, &later)),
     ]
 }
 
-pub(super) fn describe_quota(plan: &Sums) -> Option<String> {
+pub(super) fn describe_quota(plan: &Sums) -> Vec<String> {
+    let mut lines = Vec::new();
+    if plan.skipped.objects > 0 {
+        lines.push(format!(
+            "A quota is too small for everything, so the undo leaves out {} created after --since.",
+            format_amount(plan.skipped)
+        ));
+    }
+    lines.extend(describe_excess(plan));
+    lines
+}
+
+/// A reason for an exit code of 1.
+pub(super) fn describe_skipped(plan: &Sums, request: &UndoRequest) -> Option<String> {
+    if plan.skipped.objects == 0 {
+        return None;
+    }
+    let objects = format_count(plan.skipped.objects, "object is", "objects are");
+    let menu = if request.until.is_none() { ", or from the menu, without --since" } else { "" };
+    Some(format!(
+        "{objects} left out because of a quota. {QUOTA_ADVICE} Then repeat the undo with {}. Or \
+         select fewer objects with --prefix{menu}",
+        format_times(request)
+    ))
+}
+
+fn describe_excess(plan: &Sums) -> Option<String> {
     let room = plan.quota_room?;
     let mut lacking = Vec::new();
     if let Some(objects) = room.objects.filter(|objects| *objects < plan.growth.objects) {
@@ -165,8 +283,7 @@ pub(super) fn describe_quota(plan: &Sums) -> Option<String> {
         return None;
     }
     Some(format!(
-        "A quota is too small by {}, so some objects will be refused. Raise it with `mews bucket \
-         set-quotas`, or with `mews key set-quotas` for the bucket's owner.",
+        "A quota is too small by {}, so some objects will be refused. {QUOTA_ADVICE}",
         lacking.join(" and ")
     ))
 }
@@ -205,6 +322,15 @@ fn is_in_trash_before(plan: &Sums, time: &str) -> bool {
     plan.has_trash && beginnings.all(|gap| gap.until.as_deref().is_some_and(|until| until < time))
 }
 
+/// By this time, operators can tell their own new website from the work of a thief.
+fn describe_publication(plan: &Sums) -> Option<String> {
+    if plan.exposed == 0 {
+        return None;
+    }
+    let time = format_time(plan.public_since.as_deref()?);
+    Some(format!("The bucket became public, with its present settings, at {time}."))
+}
+
 pub(super) fn format_access_question(plan: &Sums) -> String {
     let mut effects = Vec::new();
     if plan.public_acls > 0 {
@@ -227,8 +353,45 @@ mod tests {
         let mut plan = Sums::default();
         plan.add_page(sample(page));
         let since = "2026-03-02T12:00:00.000Z".to_owned();
-        describe_plan(&plan, &UndoRequest { since, ..UndoRequest::default() })
+        describe_plan(&plan, &UndoRequest { since, ..UndoRequest::default() }, false)
             .render(Screen::default())
+    }
+
+    #[test]
+    fn one_new_object_gets_one_sentence_unless_it_is_public() {
+        let render = |is_public: bool| {
+            render_plan(&json!({
+                "target": { "id": "ab", "state": "same" }, "hasTrash": true, "supportsUntil": true,
+                "deleted": { "objects": 1, "bytes": 6 }, "shortLived": { "objects": 1 },
+                "returning": [{ "key": "a", "isShortLived": true, "isPublic": is_public }],
+            }))
+        };
+        assert_eq!(
+            render(false),
+            "1 object (6 B) was deleted since 2026-03-02T12:00:00Z, and comes back: \"a\".\n"
+        );
+        assert!(
+            render(true).contains("\"a\", which becomes public again\nWithout --since, a menu")
+        );
+    }
+
+    #[test]
+    fn empty_plan_names_its_prefix_and_corrects_an_odd_one() {
+        for (prefix, advice) in [
+            ("/2026/", "Try --prefix 2026/"),
+            ("2026/*", "Try --prefix 2026/"),
+            ("photos/2026/", "Try --prefix 2026/"),
+            ("s3://photos/2026/", "Try --prefix 2026/"),
+            ("*.jpg", "Try without --prefix"),
+            ("2062/", "Check the prefix"),
+        ] {
+            let request = sample(&json!({ "bucket": "photos", "prefix": prefix }));
+            let text = describe_plan(&Sums::default(), &request, false).render(Screen::default());
+            assert!(
+                text.contains(&format!("prefix {prefix:?}")) && text.contains(advice),
+                "{text}"
+            );
+        }
     }
 
     #[test]
@@ -239,7 +402,7 @@ mod tests {
         }));
         assert_eq!(
             text,
-            "Deleted since 2026-03-02T12:00:00Z: 2 objects, 2.0 KiB. They come back.\n\
+            "2 objects (2.0 KiB) were deleted since 2026-03-02T12:00:00Z, and come back.\n\
              An object that was changed after its last daily snapshot may come back with its \
              earlier contents.\n"
         );
@@ -254,8 +417,7 @@ mod tests {
         }));
         assert_eq!(
             text,
-            "Deleted since 2026-03-02T12:00:00Z: 2 objects, 2.0 KiB. They come back.\n\
-             New since then: 3 objects. They stay.\n"
+            "2 objects (2.0 KiB) were deleted since 2026-03-02T12:00:00Z, and come back.\n"
         );
     }
 
@@ -264,11 +426,12 @@ mod tests {
         let first_rewrite = Some("2026-03-02T13:00:00.250Z".to_owned());
         let plan = Sums { rewritten: 2, first_rewrite, ..Sums::default() };
         let [bucket, prefix, to] = ["photos", "a b/", "rescue"].map(|it| Some(it.to_owned()));
-        let request = UndoRequest { bucket, prefix, to, ..UndoRequest::default() };
+        let until = Some("2026-03-02T14:00:00.000Z".to_owned());
+        let request = UndoRequest { bucket, until, prefix, to, ..UndoRequest::default() };
         assert_eq!(
             describe_rewrites(&plan, &request)[2],
-            "  mews undo photos --since 2026-03-02T13:00:00.250Z --prefix 'a b/' --overwrite --to \
-             rescue"
+            "  mews undo photos --since 2026-03-02T13:00:00.250Z --until 2026-03-02T14:00:00.000Z \
+             --prefix 'a b/' --overwrite --to rescue"
         );
     }
 
@@ -291,16 +454,18 @@ mod tests {
             "lastEarlierDeletion": "2026-03-02T11:59:00.000Z", "expired": 6, "publicAcls": 7,
             "exposed": 8, "publicSettings": ["it is a website"], "isShortened": true,
             "oldestSnapshot": "2026-03-03T03:00:00.000Z", "hasVersions": true, "written": 9,
+            "deletedLater": 10, "publicSince": "2026-03-02T12:30:00.000Z",
         }));
         let parts = [
-            "2 objects, 0 B. They come back.",
+            "2 objects (0 B) were deleted",
             "--overwrite brings back",
             "The bucket photos is created",
             "nor a snapshot: 1 object.",
-            "New since then: 9 objects. They stay. Any object under a day old",
-            "before their deletion: 4 objects",
-            "5 objects. The last of these deletions was at 2026-03-02T11:59:00Z",
-            "lifecycle rule: 6 objects",
+            "New since then: 9 objects. New objects stay. Any object under a day old",
+            "and then deleted: 4 objects",
+            "5 objects. The last such deletion was at 2026-03-02T11:59:00Z",
+            "later, and not coming back: 10 objects",
+            "lifecycle rule, and not coming back: 6 objects",
             "public ACL: 7 objects",
             "new readers: 8 objects",
             "it is a website",
@@ -308,6 +473,7 @@ mod tests {
             "nearly full disk",
             "oldest snapshot is from 2026-03-03T03:00:00Z",
             "current version",
+            "became public, with its present settings, at 2026-03-02T12:30:00Z",
         ];
         assert_eq!(text.lines().count(), parts.len(), "{text}");
         for (line, part) in text.lines().zip(parts) {

@@ -5,7 +5,7 @@ mod damaged_row;
 mod disks;
 mod lost;
 mod pages;
-mod random;
+pub(crate) mod random;
 mod restore;
 mod store;
 

@@ -3,7 +3,7 @@
 //! The modules add an owner and a world, who act between and during runs. [`checks`] has what must hold then.
 
 mod checks;
-mod clock;
+pub(crate) mod clock;
 mod commands;
 mod model;
 mod node;

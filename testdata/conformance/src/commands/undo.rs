@@ -69,7 +69,7 @@ fn assert_photos_are_back(cli: &CliRunner) {
 }
 
 /// The arguments of the first printed command that begins with `mews NAME`, without its comment.
-fn find_command<'a>(output: &'a str, name: &str) -> Option<Vec<&'a str>> {
+pub(super) fn find_command<'a>(output: &'a str, name: &str) -> Option<Vec<&'a str>> {
     let start = output.find(&format!("mews {name} "))?;
     let line = output[start..].split(['\n', '#']).next()?;
     Some(line.split_whitespace().skip(1).collect())
@@ -95,7 +95,7 @@ fn first_try_lists_and_brings_back_new_objects(binary: &Path) {
         assert!(plan.contains(&format!("+ {key} (")), "{plan}");
         assert_eq!(signed::get(&cli.daemon, key).status, 404);
     }
-    assert!(plan.contains("Of these, created since then: 3 objects"), "{plan}");
+    assert!(plan.contains("3 objects were also created in that time"), "{plan}");
     let report = cli.json(&["undo", BUCKET, "--since", "2h", "--dry-run"]);
     assert_eq!(report["plan"]["returning"][0]["key"], "big.jpg", "{report}");
     cli.expect(&["undo", BUCKET, "--since", "2h", "--yes"], "3 objects are back.");
@@ -124,7 +124,9 @@ fn plan_warns_of_a_small_quota(binary: &Path) {
     delete_photos(cli);
     for (quota, is_small) in [("2M", true), ("4M", false)] {
         cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-size", quota]);
-        let plan = cli.run_ok(&["undo", BUCKET, "--since", "2h", "--dry-run"]);
+        let dry_run = cli.output(&["undo", BUCKET, "--since", "2h", "--dry-run"]);
+        let plan = String::from_utf8_lossy(&dry_run.stdout);
+        assert_eq!(dry_run.status.success(), !is_small, "{plan}");
         assert_eq!(plan.contains("A quota is too small"), is_small, "{plan}");
     }
     cli.run_ok(&["undo", BUCKET, "--since", "2h", "--yes"]);
@@ -170,8 +172,6 @@ fn history_advises_the_largest_deletion_and_new_objects_are_named(binary: &Path)
     let before = wait_for_history("big.jpg");
     let undo = find_command(&before, "undo").expect(&before);
 
-    // The advice has whole seconds.
-    thread::sleep(Duration::from_millis(1100));
     let key = cli.json(&["key", "create", "restic"]);
     let [id, secret] =
         ["accessKeyId", "secretAccessKey"].map(|field| key[field].as_str().expect("a text"));
@@ -190,10 +190,10 @@ fn history_advises_the_largest_deletion_and_new_objects_are_named(binary: &Path)
 }
 
 /// A time after all earlier requests, and before all later ones.
-fn mark_time() -> String {
-    thread::sleep(Duration::from_millis(1100));
+pub(super) fn mark_time() -> String {
+    thread::sleep(Duration::from_millis(20));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is past 1970");
-    thread::sleep(Duration::from_millis(1100));
+    thread::sleep(Duration::from_millis(20));
     date::to_iso8601(Timestamp(0).after(now))
 }
 
@@ -228,7 +228,7 @@ fn new_readers_need_a_confirmation_that_yes_does_not_give(binary: &Path) {
     {
         cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-size", quota]);
         let reply = |shown: &str| {
-            if shown.ends_with("with all later ones? ") {
+            if shown.ends_with("Undo which one? ") {
                 Some("1".to_owned())
             } else if shown.ends_with(" objects for new readers? [y/N] ") {
                 Some(answer.to_owned())

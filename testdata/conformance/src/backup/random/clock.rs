@@ -34,7 +34,11 @@ impl Clock {
 
     /// Sets it ahead of the real one, also for running programs.
     pub fn set_lead(&mut self, hours: u64) {
-        self.lead = Duration::from_secs(hours * 3600);
+        self.set_lead_minutes(hours * 60);
+    }
+
+    pub fn set_lead_minutes(&mut self, minutes: u64) {
+        self.lead = Duration::from_secs(minutes * 60);
         // In place, so that no program finds the file empty.
         let file = File::options().write(true).open(&self.lead_file).expect("the file");
         file.write_all_at(&self.lead.as_secs().to_ne_bytes(), 0).expect("a write");
