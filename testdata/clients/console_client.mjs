@@ -424,7 +424,7 @@ await page.getByLabel("Delete old versions after days").fill("30");
 await button("Add").click();
 await page.getByText("delete old versions after 30 days").waitFor();
 await change("CORS");
-await page.getByLabel("Origins").fill("https://a.example");
+await page.getByLabel("Origins").fill("https://A.example/");
 await button("Add").click();
 await page.getByText("https://a.example: GET").waitFor();
 await change("Default encryption");
@@ -487,7 +487,7 @@ equal(await page.getByRole("rowheader", { name: `deleted ${undone}/` }).count(),
 await page.evaluate((id) => (location.hash = `#/bucket/${id}`), undoneId);
 await button("Undo: Undo deletions").click();
 await button("Show the plan").click();
-await page.getByText(/: 3 objects, .* They come back/).waitFor();
+await page.getByText(/^3 objects .* were deleted between/).waitFor();
 await button("Bring them back").click();
 await page.getByText("3 objects are back.").waitFor();
 await page.getByRole("link", { name: "Files", exact: true }).click();
@@ -520,6 +520,15 @@ await dialog.getByText("drafts/<b>d.txt").waitFor();
 await button("Bring them back").click();
 await button("<b>d.txt").waitFor();
 step("the undo beside the files lists and brings back only the open folder");
+
+await deleteAll();
+await page.locator(".toast").getByRole("button", { name: "Undo" }).last().click();
+equal(await dialog.getByLabel("Only below the prefix").inputValue(), "drafts/<b>d.txt");
+equal(await dialog.getByLabel("Deleted since").isVisible(), false);
+await button("Show the plan").click();
+await button("Bring them back").click();
+await button("<b>d.txt").waitFor();
+step("the notice of a deletion offers its undo, with one choice of time");
 
 await open("Nodes");
 await page.getByText("Change the layout by hand").click();

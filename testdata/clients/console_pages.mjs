@@ -115,15 +115,38 @@ for (const count of COUNTS) {
     const next = deleted.objects === PAGE ? String(Number(cursor) + PAGE) : null;
     return route.fulfill({ json: { ...emptyPlan, deleted, restored: dryRun ? emptyPlan.restored : deleted, next } });
   });
-  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files", []), files);
+  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
   await page.getByText("Show the plan").click();
-  await page.getByText(`: ${count.toLocaleString("en")} objects, 0 B. They come back.`).waitFor();
+  await page.getByText(`${count.toLocaleString("en")} objects (0 B) were deleted`).waitFor();
   await page.getByText("Bring them back").click();
   await page.getByText(`${count.toLocaleString("en")} objects are back.`).waitFor();
   deepEqual(await undone, true);
   await page.unrouteAll();
 }
 console.log("ok undo deletions");
+
+// The later deletions are five temporary files, which exceed the quota.
+const changes = [];
+await page.route(/UndoDeletions/, (route) => {
+  const { until, skipShortLived, dryRun } = route.request().postDataJSON();
+  if (!dryRun) changes.push({ until, skipShortLived });
+  const amount = (objects) => ({ objects, bytes: 0 });
+  let counts = { deleted: amount(7), growth: amount(7), shortLived: amount(5) };
+  if (until) counts = { deleted: amount(2), deletedLater: 5 };
+  if (skipShortLived) counts = { deleted: amount(2), restored: amount(2), skipped: amount(5) };
+  return route.fulfill({ json: { ...emptyPlan, ...counts, quotaRoom: { objects: 3 } } });
+});
+await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [{ entry: { time: since }, since, until: since }], warnings: [] } }));
+const widened = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
+await page.getByText("Show the plan").click();
+await page.getByText("Include the later deletions").click();
+await page.getByText("the undo leaves out 5 objects").waitFor();
+await page.getByText("Bring them back").click();
+await page.getByRole("button", { name: "Close" }).click();
+await widened;
+deepEqual(changes, [{ until: undefined, skipShortLived: true }]);
+await page.unrouteAll();
+console.log("ok undo later deletions within a quota");
 
 // Real parts would take 32 GiB. These are empty, so their checksum is zero.
 for (const count of COUNTS) {

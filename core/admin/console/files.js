@@ -7,7 +7,7 @@ import { drawIcon, guessKind } from "./icons.js";
 import { openObject } from "./object.js";
 import { archiveEntries, deleteEntries, folderEntry, listPages, restoreEntries } from "./operations.js";
 import { badge, button, checkbox, confirmWork, dialog, failed, field, h, link, showWork, toast } from "./ui.js";
-import { describeWayBack, findDeletions, undoDeletions } from "./undo.js";
+import { announceDeletion, describeWayBack, undoDeletions } from "./undo.js";
 import { upload } from "./upload.js";
 
 /** The entries that are loaded without asking. S3 sorts only by name, so other orders need all of them. */
@@ -194,7 +194,9 @@ class Folder {
     let hasBegun = false;
     const work = async (progress) => {
       hasBegun = true;
-      toast(`${count(await deleteEntries(this.bucket.id, chosen, progress), "object")} deleted.`);
+      const deleted = await deleteEntries(this.bucket.id, chosen, progress);
+      const prefix = chosen.length === 1 ? chosen[0].key : this.prefix;
+      announceDeletion(`${count(deleted, "object")} deleted.`, this.bucket, { name: bucketName(this.bucket), prefix, refresh: this.reload });
     };
     await confirmWork({ title: `Delete ${what}?`, text: inFolders + kept, action: "Delete", work });
     if (hasBegun) this.reload();
@@ -207,8 +209,7 @@ class Folder {
 
   async undo() {
     const { bucket, prefix } = this;
-    const deletions = await findDeletions(bucket.id, bucket.undoReach, prefix);
-    if (await undoDeletions(bucket.id, bucketName(bucket), deletions, prefix)) this.reload();
+    if (await undoDeletions(bucket.id, bucketName(bucket), { prefix })) this.reload();
   }
 
   toggle(keys, isOn) {
@@ -254,7 +255,7 @@ class Folder {
   /** The link or button that opens an entry. */
   opener(entry, content) {
     if (entry.isFolder) return link(content, folderUrl(this.bucket.id, entry.key), { class: "entry" });
-    const open = () => openObject(this.bucket, entry, this.entries.filter(({ isFolder }) => !isFolder)).then((changed) => changed && this.reload());
+    const open = () => openObject(this.bucket, entry, this.entries.filter(({ isFolder }) => !isFolder), this.reload).then((changed) => changed && this.reload());
     return button(content, open, { class: "link entry" });
   }
 

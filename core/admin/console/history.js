@@ -23,7 +23,7 @@ function formatEvent(entry, reach) {
   return [
     h("span", { class: "sentence" }, formatSentence(entry)), " ",
     failure && badge(`failed: ${failure}`, "bad"),
-    isUndoable(entry, reach) && button("Undo", () => undoDeletions(bucketId, bucket ?? bucketId, [entry]), { class: "small" }),
+    isUndoable(entry, reach) && button("Undo", () => undoDeletions(bucketId, bucket ?? bucketId, { entry }), { class: "small" }),
     failure && kind !== "slow" && hint("It may have taken effect nevertheless."),
     kind === "slow" && hint(detail),
     h("details", {}, h("summary", {}, "Raw entry"), h("pre", {}, JSON.stringify(entry, null, 2))),

@@ -7,7 +7,7 @@ import { guessKind } from "./icons.js";
 import { copyObject, listVersions, restoreEntries } from "./operations.js";
 import { protectionSettings } from "./protection.js";
 import { badge, button, confirm, copyable, dialog, field, h, select, showWork, table, toast } from "./ui.js";
-import { describeWayBack } from "./undo.js";
+import { announceDeletion, describeWayBack } from "./undo.js";
 
 const VERSIONS_SHOWN = 200;
 
@@ -136,7 +136,7 @@ function properties(request, path) {
 }
 
 /** The content of an object's dialog. It calls `changed` when the object is another, and `redraw` when only its settings are. */
-async function describeObject(bucket, entry, changed, redraw) {
+async function describeObject(bucket, entry, changed, redraw, refresh) {
   const { key, name } = entry;
   const mayWrite = isGranted(bucket, "write", key);
   const remove = () => confirm({
@@ -146,7 +146,7 @@ async function describeObject(bucket, entry, changed, redraw) {
     submit: () => s3("DELETE", bucket.id, { key }),
   }).then((done) => {
     if (!done) return;
-    toast("Deleted.");
+    announceDeletion("Deleted.", bucket, { name: bucketName(bucket), prefix: key, refresh });
     changed();
   });
   const restore = async () => {
@@ -181,8 +181,8 @@ async function describeObject(bucket, entry, changed, redraw) {
   ]);
 }
 
-/** Opens an object, from which the buttons and the arrow keys lead to its neighbours in `files`. Resolves with true if one has changed. */
-export async function openObject(bucket, entry, files) {
+/** Opens an object, from which the buttons and the arrow keys lead to its neighbours in `files`. Resolves with true if one has changed. A later undo of its deletion calls `refresh`. */
+export async function openObject(bucket, entry, files, refresh) {
   let [at, hasChanged, draws] = [files.indexOf(entry), false, 0];
   const [title, position, content] = [h("span"), h("span", { class: "hint", role: "status" }), h("div", { class: "object" })];
   const changed = () => {
@@ -193,7 +193,7 @@ export async function openObject(bucket, entry, files) {
     const own = (draws += 1);
     // The buttons still belong to the object before.
     content.inert = true;
-    const parts = await describeObject(bucket, files[at], changed, draw);
+    const parts = await describeObject(bucket, files[at], changed, draw, refresh);
     if (own !== draws) return;
     title.textContent = files[at].name;
     position.textContent = `${number(at + 1)} of ${number(files.length)}`;

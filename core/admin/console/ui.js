@@ -103,7 +103,7 @@ export function toast(message, kind = "good") {
   (document.querySelector("dialog[open]") ?? document.body).append(area);
   const element = h("div", { class: `toast ${kind}` }, message);
   area.append(element);
-  setTimeout(() => element.remove(), kind === "bad" ? 10000 : 5000);
+  setTimeout(() => element.remove(), kind === "bad" || element.querySelector("button") ? 10000 : 5000);
 }
 
 export const failed = (error) => error.name === "AbortError" || error.code === "SignedOut" || toast(error.message, "bad");

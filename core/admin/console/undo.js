@@ -2,12 +2,16 @@
 
 import { get, post } from "./api.js";
 import { bytes, count, nameNodes, number, quoteForShell, time } from "./format.js";
-import { checkbox, confirmWork, dialog, field, h, select, showWork, toast } from "./ui.js";
+import { button, checkbox, confirmWork, dialog, field, h, select, showWork, toast } from "./ui.js";
 
 /** The deletions of a request can be older than its entry in the history, and the clocks of nodes differ. */
 const MARGIN_MS = 60 * 1000;
 
-const CHOICES_MAX = 5;
+/** The length of the menu if the nodes find no bursts. */
+const GROUPS_MAX = 5;
+
+/** The number of short-lived objects that a plan names. */
+const EXAMPLES_MAX = 5;
 
 /** The age of the time that the dialog suggests. */
 const SUGGESTED_AGE_MS = 60 * 60 * 1000;
@@ -18,9 +22,9 @@ const LISTED_MAX = 100;
 /** How often a page is repeated after a 503, at intervals of a second. */
 const RETRIES_MAX = 30;
 
-const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "deletedEarlier", "rewritten"];
+const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "deletedEarlier", "deletedLater", "overwrittenLater", "rewritten"];
 
-const AMOUNTS = ["deleted", "overwritten", "restored", "shortLived", "growth"];
+const AMOUNTS = ["deleted", "overwritten", "restored", "shortLived", "skipped", "growth"];
 
 /** Resolves with the time `since` which the console can undo deletions, and `hasTrash`; or with null. A token may lack the status. */
 export async function loadReach(options) {
@@ -46,45 +50,72 @@ export function isUndoable({ kind, actorKind, bucketId, time }, reach) {
   return Boolean(reach && bucketId) && kind === "deletion" && actorKind !== "lifecycle" && Date.parse(time) >= Date.parse(reach.since);
 }
 
-/** The newest groups of deletions in a bucket, newest first. Without the history, the operator enters a time. */
-export async function findDeletions(bucketId, reach, prefix) {
+async function fetchMenu(filter) {
   try {
-    const { entries } = await post("ListHistory", { kind: "deletion", bucket: bucketId, prefix: prefix || undefined, group: true });
-    return entries.filter((entry) => isUndoable(entry, reach)).slice(-CHOICES_MAX).reverse();
+    const { bursts = [], warnings } = await post("ListHistory", { ...filter, bursts: true });
+    return { bursts, warnings };
+  } catch (error) {
+    // A node before 0.8.0 refuses the field with 400, and a newer one with such peers with 501.
+    if (error.status !== 400 && error.status !== 501) throw error;
+  }
+  const [{ entries }, reach] = await Promise.all([post("ListHistory", { ...filter, kind: "deletion", group: true }), loadReach()]);
+  const groups = entries.filter((entry) => isUndoable(entry, reach)).slice(-GROUPS_MAX).reverse();
+  return {
+    bursts: groups.map((entry) => ({ entry, since: new Date(Date.parse(entry.firstTime ?? entry.time) - MARGIN_MS).toISOString() })),
+    warnings: ["Later deletions are undone, too. To undo a single burst of deletions, the menu needs 0.8.0 on all nodes."],
+  };
+}
+
+/** The `bursts` that the node offers, and its `warnings`. If the token lacks the history, the operator enters a time. */
+async function loadMenu(filter) {
+  try {
+    return await fetchMenu(filter);
   } catch (error) {
     if (error.refusal !== "OutOfScope") throw error;
-    return [];
+    return { bursts: [], warnings: [] };
   }
 }
 
-function describeChoice(entry) {
+function describeBurst({ entry }) {
   const begun = entry.firstTime ?? entry.time;
+  const minutes = Math.floor((Date.parse(entry.time) - Date.parse(begun)) / 60000);
+  const length = minutes > 0 ? ` in ${count(minutes, "minute")}` : "";
   const actor = entry.actorName ?? entry.actorId ?? "somebody without a key";
-  return [new Date(Date.parse(begun) - MARGIN_MS).toISOString(), `${time(begun)}: ${count(entry.count ?? 1, "object")}, by ${actor}`];
+  return `${time(begun)}: ${count(entry.count ?? 1, "object")}${length}, by ${actor}`;
+}
+
+/** The fields have whole minutes, and the last minute counts in full. */
+function parsePeriod({ since, until }) {
+  if (!since) throw new Error("Enter a time before the deletion.");
+  if (until && until < since) throw new Error("“Deleted until” is earlier than “Deleted since”. Swap the two times.");
+  return { since: new Date(since).toISOString(), until: until ? new Date(Date.parse(until) + 59999).toISOString() : undefined };
 }
 
 /** Resolves with the body of `UndoDeletions`, or with undefined if the dialog was cancelled. */
-function askForRequest(bucketId, name, deletions, folder) {
+function askForRequest(bucketId, name, { bursts, warnings }, { prefix = "", prefersNewest }) {
   const input = (name, type = "text") => h("input", { name, type, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  const choices = [...deletions.map(describeChoice), ["", "Another time"]];
-  const choice = select("choice", choices, choices[0][0]);
-  const ownTime = input("ownTime", "datetime-local");
-  ownTime.value = time(Date.now() - SUGGESTED_AGE_MS).replace(" ", "T");
-  ownTime.disabled = deletions.length > 0;
-  choice.addEventListener("change", () => (ownTime.disabled = choice.value !== ""));
+  const newest = bursts.findIndex(({ entry }) => bursts.every((other) => other.entry.time <= entry.time));
+  const choices = bursts.map((burst, at) => [String(at), describeBurst(burst) + (at === newest ? " (newest)" : "")]);
+  const choice = select("choice", [...choices, ["other", "Another time"]], String(prefersNewest ? newest : 0));
+  const sinceInput = input("since", "datetime-local");
+  sinceInput.value = time(Date.now() - SUGGESTED_AGE_MS).replace(" ", "T");
+  const ownTimes = [field("Deleted since", sinceInput), field("Deleted until", input("until", "datetime-local"), "Empty: until now.")];
+  const toggleOwnTimes = () => ownTimes.forEach((element) => (element.hidden = choice.value !== "other"));
+  toggleOwnTimes();
+  choice.addEventListener("change", toggleOwnTimes);
   const prefixInput = input("prefix");
-  prefixInput.value = folder;
+  prefixInput.value = prefix;
   const body = [
-    deletions.length > 0 && field("Deletion", choice, "Later deletions are undone, too."),
-    field("Deleted since", ownTime),
+    bursts.length > 0 && field("Deletion", choice),
+    ...warnings.map((text) => h("p", { class: "warning" }, text)),
+    ...ownTimes,
     field("Only below the prefix", prefixInput, "Empty: all objects."),
     checkbox("Also bring back the earlier contents of overwritten objects", "overwrite"),
     field("Into another bucket", input("to"), "Empty: the same bucket. A bucket that does not exist is created."),
   ];
-  const submit = ({ choice, ownTime, prefix, overwrite, to }) => {
-    if (!choice && !ownTime) throw new Error("Enter a time before the deletion.");
-    const since = choice || new Date(ownTime).toISOString();
-    return { bucketId, since, prefix: prefix || undefined, to: to.trim() || undefined, overwrite: Boolean(overwrite) };
+  const submit = (values) => {
+    const { since, until } = bursts[values.choice] ?? parsePeriod(values);
+    return { bucketId, since, until, prefix: values.prefix || undefined, to: values.to.trim() || undefined, overwrite: Boolean(values.overwrite) };
   };
   return dialog({ title: `Undo deletions in ${name}`, action: "Show the plan", body, submit });
 }
@@ -107,8 +138,14 @@ function addGap(gaps, { node, kind, until }) {
   gaps[kind].end = Math.max(gaps[kind].end, until ? Date.parse(until) : Infinity);
 }
 
-/** Behind a load balancer, a node of 0.6.0 may answer, which lacks these fields. */
-const PAGE_DEFAULTS = { shortLived: { objects: 0, bytes: 0 }, growth: { objects: 0, bytes: 0 }, rewritten: 0, returning: [], gaps: [] };
+const NO_OBJECTS = { objects: 0, bytes: 0 };
+
+/** Behind a load balancer, a node of an earlier release may answer, which lacks these fields. */
+const PAGE_DEFAULTS = {
+  shortLived: NO_OBJECTS, skipped: NO_OBJECTS, growth: NO_OBJECTS,
+  rewritten: 0, deletedLater: 0, overwrittenLater: 0,
+  returning: [], undated: [], gaps: [],
+};
 
 function addPage(sums, page) {
   for (const name of AMOUNTS) {
@@ -121,6 +158,12 @@ function addPage(sums, page) {
   sums.tooNew += page.omitted.filter(({ reason }) => reason === "too-new").length;
   sums.omitted.push(...page.omitted.slice(0, LISTED_MAX - sums.omitted.length));
   sums.returning.push(...page.returning.slice(0, LISTED_MAX - sums.returning.length));
+  sums.undatedObjects += page.undated.length;
+  sums.undated.push(...page.undated.slice(0, LISTED_MAX - sums.undated.length));
+  const examples = sums.examples.concat(page.returning.filter(({ isShortLived }) => isShortLived));
+  sums.examples = examples.sort((a, b) => Boolean(b.isPublic) - Boolean(a.isPublic)).slice(0, EXAMPLES_MAX);
+  sums.publicSince ??= page.publicSince;
+  sums.supportsUntil = page.supportsUntil;
   for (const gap of page.gaps) addGap(sums.gaps, gap);
   Object.assign(sums.missingNodes, page.missingNodes);
   // The times have one format, so their texts sort like them.
@@ -141,6 +184,9 @@ async function sumPages(request, signal, visit) {
     ...Object.fromEntries(COUNTERS.map((name) => [name, 0])),
     ...Object.fromEntries(AMOUNTS.map((name) => [name, { objects: 0, bytes: 0 }])),
     returning: [],
+    examples: [],
+    undated: [],
+    undatedObjects: 0,
     gaps: {},
     publicSettings: new Set(),
     omitted: [],
@@ -165,10 +211,48 @@ function describeQuota({ growth, quotaRoom }) {
   return lacking.length > 0 && `A quota is too small by ${lacking.join(" and ")}, so some objects will be refused. First raise the quota of the bucket, or of its owner's key.`;
 }
 
+/** If the plan exceeds a quota, it skips the short-lived objects, which would take the room of older ones. */
+async function makePlan(request, progress) {
+  const report = ({ deleted }) => progress.report(`${count(deleted.objects, "deleted object")} so far.`);
+  const plan = await sumPages({ ...request, dryRun: true }, progress.signal, report);
+  const exceedsQuota = Boolean(describeQuota(plan));
+  if (!exceedsQuota || plan.shortLived.objects === 0 || !plan.supportsUntil) return plan;
+  const smallerPlan = await sumPages({ ...request, dryRun: true, skipShortLived: true }, progress.signal, report);
+  return { ...smallerPlan, skipShortLived: true };
+}
+
+const formatAmount = (amount) => `${count(amount.objects, "object")} (${bytes(amount.bytes)})`;
+
+const formatKey = (key) => h("code", {}, h("bdi", {}, key));
+
+function describeSkipped({ skipped }) {
+  return skipped.objects > 0 && `A quota is too small for everything, so the undo leaves out ${formatAmount(skipped)} created in that time. Raise the quota of the bucket, or of its owner's key, and repeat the undo.`;
+}
+
+function describeDeleted({ deleted }, { since, until, prefix }) {
+  const period = until ? `between ${time(since)} and ${time(until)}` : `since ${time(since)}`;
+  if (deleted.objects === 1) return `${formatAmount(deleted)} was deleted ${period}, and comes back.`;
+  if (deleted.objects > 1) return `${formatAmount(deleted)} were deleted ${period}, and come back.`;
+  if (!prefix) return `Deleted ${period}: nothing to bring back.`;
+  return [`Deleted ${period} with the prefix `, formatKey(prefix), ": nothing to bring back. A prefix needs no bucket name, leading slash or wildcard."];
+}
+
+/** Such objects are often temporary files, locks or withdrawn uploads. The list below the plan suffices for a single private one. */
+function describeShortLived({ deleted, shortLived, examples }) {
+  if (examples.length === 0 || (deleted.objects === 1 && !examples[0].isPublic)) return false;
+  const names = examples.flatMap(({ key, isPublic }, at) => [at > 0 ? ", " : "", formatKey(key), isPublic ? " (becomes public again)" : ""]);
+  const unnamed = shortLived.objects - examples.length;
+  return [
+    `${count(shortLived.objects, "object was", "objects were")} also created in that time, and perhaps deleted on purpose: `,
+    ...names,
+    unnamed > 0 ? ` and ${number(unnamed)} more.` : ".",
+  ];
+}
+
 /** A field for a time has no milliseconds, so exact times need the command. */
-function formatOverwrite(bucket, since, { prefix, to }) {
+function formatOverwrite(bucket, since, { until, prefix, to }) {
   const formatOption = (name, value) => (value ? ` --${name} ${quoteForShell(value)}` : "");
-  return `mews undo ${quoteForShell(bucket)} --since ${since} --overwrite${formatOption("prefix", prefix)}${formatOption("to", to)}`;
+  return `mews undo ${quoteForShell(bucket)} --since ${since}${formatOption("until", until)} --overwrite${formatOption("prefix", prefix)}${formatOption("to", to)}`;
 }
 
 function describeRewrites({ rewritten, firstRewrite, target }, request) {
@@ -181,23 +265,28 @@ function describePlan(plan, request) {
   const oldestSnapshot = Date.parse(plan.oldestSnapshot);
   const trashStart = plan.hasTrash ? plan.gaps["not-kept"]?.end ?? 0 : Infinity;
   const { deleted, overwritten, target } = plan;
-  const formatAmount = (amount) => `${count(amount.objects, "object")}, ${bytes(amount.bytes)}`;
-  const fate = overwrite ? "Their earlier contents come back." : "They stay as they are.";
+  const fate = overwrite ? "The earlier contents come back." : "The present contents stay.";
+  // New objects are normal. They matter only if they may hide an overwrite.
+  const mayHideOverwrites = overwrite || !plan.hasTrash || Object.keys(plan.gaps).length > 0;
   return [
-    deleted.objects > 0 ? `Deleted since ${time(since)}: ${formatAmount(deleted)}. They come back.` : `Deleted since ${time(since)}: nothing to bring back.`,
-    plan.shortLived.objects > 0 && `Of these, created since then: ${formatAmount(plan.shortLived)}. They may include temporary files and locks.`,
-    overwritten.objects > 0 && `Overwritten since then: ${formatAmount(overwritten)}. ${fate}`,
-    target.state === "new" && `The bucket ${target.name} is created for them: private, and without permissions.`,
-    target.state === "other" && `They go into the bucket ${target.name}. Nothing is replaced there.`,
+    describeDeleted(plan, request),
+    describeShortLived(plan),
+    overwritten.objects > 0 && `Overwritten in that time: ${formatAmount(overwritten)}. ${fate}`,
+    target.state === "new" && `The bucket ${target.name} is created: private, and without permissions.`,
+    target.state === "other" && `The objects go into the bucket ${target.name}. Nothing is replaced there.`,
     plan.tooNew > 0 && `In neither the trash nor a snapshot: ${count(plan.tooNew, "object")}.`,
-    plan.written > 0 && `New since then: ${count(plan.written, "object")}. They stay.${plan.hasTrash ? "" : " Any object under a day old that they have replaced cannot come back."}`,
+    plan.written > 0 && mayHideOverwrites && `New since then: ${count(plan.written, "object")}. New objects stay.${plan.hasTrash ? "" : " Any object under a day old that they have replaced cannot come back."}`,
     plan.firstRewrite && describeRewrites(plan, request),
-    plan.outdated > 0 && `Changed after that time, and then deleted: ${count(plan.outdated, "object")}. They come back as they were before. For their last contents, choose a later time.`,
-    plan.deletedEarlier > 0 && `Deleted before that time: ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${time(plan.lastEarlierDeletion)}`}. For them, choose an earlier time.`,
-    plan.expired > 0 && `Expired by a lifecycle rule: ${count(plan.expired, "object")}. They do not come back. If the rule is a mistake, remove it first.`,
-    plan.publicAcls > 0 && `With a public ACL: ${count(plan.publicAcls, "object")}. They come back private, unless you allow the access below.`,
-    plan.exposed > 0 && `Would get new readers: ${count(plan.exposed, "object")}. They do not come back, unless you allow the access below.`,
+    plan.outdated > 0 && `Changed in that time, and then deleted: ${count(plan.outdated, "object")}. The contents from before come back. For the last contents, choose a later time.`,
+    plan.deletedEarlier > 0 && `Deleted earlier, and not coming back: ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${time(plan.lastEarlierDeletion)}`}. An earlier time includes more.`,
+    plan.deletedLater > 0 && `Deleted later, and not coming back: ${count(plan.deletedLater, "object")}.`,
+    plan.overwrittenLater > 0 && overwrite && `Overwritten later, and staying so: ${count(plan.overwrittenLater, "object")}.`,
+    plan.expired > 0 && `Expired by a lifecycle rule, and not coming back: ${count(plan.expired, "object")}. If the rule is a mistake, remove it first.`,
+    plan.publicAcls > 0 && `With a public ACL: ${count(plan.publicAcls, "object")}. Such objects come back private, unless you allow the access below.`,
+    plan.exposed > 0 && `Would get new readers: ${count(plan.exposed, "object")}. Such objects come back only if you allow the access below.`,
     ...Array.from(plan.publicSettings, (text) => `The reason: ${text}.`),
+    plan.exposed > 0 && plan.publicSince && `The bucket became public, with its present settings, at ${time(plan.publicSince)}.`,
+    describeSkipped(plan),
     describeQuota(plan),
     !plan.hasTrash && deleted.objects + (overwrite ? overwritten.objects : 0) > 0 && "An object that was changed after its last daily snapshot may come back with its earlier contents.",
     plan.isShortened && "A nearly full disk has shortened the undo, so some objects may have lost their data.",
@@ -210,7 +299,7 @@ function describePlan(plan, request) {
 function listObjects(label, rows, total) {
   return rows.length > 0 && h("details", { open: rows.length <= 10 },
     h("summary", {}, `${label}: ${count(total, "object")}`),
-    h("ul", {}, rows.map(([key, remark]) => h("li", {}, h("code", {}, h("bdi", {}, key)), `: ${remark}`))),
+    h("ul", {}, rows.map(([key, remark]) => h("li", {}, formatKey(key), `: ${remark}`))),
     total > rows.length && h("p", { class: "hint" }, `These are the first ${number(rows.length)}. `, h("code", {}, "mews undo --dry-run"), " lists all."));
 }
 
@@ -219,19 +308,20 @@ const describeReturning = ({ key, size, lastModified, isOverwritten }) => [key, 
 function describeGap(kind, { nodes, end }, nameOf) {
   const names = Array.from(nodes, (id) => nameOf(id)).join(", ");
   const until = end === Infinity ? "now" : time(end);
-  if (kind === "metadata-evicted") return h("p", { class: "warning" }, `For lack of room or after damage, ${names} dropped records of deletions and overwrites in this bucket up to ${until}. Objects may be missing, or come back with earlier contents, without being named.`);
+  if (kind === "metadata-evicted") return h("p", { class: "warning" }, `For lack of room, or after damage or a change of disks, ${names} dropped records of deletions and overwrites in this bucket up to ${until}. Objects may be missing, or come back with earlier contents, without being named.`);
   if (kind === "data-evicted") return h("p", {}, `For lack of room, ${names} freed some data that was deleted up to ${until}. The undo names each object that has lost its data; the plan cannot.`);
   return h("p", {}, `The trash of ${names} does not cover deletions and overwrites before ${until}. An object that was lost before then, and was under a day old, may be missing or come back with earlier contents.`);
 }
 
-/** The objects that do not come back, the missing nodes, and these gaps of the trash. */
-async function describeMissing({ omitted, omittedObjects, missingNodes, hasTrash, restored }, gaps) {
+/** The objects that are left out or lack a date, the missing nodes, and these gaps of the trash. */
+async function describeMissing({ omitted, omittedObjects, undated, undatedObjects, missingNodes, hasTrash, restored }, gaps) {
   const missing = Object.entries(missingNodes);
   // Without the status, the IDs identify the nodes as well.
   const nameOf = nameNodes(missing.length + gaps.length > 0 ? await get("GetClusterStatus").then(({ nodes }) => nodes, () => []) : []);
   return [
     ...gaps.map(([kind, gap]) => describeGap(kind, gap, nameOf)),
     ...missing.map(([id, reason]) => h("p", { class: "warning" }, `The snapshots or the trash of ${nameOf(id)} are missing (${reason}). They may have further or newer objects.`)),
+    listObjects("Included without a date", undated.map((key) => [key, "may have been deleted or overwritten later"]), undatedObjects),
     listObjects(hasTrash && restored.objects > 0 ? "Left out, or back in an older version" : "Left out", omitted.map(({ key, message }) => [key, message]), omittedObjects),
   ].filter(Boolean);
 }
@@ -239,14 +329,21 @@ async function describeMissing({ omitted, omittedObjects, missingNodes, hasTrash
 /** Adds its reversal to `reversals` before the first write. Each attempt has one, which covers only the objects that it replaces. */
 async function runWork(request, total, reversals, { signal, report }) {
   let reversal = null;
+  let start = null;
   const done = await sumPages(request, signal, ({ restored }, page) => {
     if (page.isWaiting) return report("Waiting for a snapshot, so that this undo can be reversed.");
     if (request.overwrite && page.target.state === "same" && !reversal) {
-      reversal = formatOverwrite(page.target.name, page.time, request);
+      reversal = formatOverwrite(page.target.name, page.time, { prefix: request.prefix });
+      start = { time: page.time, at: performance.now() };
       reversals.push(reversal);
     }
     report(`${number(restored.objects)} of ${count(total, "object")}.${reversal ? ` To reverse this: ${reversal}` : ""}`);
   });
+  if (start && request.until) {
+    // The end of the reversal is known only now. It counts from the node's time, because the browser's clock may differ.
+    const until = new Date(Date.parse(start.time) + performance.now() - start.at + MARGIN_MS).toISOString();
+    reversals[reversals.length - 1] = formatOverwrite(done.target.name, start.time, { until, prefix: request.prefix });
+  }
   return { ...done, total };
 }
 
@@ -267,6 +364,7 @@ async function showResult(plan, done, reversals) {
   const title = `${count(done.restored.objects, "object is", "objects are")} back.`;
   const body = [
     isShort && h("p", { class: "warning" }, `The plan had ${count(done.total, "object")}. An earlier attempt or a client has written the others, or the nodes no longer keep them.`),
+    done.skipped.objects > 0 && h("p", { class: "warning" }, describeSkipped(done)),
     ...await describeMissing(done, Object.entries(done.gaps).filter(([kind]) => kind === "metadata-evicted")),
     ...describeFormerBucket(plan),
     ...describeReversals(reversals),
@@ -275,38 +373,71 @@ async function showResult(plan, done, reversals) {
   await dialog({ title, body, cancel: "Close", isWide: true });
 }
 
-/** Leads through an undo. `deletions` are the entries of the history to choose from, and `folder` is the suggested prefix. Resolves with true if the work has begun. */
-export async function undoDeletions(bucketId, name, deletions, folder = "") {
-  const request = await askForRequest(bucketId, name, deletions, folder);
-  if (!request) return false;
-  const plan = await showWork("Making the plan", ({ signal, report }) =>
-    sumPages({ ...request, dryRun: true }, signal, ({ deleted }) => report(`${count(deleted.objects, "deleted object")} so far.`)));
-  const title = `Undo deletions in ${name}`;
-  const planned = plan.deleted.objects + (request.overwrite ? plan.overwritten.objects : 0);
+const countPlanned = (plan, { overwrite }) => plan.deleted.objects + (overwrite ? plan.overwritten.objects : 0);
+
+/** Shows the plan, and does the work after a confirmation. Resolves with true if the work has begun. */
+async function planAndUndo(title, request) {
+  const plan = await showWork("Making the plan", (progress) => makePlan(request, progress));
+  const planned = countPlanned(plan, request);
+  // A slow wipe has several bursts.
+  let includesLater = false;
+  const laterButton = button("Include the later deletions", () => {
+    includesLater = true;
+    laterButton.closest("dialog").close();
+  });
+  const access = checkbox("Allow this access: keep public ACLs, and bring back the objects that get new readers", "allowAccess", false);
   const details = [
     ...describePlan(plan, request),
+    plan.deletedLater > 0 && h("p", {}, laterButton),
     ...await describeMissing(plan, Object.entries(plan.gaps)),
     listObjects("Coming back", plan.returning.map(describeReturning), planned),
+    plan.publicAcls + plan.exposed > 0 && access,
   ].filter(Boolean);
-  if (planned + plan.exposed === 0) {
-    await dialog({ title, body: details, cancel: "Close", isWide: true });
-    return false;
-  }
-  const access = checkbox("Allow this access: keep public ACLs, and bring back the objects that get new readers", "allowAccess", false);
-  if (plan.publicAcls + plan.exposed > 0) details.push(access);
   let hasBegun = false;
   const reversals = [];
-  const work = (progress) => {
+  const work = async (progress) => {
     const allowAccess = access.querySelector("input").checked;
-    const exposed = allowAccess ? plan.exposed : 0;
-    if (planned + exposed === 0) throw new Error("Without this access, no object comes back.");
+    if (planned === 0 && !allowAccess) throw new Error("Without this access, no object comes back.");
     hasBegun = true;
+    laterButton.disabled = true;
+    // The first plan has not counted the exposed objects, also not towards a quota.
+    const finalPlan = allowAccess && plan.exposed > 0 ? await makePlan({ ...request, allowAccess }, progress) : plan;
     // Each request with `overwrite` costs a snapshot.
-    const overwrite = request.overwrite && plan.overwritten.objects + exposed > 0;
-    return runWork({ ...request, overwrite, allowAccess }, planned + exposed, reversals, progress);
+    const overwrite = request.overwrite && finalPlan.overwritten.objects > 0;
+    const { skipShortLived } = finalPlan;
+    return runWork({ ...request, overwrite, allowAccess, skipShortLived }, countPlanned(finalPlan, request), reversals, progress);
   };
-  const done = await confirmWork({ title, details, action: "Bring them back", work });
+  let done;
+  if (planned + plan.exposed === 0) await dialog({ title, body: details, cancel: "Close", isWide: true });
+  else done = await confirmWork({ title, details, action: "Bring them back", work });
+  if (includesLater) return planAndUndo(title, { ...request, until: undefined });
   if (done) await showResult(plan, done, reversals);
   else if (reversals.length > 0) await dialog({ title: "The undo was interrupted", body: describeReversals(reversals), cancel: "Close", isWide: true });
   return hasBegun;
+}
+
+/**
+ * Leads through an undo. Resolves with true if the work has begun. The options are the suggested `prefix`, an `entry` of the
+ * history to which the menu keeps, and whether the menu `prefersNewest` to the largest burst.
+ */
+export async function undoDeletions(bucketId, name, options = {}) {
+  const { prefix, entry } = options;
+  const ofEntry = entry && { since: entry.firstTime ?? entry.time, until: entry.time, actor: entry.actorId };
+  const menu = await loadMenu({ bucket: bucketId, prefix: prefix || undefined, ...ofEntry });
+  const request = await askForRequest(bucketId, name, menu, options);
+  if (!request) return false;
+  return planAndUndo(`Undo deletions in ${name}`, request);
+}
+
+/** The notice of a deletion below `prefix`. It offers the undo where that can work, and calls `refresh` after it. */
+export function announceDeletion(message, bucket, { name, prefix, refresh }) {
+  if (!bucket.undoReach) return toast(message);
+  const { hash } = location;
+  const undo = async ({ target }) => {
+    target.closest(".toast").remove();
+    const hasBegun = await undoDeletions(bucket.id, name, { prefix, prefersNewest: true });
+    // The notice outlasts a change of the page.
+    if (hasBegun && location.hash === hash) refresh();
+  };
+  toast([h("span", {}, message), button("Undo", undo, { class: "small" })]);
 }
