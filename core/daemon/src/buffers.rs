@@ -20,13 +20,20 @@ pub const READ_BUFFER: usize = 64 << 10;
 /// MiB. Linux rations all TCP buffers from about 6 % of the memory, which a crowd of slow clients would soon reach.
 pub const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
-/// The block of an upload is [parked](Buffers::park_block) if its client needs longer than this to fill it. Fast clients
-/// stay within the working memory: more of their blocks would only queue for the disk or the uplink, until they time out.
-pub const PARKING_DELAY: Duration = Duration::from_millis(250);
-
 /// The kernel's buffer for the requests of a nearby client while the node's uplink is slow. By default, it takes a whole
 /// part at once. The client would then wait for its answer without any sign of progress, and time out.
 pub const SLOW_UPLINK_RECV_BUFFER: usize = 64 << 10;
+
+/// The block of an upload is [parked](Buffers::park_block) if its client needs longer than this to fill it. Fast clients
+/// stay within the working memory: more of their blocks would only queue for the disk or the uplink.
+pub fn select_parking_delay(urgency: Urgency) -> Duration {
+    match urgency {
+        Urgency::Normal | Urgency::Urgent => Duration::from_millis(250),
+        // Each parked block admits a further patient upload, which can time out from then on. Wi-Fi or a busy processor
+        // must not admit them all before the first blocks have shown that the uplink is slow.
+        Urgency::Deferred | Urgency::Admitted => Duration::from_secs(5),
+    }
+}
 
 /// Whether a client is in the node's own network, where a small buffer costs no speed.
 pub fn is_nearby(client: IpAddr) -> bool {

@@ -5,7 +5,7 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 use bytes::Bytes;
 use mews_core::{
     daemon::{
-        buffers::{PARKING_DELAY, Urgency},
+        buffers::{Urgency, select_parking_delay},
         chunker::{ChunkContent, Chunker, ChunkerStep},
     },
     effect::{Chunk, PulledChunk},
@@ -163,7 +163,7 @@ impl<R: Runtime> BodyReader<R> {
         let claim = Claim { tenant, urgency };
         let buffer = self.host.blocks.reserve_upload_buffer(self.body.memory(), bytes, claim);
         self.permit = Some(buffer.await);
-        self.park_at = self.host.clock.mono().after(PARKING_DELAY);
+        self.park_at = self.host.clock.mono().after(select_parking_delay(self.urgency));
         self.chunker.grant(bytes);
     }
 }
