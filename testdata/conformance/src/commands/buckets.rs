@@ -228,7 +228,7 @@ fn forced_deletion_removes_versions_markers_and_uploads(binary: &Path) {
     let cli = &CliRunner::start(binary);
     assert_eq!(signed::put(&cli.daemon, "unversioned", b"x").status, 200);
     cli.run_ok(&["bucket", "versioning", BUCKET, "--enable"]);
-    for key in ["a", "a", "%20a%2Bb%20%26%3C%20", "line%0D%0A%01"] {
+    for key in ["a", "a", " a+b &< ", "line\r\n\x01"] {
         assert_eq!(signed::put(&cli.daemon, key, b"x").status, 200, "{key}");
     }
     assert_eq!(signed::send(&cli.daemon, "DELETE", "a", b"").status, 204);
