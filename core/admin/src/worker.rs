@@ -398,7 +398,24 @@ async fn describe_webhooks(cx: &Cx) -> Result<(u64, Vec<String>), PeerError> {
 /// Whether the pauses of a job depend on the latency of requests. A snapshot depends only on the configured
 /// pace, and certificates on their authority.
 fn is_paced(job: Job) -> bool {
-    !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch | Job::Alerts | Job::Quotas)
+    match job {
+        Job::Snapshot | Job::Certificates | Job::Watch | Job::Alerts | Job::Quotas => false,
+        Job::Queue
+        | Job::Sync
+        | Job::Intents
+        | Job::Uploads
+        | Job::Lifecycle
+        | Job::Orphans
+        | Job::Scrub
+        | Job::Fetch
+        | Job::Offload
+        | Job::Repair
+        | Job::Events
+        | Job::Reshard
+        | Job::Keep
+        | Job::Access
+        | Job::Trash => true,
+    }
 }
 
 /// Why background jobs are slow, if they yield to requests.

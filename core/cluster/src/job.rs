@@ -5,78 +5,55 @@ use std::{
     time::Duration,
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Job {
-    /// Due items of `Table::Queue`.
-    Queue,
-    /// Collects the data of interrupted writes.
-    Intents,
-    /// Open uploads of deleted buckets, and abandoned ones.
-    Uploads,
-    /// Objects and versions that lifecycle rules remove.
-    Lifecycle,
-    /// Orphaned block files: no row counts them.
-    Orphans,
-    /// Reads all blocks back regularly, to find damaged ones in time.
-    Scrub,
-    /// Missing and damaged blocks: the rows of `Table::Fetch`.
-    Fetch,
-    /// Anti-entropy: fetches the rows that other replicas have and this one lacks.
-    Sync,
-    /// Hands over rows and blocks of partitions that other nodes hold now.
-    Offload,
-    /// Repairs, started by an operator or automatically.
-    Repair,
-    /// Automatic snapshots of the metadata.
-    Snapshot,
-    /// TLS certificates by ACME.
-    Certificates,
-    /// Delivers events to webhooks.
-    Events,
-    /// Moves large buckets to more index shards.
-    Reshard,
-    /// Reports known loss, a jump of the clock, and the encryption keys in use.
-    Watch,
-    /// Keeps old data while the site lags behind another zone, and restores it after the loss of that zone.
-    Keep,
-    /// Sends alerts and heartbeats.
-    Alerts,
-    /// Compares keys, tokens and buckets with a quorum, after this node may have missed a revocation. Only
-    /// [`JobOutcome::Done`] means that it has.
-    Access,
-    /// Measures the quotas that are in use, and records those that are nearly or wholly used up.
-    Quotas,
-    /// Switches the trash on and off, and removes its expired and surplus rows.
-    Trash,
+mews_base::named_enum! {
+    /// In order of precedence among jobs that are due at the same time.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Job {
+        /// Due items of `Table::Queue`.
+        Queue = "queue",
+        /// Anti-entropy: fetches the rows that other replicas have and this one lacks.
+        Sync = "sync",
+        /// Collects the data of interrupted writes.
+        Intents = "intents",
+        /// Open uploads of deleted buckets, and abandoned ones.
+        Uploads = "uploads",
+        /// Objects and versions that lifecycle rules remove.
+        Lifecycle = "lifecycle",
+        /// Orphaned block files: no row counts them.
+        Orphans = "orphans",
+        /// Reads all blocks back regularly, to find damaged ones in time.
+        Scrub = "scrub",
+        /// Missing and damaged blocks: the rows of `Table::Fetch`.
+        Fetch = "fetch",
+        /// Hands over rows and blocks of partitions that other nodes hold now.
+        Offload = "offload",
+        /// Repairs, started by an operator or automatically.
+        Repair = "repair",
+        /// Automatic snapshots of the metadata.
+        Snapshot = "snapshot",
+        /// TLS certificates by ACME.
+        Certificates = "certificates",
+        /// Delivers events to webhooks.
+        Events = "events",
+        /// Moves large buckets to more index shards.
+        Reshard = "reshard",
+        /// Reports known loss, a jump of the clock, and the encryption keys in use.
+        Watch = "watch",
+        /// Keeps old data while the site lags behind another zone, and restores it after the loss of that zone.
+        Keep = "keep",
+        /// Sends alerts and heartbeats.
+        Alerts = "alerts",
+        /// Compares keys, tokens and buckets with a quorum, after this node may have missed a revocation. Only
+        /// [`JobOutcome::Done`] means that it has.
+        Access = "access",
+        /// Measures the quotas that are in use, and records those that are nearly or wholly used up.
+        Quotas = "quotas",
+        /// Switches the trash on and off, and removes its expired and surplus rows.
+        Trash = "trash",
+    }
 }
 
 impl Job {
-    /// The name in logs and traces.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Queue => "queue",
-            Self::Intents => "intents",
-            Self::Uploads => "uploads",
-            Self::Lifecycle => "lifecycle",
-            Self::Orphans => "orphans",
-            Self::Scrub => "scrub",
-            Self::Fetch => "fetch",
-            Self::Sync => "sync",
-            Self::Offload => "offload",
-            Self::Repair => "repair",
-            Self::Snapshot => "snapshot",
-            Self::Certificates => "certificates",
-            Self::Events => "events",
-            Self::Reshard => "reshard",
-            Self::Watch => "watch",
-            Self::Keep => "keep",
-            Self::Alerts => "alerts",
-            Self::Access => "access",
-            Self::Quotas => "quotas",
-            Self::Trash => "trash",
-        }
-    }
-
     /// Whether the job may delete something. Such a job waits for the first sync after a start, because this node's
     /// rows may be out of date until then.
     pub fn may_delete(self) -> bool {

@@ -19,7 +19,6 @@ use crate::{
 
 /// The timing of a job.
 struct JobTiming {
-    job: Job,
     /// From the process's start to the first run.
     delay: Duration,
     /// From the end of a run to the next.
@@ -39,66 +38,80 @@ const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-const fn timing(
-    job: Job,
-    delay: Duration,
-    interval: Duration,
-    retry: Range<Duration>,
-) -> JobTiming {
-    JobTiming { job, delay, interval, retry: retry.start, retry_max: retry.end }
+const fn timing(delay: Duration, interval: Duration, retry: Range<Duration>) -> JobTiming {
+    JobTiming { delay, interval, retry: retry.start, retry_max: retry.end }
 }
 
-/// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
-/// that are due at the same time.
-const JOB_TIMINGS: [JobTiming; 20] = [
-    // Deleted data should be gone soon. An empty run costs microseconds.
-    timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
-    // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
-    // missed writes since its stop.
-    timing(Job::Sync, seconds(5), seconds(600), seconds(10)..seconds(300)),
-    // Cleans up after the previous process. Later on, this process leaves nothing.
-    timing(Job::Intents, Duration::ZERO, DAY, MINUTE..HOUR),
-    timing(Job::Uploads, MINUTE, HOUR, MINUTE..HOUR),
-    // One run a day has work. The others cost a read.
-    timing(Job::Lifecycle, seconds(600), HOUR, MINUTE..HOUR),
-    // Not in the first minutes, because the disk is busy after a crash.
-    timing(Job::Orphans, seconds(300), DAY, MINUTE..HOUR),
-    // One run a day has a batch. The others cost some reads.
-    timing(Job::Scrub, seconds(3), MINUTE, MINUTE..HOUR),
-    // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
-    timing(Job::Fetch, SECOND, SECOND, SECOND..MINUTE),
-    // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
-    // little.
-    timing(Job::Offload, MINUTE, MINUTE, MINUTE..seconds(300)),
-    // An operator may be waiting for it. An empty run costs two reads.
-    timing(Job::Repair, seconds(5), seconds(5), MINUTE..HOUR),
-    // An empty run costs a read. The cluster is degraded until a retry succeeds.
-    timing(Job::Snapshot, MINUTE, MINUTE, MINUTE..seconds(600)),
-    // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
-    // that has just started is connected to the others.
-    timing(Job::Certificates, seconds(5), seconds(10), seconds(5)..MINUTE),
-    // Somebody waits for the events. An empty run costs a read.
-    timing(Job::Events, SECOND, SECOND, SECOND..MINUTE),
-    // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
-    timing(Job::Reshard, MINUTE, MINUTE, SECOND..MINUTE),
-    // A run costs some reads of single rows.
-    timing(Job::Watch, Duration::ZERO, seconds(5), SECOND..MINUTE),
-    // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once, and so
-    // does the end of a recovery.
-    timing(Job::Keep, SECOND, seconds(30), seconds(2)..MINUTE),
-    // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
-    timing(Job::Alerts, seconds(10), seconds(10), seconds(5)..seconds(10)),
-    // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
-    timing(Job::Access, DAY, DAY, SECOND..seconds(30)),
-    // A refusal must be a problem within a minute. An empty run costs a read.
-    timing(Job::Quotas, seconds(10), seconds(10), seconds(10)..MINUTE),
-    // It follows the free space, which is measured as often. An empty run costs some reads. A new layout, level or lifetime
-    // starts it at once.
-    timing(Job::Trash, Duration::ZERO, seconds(10), seconds(10)..MINUTE),
-];
+/// A job's first run, its interval, and the range of its waits after a failure.
+fn choose_timing(job: Job) -> JobTiming {
+    match job {
+        // Deleted data should be gone soon. An empty run costs microseconds.
+        Job::Queue => timing(Duration::ZERO, SECOND, SECOND..MINUTE),
+        // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
+        // missed writes since its stop.
+        Job::Sync => timing(seconds(5), seconds(600), seconds(10)..seconds(300)),
+        // Cleans up after the previous process. Later on, this process leaves nothing.
+        Job::Intents => timing(Duration::ZERO, DAY, MINUTE..HOUR),
+        Job::Uploads => timing(MINUTE, HOUR, MINUTE..HOUR),
+        // One run a day has work. The others cost a read.
+        Job::Lifecycle => timing(seconds(600), HOUR, MINUTE..HOUR),
+        // Not in the first minutes, because the disk is busy after a crash.
+        Job::Orphans => timing(seconds(300), DAY, MINUTE..HOUR),
+        // One run a day has a batch. The others cost some reads.
+        Job::Scrub => timing(seconds(3), MINUTE, MINUTE..HOUR),
+        // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
+        Job::Fetch => timing(SECOND, SECOND, SECOND..MINUTE),
+        // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
+        // little.
+        Job::Offload => timing(MINUTE, MINUTE, MINUTE..seconds(300)),
+        // An operator may be waiting for it. An empty run costs two reads.
+        Job::Repair => timing(seconds(5), seconds(5), MINUTE..HOUR),
+        // An empty run costs a read. The cluster is degraded until a retry succeeds.
+        Job::Snapshot => timing(MINUTE, MINUTE, MINUTE..seconds(600)),
+        // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
+        // that has just started is connected to the others.
+        Job::Certificates => timing(seconds(5), seconds(10), seconds(5)..MINUTE),
+        // Somebody waits for the events. An empty run costs a read.
+        Job::Events => timing(SECOND, SECOND, SECOND..MINUTE),
+        // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
+        Job::Reshard => timing(MINUTE, MINUTE, SECOND..MINUTE),
+        // A run costs some reads of single rows.
+        Job::Watch => timing(Duration::ZERO, seconds(5), SECOND..MINUTE),
+        // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once, and so
+        // does the end of a recovery.
+        Job::Keep => timing(SECOND, seconds(30), seconds(2)..MINUTE),
+        // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
+        Job::Alerts => timing(seconds(10), seconds(10), seconds(5)..seconds(10)),
+        // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
+        Job::Access => timing(DAY, DAY, SECOND..seconds(30)),
+        // When a quota refuses a write, the status must report that within a minute. An empty run costs a read.
+        Job::Quotas => timing(seconds(10), seconds(10), seconds(10)..MINUTE),
+        // It follows the free space, which is measured as often. An empty run costs some reads. A new layout, level or lifetime
+        // starts it at once.
+        Job::Trash => timing(Duration::ZERO, seconds(10), seconds(10)..MINUTE),
+    }
+}
+
+/// Adapts the delay or the interval of a job to the configuration.
+fn adapt_wait(job: Job, wait: Duration, config: &Config) -> Duration {
+    if job == Job::Snapshot
+        && let Some(interval) = config.snapshot_interval
+    {
+        wait.min(interval)
+    } else if job == Job::Reshard
+        && let Some(resharding) = config.resharding
+    {
+        wait.min(resharding.interval)
+    } else if job == Job::Events && config.webhooks.is_empty() {
+        // Without webhooks, there are only old events to remove.
+        wait.max(HOUR)
+    } else {
+        wait
+    }
+}
 
 struct JobState {
-    timing: &'static JobTiming,
+    timing: JobTiming,
     /// From the end of a run to the next: as planned, or sooner.
     interval: Duration,
     /// It was requested during a run, which may have missed the reason for the request.
@@ -117,35 +130,20 @@ pub(in crate::node) struct Schedule {
 impl Schedule {
     /// With the jobs that this configuration needs.
     pub(in crate::node) fn new(now: Instant, config: &Config) -> Self {
-        let snapshots = config.snapshot_interval;
-        let resharding = config.resharding.map(|resharding| resharding.interval);
-        // A short interval of snapshots needs equally frequent runs of the job.
-        let most = |timing: &JobTiming| {
-            let snapshots = snapshots.filter(|_| timing.job == Job::Snapshot);
-            snapshots.or(resharding.filter(|_| timing.job == Job::Reshard)).unwrap_or(Duration::MAX)
+        let is_needed = |job: &Job| {
+            (config.resharding.is_some() || *job != Job::Reshard)
+                && (config.acme.is_some() || *job != Job::Certificates)
         };
-        // Without webhooks, there are only old events to remove.
-        let least = |timing: &JobTiming| {
-            if timing.job == Job::Events && config.webhooks.is_empty() {
-                HOUR
-            } else {
-                Duration::ZERO
-            }
-        };
-        let state = |timing: &'static JobTiming| {
-            let clamp = |time: Duration| time.min(most(timing)).max(least(timing));
-            let job = timing.job;
-            let due = Some(now.after(clamp(timing.delay)));
+        let create_state = |job: Job| {
+            let timing = choose_timing(job);
+            let due = Some(now.after(adapt_wait(job, timing.delay, config)));
+            let interval = adapt_wait(job, timing.interval, config);
             let status =
                 JobStatus { job, due, failures: 0, errors: 0, last_error: None, stall: None };
-            JobState { timing, interval: clamp(timing.interval), rerun: false, retries: 0, status }
+            JobState { timing, interval, rerun: false, retries: 0, status }
         };
-        let is_needed = |timing: &&JobTiming| {
-            (resharding.is_some() || timing.job != Job::Reshard)
-                && (config.acme.is_some() || timing.job != Job::Certificates)
-        };
-        let plans = JOB_TIMINGS.iter().filter(is_needed);
-        Self { jobs: plans.map(state).collect(), may_delete: false }
+        let jobs = Job::ALL.into_iter().filter(is_needed).map(create_state).collect();
+        Self { jobs, may_delete: false }
     }
 
     /// Allows jobs that delete to start, or prevents it.
@@ -239,17 +237,17 @@ impl Schedule {
     pub(in crate::node) fn find_next_job(&self) -> Option<(Instant, Job)> {
         let running = || self.jobs.iter().filter(|state| state.status.due.is_none());
         let free = |state: &&JobState| {
-            (self.may_delete || !state.timing.job.may_delete())
+            (self.may_delete || !state.status.job.may_delete())
                 && !running().any(|other| shares_slot(state, other))
         };
         let startable = self.jobs.iter().filter(free);
-        let due = startable.filter_map(|state| Some((state.status.due?, state.timing.job)));
-        // Equal times keep the order of the plans.
+        let due = startable.filter_map(|state| Some((state.status.due?, state.status.job)));
+        // Equal times keep the order of `Job::ALL`.
         due.min_by_key(|(due, _)| *due)
     }
 
     fn state_mut(&mut self, job: Job) -> &mut JobState {
-        let state = self.jobs.iter_mut().find(|state| state.timing.job == job);
+        let state = self.jobs.iter_mut().find(|state| state.status.job == job);
         state.expect("every job has a plan")
     }
 }
@@ -260,7 +258,7 @@ fn is_judged_by_pass(job: Job) -> bool {
 }
 
 fn shares_slot(a: &JobState, b: &JobState) -> bool {
-    slot_number(a.timing.job) == slot_number(b.timing.job)
+    slot_number(a.status.job) == slot_number(b.status.job)
 }
 
 /// Jobs in the same slot never run concurrently.
