@@ -16,12 +16,16 @@ const JOBS = {
   scrub: "Reads all blocks and checks them",
   fetch: "Fetches missing copies",
   offload: "Removes copies that belong to other nodes",
-  repair: "Runs repairs that were started by hand",
+  repair: "Runs the automatic repairs, and those that you start",
   snapshot: "Copies the metadata",
   certificates: "Orders and renews TLS certificates",
   events: "Delivers events to webhooks",
   alerts: "Sends alerts and heartbeats",
   watch: "Watches for lost data and jumps of the clock",
+  keep: "Keeps old data while this zone lags behind another one",
+  access: "Catches up on changes of keys, tokens and buckets",
+  quotas: "Watches for quotas that are nearly used up",
+  trash: "Removes old entries from the trash",
 };
 
 const REPAIRS = {
