@@ -46,7 +46,8 @@ struct QueueFeed<'a> {
     refreshed: Option<Cx>,
     has_postponed: bool,
     progress: FetchedRow,
-    saved: (FetchedRow, Instant),
+    saved_progress: FetchedRow,
+    saved_at: Instant,
     round: catch_up::Step,
     /// The blocks of each page that the round has not passed, and the first key of the next page.
     open_pages: VecDeque<(Vec<Hash>, Option<Vec<u8>>)>,
@@ -66,7 +67,8 @@ pub(super) async fn process_queue(run: &FetchRun<'_>) -> Result<(), PeerError> {
         refreshed: None,
         has_postponed: false,
         progress,
-        saved: (progress, cx.now().mono),
+        saved_progress: progress,
+        saved_at: cx.now().mono,
         round: catch_up::Step::begin_fetch(cx).await?,
         open_pages: VecDeque::new(),
     };
@@ -149,7 +151,7 @@ impl QueueFeed<'_> {
         let least = self.window.max() - 1;
         let most = self.window.len() + 4;
         self.window.resize(wanted.min(most).max(least).max(slice.blocks_in_flight()));
-        if cx.now().mono.since(self.saved.1) >= SAVE_INTERVAL {
+        if cx.now().mono.since(self.saved_at) >= SAVE_INTERVAL {
             self.refreshed = self.window.run_during(quorum::refresh_line_rates(cx)).await;
             self.save_progress().await?;
         }
@@ -169,7 +171,9 @@ impl QueueFeed<'_> {
 
     async fn save_progress(&mut self) -> Result<(), PeerError> {
         let FetchRun { cx, .. } = *self.run;
-        if std::mem::replace(&mut self.saved, (self.progress, cx.now().mono)).0 != self.progress {
+        self.saved_at = cx.now().mono;
+        if self.saved_progress != self.progress {
+            self.saved_progress = self.progress;
             let ops = vec![PROGRESS_ROW.set_op(&self.progress), presence::request_check_op()];
             self.window.run_during(commit_local(cx, ops)).await?;
         }
