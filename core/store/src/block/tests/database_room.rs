@@ -40,9 +40,16 @@ fn count_free_blocks(disk: &MemDisk) -> [u64; 2] {
 fn blocks_leave_the_database_room_while_another_disk_has_more() {
     let (disk, files) = open_two_disks(false);
     files.set_database_device(0);
-    for (numbers, free) in
-        [(0..40, [10, 100]), (40..130, [10, 10]), (130..140, [6, 4]), (140..150, [0, 0])]
-    {
+    // The blocks to store, and the room that the two disks have afterwards.
+    for (numbers, free) in [
+        // The first disk fills up to its last fifth, which is spared for the database.
+        (0..40, [10, 100]),
+        // The second disk takes all blocks while it has more room.
+        (40..130, [10, 10]),
+        // Then both fill up together.
+        (130..140, [6, 4]),
+        (140..150, [0, 0]),
+    ] {
         store_all(&files, &create_blocks(numbers));
         assert_eq!(count_free_blocks(&disk), free);
     }
@@ -59,7 +66,13 @@ fn blocks_fill_the_disk_of_the_database_if_no_other_takes_them() {
 
 #[test]
 fn rebalance_returns_room_to_the_database_and_moves_nothing_back() {
-    for (count, moved, free) in [(50, 10, [10, 90]), (141, 5, [5, 4])] {
+    // The stored blocks, those that move, and the room that the two disks have afterwards.
+    for (count, moved, free) in [
+        // The second disk is empty, so the database gets a fifth of its disk back.
+        (50, 10, [10, 90]),
+        // The second disk has room for nine blocks, and takes some only while it has more room.
+        (141, 5, [5, 4]),
+    ] {
         let (disk, files) = open_two_disks(false);
         let blocks = create_blocks(0..count);
         store_all(&files, &blocks);
