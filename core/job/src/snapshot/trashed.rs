@@ -31,8 +31,8 @@ use crate::{
 /// Only the job `queue` changes a sound ledger, so it needs no guard.
 pub(crate) const LEDGER_ROW: MetaRow<TrashLedger> = MetaRow::new(MetaKey::TrashBlocks);
 
-/// For each byte of the trash's blocks, this many bytes must be free.
-const FREE_BYTES_PER_BYTE: u64 = 10;
+/// The trash's blocks may take a third of the space that would be free without them.
+const BUDGET_DIVISOR: u64 = 3;
 
 /// Decides which deletions the trash still keeps.
 #[derive(Clone, Copy, Debug)]
@@ -203,8 +203,7 @@ pub(super) async fn read_excess(cx: &Cx) -> Result<u64, PeerError> {
         return Ok(0);
     }
     let bytes = TrashLedger::load(cx).await?.count_bytes();
-    // Each evicted byte becomes a free one.
-    let budget = available.saturating_add(bytes) / (FREE_BYTES_PER_BYTE + 1);
+    let budget = available.saturating_add(bytes) / BUDGET_DIVISOR;
     Ok(bytes.saturating_sub(budget))
 }
 

@@ -101,10 +101,10 @@ fn trash_is_emptied_by_the_setting_but_not_by_a_lost_switch() {
 }
 
 #[test]
-fn trash_takes_a_tenth_of_the_free_space_unless_an_undo_runs() {
+fn trash_takes_a_third_of_the_otherwise_free_space_unless_an_undo_runs() {
     let mut host = host_with_trash(11);
-    // The eviction of six objects leaves five, and room for fifty.
-    host.faults.shortage.available = Some(4 * measure_blocks(&host));
+    // The eviction of six objects leaves five, and room for ten.
+    host.faults.shortage.available = Some(4 * measure_blocks(&host) / 11);
     host.faults.shortage.is_undo_running = true;
     assert_eq!(pass_hours(&mut host, 1), 220);
     host.faults.shortage.is_undo_running = false;
@@ -114,6 +114,15 @@ fn trash_takes_a_tenth_of_the_free_space_unless_an_undo_runs() {
     let summary = run_jobs(&mut host);
     assert_eq!((summary.bytes, summary.is_yielding), (measure_blocks(&host), false));
     assert_eq!(summary.trash_since, read_gap(&mut host));
+}
+
+#[test]
+fn trash_keeps_an_upload_that_has_taken_a_quarter_of_an_empty_disk() {
+    let mut host = host_with_trash(2);
+    host.faults.shortage.available = Some(3 * measure_blocks(&host));
+    pass_hours(&mut host, 2);
+    assert_eq!(list_whole_objects(&host, 2), [0, 1]);
+    assert_eq!(read_gap(&mut host), None);
 }
 
 #[test]
