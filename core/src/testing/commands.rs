@@ -72,6 +72,7 @@ impl Host {
             },
             |MergeDiskErrors(stored)| stored,
             |MeasureMetadataRoom| self.faults.metadata_room,
+            |ListDiskStates| self.faults.disk_states.clone(),
             |MeasureShortage| self.faults.shortage,
             |ReportFreed(bytes)| {
                 self.faults.shortage.bytes = self.faults.shortage.bytes.saturating_sub(bytes);

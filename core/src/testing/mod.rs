@@ -74,7 +74,7 @@ pub struct Host {
     /// The snapshots of the database, oldest first.
     pub snapshots: Vec<crate::effect::SnapshotId>,
     /// The rows of each.
-    snapshot_rows: BTreeMap<crate::effect::SnapshotId, MapStore>,
+    pub snapshot_rows: BTreeMap<crate::effect::SnapshotId, MapStore>,
     pub webhook_events: Vec<String>,
     /// The data directories that were taken for new disks.
     pub initialized_disks: Vec<String>,
@@ -121,6 +121,8 @@ pub struct Faults {
     pub snapshot: Option<PeerError>,
     /// The snapshots on a disk that is missing.
     pub hidden_snapshots: Vec<crate::effect::SnapshotId>,
+    /// The states that the node reports for its disks.
+    pub disk_states: Vec<mews_store::block::status::DiskState>,
     /// The lack of room of the disks. Freed bytes lower it for good.
     pub shortage: crate::node::control::Shortage,
     /// The free bytes of the metadata disk above its reserve, if they were measured.

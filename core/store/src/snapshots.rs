@@ -91,7 +91,7 @@ pub struct DailyHold {
     /// Deletions up to this time may have lost their data, because a disk was tight.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub shortened_until: Option<Timestamp>,
-    /// Deletions up to this time may have lost their rows too, because a snapshot was removed for room.
+    /// Deletions up to this time may have lost their rows too, because a snapshot was lost, or removed for room.
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub removed_until: Option<Timestamp>,
 }

@@ -31,7 +31,7 @@ impl Store {
         }
     }
 
-    fn pass_hours(&mut self, hours: u32) {
+    pub(super) fn pass_hours(&mut self, hours: u32) {
         for _ in 0..hours {
             self.cluster.elapse(HOUR);
             self.run_jobs(&[Job::Watch, Job::Snapshot, Job::Trash, Job::Queue]);
@@ -444,4 +444,25 @@ fn a_plan_lists_each_key_once_around_the_end_of_one_and_two_pages() {
         let listed = pages.iter().flat_map(|page| &page.returning).map(|object| &object.key);
         assert!(listed.eq(rest), "{count} keys");
     }
+}
+
+#[test]
+fn old_objects_return_after_the_disk_with_the_snapshots_was_replaced() {
+    let mut store = Store::with_trash(1);
+    store.put("key", build_body(1, 3000));
+    store.cluster.elapse(2 * HOUR);
+    store.pass_hours(1);
+    store.mark_time();
+    store.cluster.hosts[0].snapshots.clear();
+    store.cluster.hosts[0].view_mut().dir_changes += 1;
+    store.run_jobs(&[Job::Trash]);
+    assert_eq!(store.list_gaps(), [UndoGapKind::RowsEvicted], "before the replacement");
+    store.run_jobs(&[Job::Snapshot, Job::Watch, Job::Trash]);
+    assert_eq!(store.list_gaps(), [UndoGapKind::RowsEvicted]);
+
+    store.mark_time();
+    store.delete("key");
+    let plan = store.make_plan();
+    assert!(plan.gaps.is_empty() && plan.missing_nodes.is_empty(), "{plan:?}");
+    assert_eq!(store.undo(json!({})), (1, Vec::new()));
 }

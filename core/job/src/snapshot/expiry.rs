@@ -24,6 +24,7 @@ use super::{
     hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
     own::list_own,
     trashed::{TrashLedger, is_metadata_disk_full, read_evicted_until},
+    unreadable::list_unreadable,
     wants_daily_holds,
 };
 use crate::{
@@ -128,6 +129,8 @@ struct LastingHold {
     daily: DailyHold,
     /// The snapshot is complete, and was not removed for room.
     has_file: bool,
+    /// The snapshot was complete, but is gone or unreadable.
+    is_lost: bool,
 }
 
 /// The summary of these holds, which are oldest first. `layout_version` is the version of the newest layout.
@@ -137,7 +140,11 @@ fn summarize_holds(holds: &[LastingHold], layout_version: u64, now: Timestamp) -
     for hold in holds {
         summary.bytes = summary.bytes.saturating_add(hold.daily.bytes);
         shortened_until = shortened_until.max(hold.daily.shortened_until);
-        if !hold.has_file {
+        if hold.is_lost {
+            // The earlier snapshots lack the objects that were new in this one.
+            summary.since = None;
+        }
+        if hold.is_lost || !hold.has_file {
             continue;
         }
         summary.offered.push(hold.at);
@@ -190,6 +197,7 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
     let clock = assess_clock(cx).await?;
     let now = cx.now();
     let corrected_time = view.corrected_time(now);
+    let unreadable = list_unreadable(cx).await;
     let mut lasting = Vec::new();
     let mut withdrawn = Vec::new();
     for (index, hold) in holds.into_iter().enumerate() {
@@ -202,10 +210,12 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
             corrected_time,
             agreed_time: view.agreed_time(now),
         });
+        let mut daily = hold.daily();
         match verdict {
             HoldVerdict::Lasts => {}
             HoldVerdict::NeedsDate => {
                 edit_daily(cx, hold.at, |daily| daily.replaced_at = Some(corrected_time)).await?;
+                daily.replaced_at = Some(corrected_time);
             }
             HoldVerdict::Ended => {
                 withdrawn.push(hold);
@@ -213,10 +223,19 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
             }
         }
         let has_file = is_complete(&own, hold.at);
-        lasting.push(LastingHold { at: hold.at, daily: hold.daily(), has_file });
+        let is_gone = !has_file && daily.removed_until.is_some();
+        let is_lost = is_gone || unreadable.contains(&hold.at);
+        lasting.push(LastingHold { at: hold.at, daily, has_file, is_lost });
     }
     let mut summary = summarize_holds(&lasting, view.ring.version(), corrected_time);
     add_trash(cx, &mut summary, corrected_time).await?;
+    for lost in lasting.iter().filter(|hold| hold.is_lost) {
+        // The trash has skipped the rows of the lost snapshot, so its promise begins with the next snapshot.
+        summary.trash_since = match (summary.trash_since, lost.daily.replaced_at) {
+            (Some(since), Some(replaced_at)) => Some(since.max(replaced_at.min(corrected_time))),
+            (None, _) | (_, None) => None,
+        };
+    }
     if cx.ask(control::MeasureShortage).await.bytes > 0 {
         summary.is_yielding = true;
         if !has_waiting_blocks(cx).await? {
@@ -288,7 +307,7 @@ mod tests {
     #[test]
     fn summary_promises_only_deletions_whose_rows_and_blocks_are_there() {
         let daily = DailyHold { layout_version: 2, ..DailyHold::default() };
-        let oldest = LastingHold { at: day(1), daily, has_file: true };
+        let oldest = LastingHold { at: day(1), daily, has_file: true, is_lost: false };
         let newest = LastingHold { at: day(3), ..oldest };
         let with = |daily| LastingHold { daily, ..oldest };
         let shortened = |number| with(DailyHold { shortened_until: Some(day(number)), ..daily });

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `take` | the order of the steps that make one snapshot |
 //! | `renewal` | whether yesterday's snapshot can stand for today |
+//! | `unreadable` | whether a snapshot's file is lost, and needs an early replacement |
 //! | `own`, `rotation` | which snapshots this database may remove, and when |
 //! | `hold`, `expiry` | when a hold begins, and when it ends |
 //! | `blocks` | whether a hold keeps an unreferenced block |
@@ -27,6 +28,7 @@ mod renewal;
 mod rotation;
 mod take;
 pub mod trashed;
+pub(crate) mod unreadable;
 
 use std::time::Duration;
 
@@ -208,6 +210,11 @@ async fn follow_schedule(cx: &Cx, kind: SnapshotKind) -> Result<JobOutcome, Peer
             Step::Take => true,
         };
     if !needs_copy {
+        if let Some(last) = last
+            && last.is_daily
+        {
+            unreadable::replace_if_unreadable(cx, last.at).await?;
+        }
         return Ok(JobOutcome::Done);
     }
     match take::take_and_rotate(cx, kind).await {

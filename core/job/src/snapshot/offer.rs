@@ -16,6 +16,7 @@ use super::{
     can_serve_request,
     hold::{self, StoredHold},
     own,
+    unreadable::{find_gap_end, list_unreadable},
 };
 use crate::Job;
 
@@ -56,20 +57,26 @@ pub async fn list_held(cx: &Cx) -> Result<(Vec<HeldSnapshot>, bool), PeerError> 
     Ok((held, is_requested))
 }
 
-/// The time up to which an undo may miss deletions, because a daily snapshot was removed for room. The trash has skipped
-/// the rows of that snapshot.
+/// The time up to which an undo may miss deletions, because a daily snapshot is unreadable, or was removed for room. The
+/// trash has skipped the rows of that snapshot.
 pub async fn read_removed_until(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
     let holds = hold::list_daily_holds(cx).await?;
-    let until = holds.iter().filter_map(|hold| hold.daily().removed_until).max();
-    Ok(until.min(Some(cx.view().corrected_time(cx.now()))))
+    let unreadable = list_unreadable(cx).await;
+    let now = cx.view().corrected_time(cx.now());
+    let until = holds.iter().filter_map(|hold| find_gap_end(hold, &unreadable, now)).max();
+    Ok(until.min(Some(now)))
 }
 
-/// The beginning of the newest complete daily snapshot with a hold. `None` if that snapshot may lack a present partition.
+/// The beginning of the newest complete daily snapshot with a hold. `None` if that snapshot is unreadable, or may lack
+/// a present partition.
 pub(crate) async fn find_newest_daily(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
     let (own, _) = own::load_own(cx).await?;
     let Some(newest) = own.iter().rfind(|own| own.is_daily && own.is_complete) else {
         return Ok(None);
     };
+    if list_unreadable(cx).await.contains(&newest.at) {
+        return Ok(None);
+    }
     let row = meta::SNAPSHOT_HOLDS.at(key::daily_snapshot(newest.at));
     let Some(hold) = row.read_sound(cx).await? else { return Ok(None) };
     let daily = hold.daily.unwrap_or_default();

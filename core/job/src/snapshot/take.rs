@@ -17,7 +17,7 @@ use super::{
     SnapshotKind,
     hold::{self, Reach},
     own::{edit_own, forget_snapshot, list_own, to_id},
-    renewal, rotation,
+    renewal, rotation, unreadable,
 };
 use crate::repair;
 
@@ -47,9 +47,9 @@ pub(super) async fn take_for_undo(cx: &Cx) -> Result<SnapshotId, PeerError> {
 async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<SnapshotId, PeerError> {
     let is_daily = kind.is_daily();
     let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?.ids;
-    let earlier: Vec<SnapshotId> = list_own(cx, kind).await?.iter().map(to_id).collect();
+    let earlier = list_own(cx, kind).await?;
     let mut id = SnapshotId { at: cx.now().wall, is_daily };
-    while on_disk.contains(&id) || earlier.contains(&id) {
+    while on_disk.contains(&id) || earlier.iter().any(|other| other.at == id.at) {
         id.at = id.at.after(Duration::from_millis(1));
     }
     let begun = OwnSnapshot { at: id.at, is_daily, is_complete: false, state: None };
@@ -79,12 +79,41 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
         own.push(complete);
     })
     .await?;
-    let missing = earlier.into_iter().filter(|other| !listing.ids.contains(other));
+    if let Some(previous) = earlier.iter().rfind(|other| other.is_complete)
+        && unreadable::is_damaged(cx, to_id(previous)).await
+    {
+        withdraw_damaged(cx, *previous).await?;
+    }
+    let missing = earlier.into_iter().filter(|other| !listing.ids.contains(&to_id(other)));
     for (newer, other) in missing.rev().enumerate() {
-        // An operator has deleted the file, or a crash has interrupted the copy.
-        if listing.proves_absence(other) || newer >= MISSING_SNAPSHOTS_MAX {
-            forget_snapshot(cx, other).await?;
+        // An operator has deleted the file or replaced its disk, or a crash has interrupted the copy.
+        if listing.proves_absence(to_id(&other)) || newer >= MISSING_SNAPSHOTS_MAX {
+            record_gap(cx, other).await?;
+            forget_snapshot(cx, to_id(&other)).await?;
         }
     }
     Ok(id)
+}
+
+/// No undo reads the snapshot any more. Its file stays until its hold ends.
+async fn withdraw_damaged(cx: &Cx, damaged: OwnSnapshot) -> Result<(), PeerError> {
+    record_gap(cx, damaged).await?;
+    edit_own(cx, |own| {
+        if let Some(entry) = own.iter_mut().find(|own| to_id(own) == to_id(&damaged)) {
+            entry.is_complete = false;
+        }
+    })
+    .await
+}
+
+/// The trash has skipped the rows of a daily snapshot until the next one was complete.
+async fn record_gap(cx: &Cx, lost: OwnSnapshot) -> Result<(), PeerError> {
+    if !lost.is_daily || !lost.is_complete {
+        return Ok(());
+    }
+    let now = cx.view().corrected_time(cx.now());
+    hold::edit_daily(cx, lost.at, |daily| {
+        daily.removed_until = daily.removed_until.max(daily.replaced_at.or(Some(now)));
+    })
+    .await
 }

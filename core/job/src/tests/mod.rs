@@ -42,6 +42,7 @@ mod trashed_blocks;
 mod unchanged_days;
 mod unclaimed;
 mod unlink;
+mod unreadable_snapshots;
 mod uploads;
 mod usage;
 mod versions;

@@ -29,7 +29,7 @@ use crate::{
     JobOutcome, commit_local,
     rebalance::offload::list_released_ranges,
     remove_op, rest_after_page,
-    snapshot::offer,
+    snapshot::{offer, unreadable},
     watch::{ClockState, assess_clock},
 };
 
@@ -107,6 +107,8 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         Some(lifetime) if view.supports(Feature::Trash) => maintain_rows(cx, lifetime).await?,
         Some(_) | None => remove_all_rows(cx).await?,
     }
+    // The hooks rely on the newest snapshot from the start, and the job `snapshot` begins only a minute later.
+    unreadable::check_files(cx).await?;
     Ok(JobOutcome::Done)
 }
 

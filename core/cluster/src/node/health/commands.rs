@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::time::Now;
-use mews_store::block::status::ErrorRecord;
+use mews_store::block::status::{DiskState, ErrorRecord};
 
 pub use super::shortage::{MeasuredShortage, Shortage};
 use super::{
@@ -125,6 +125,18 @@ impl Command for ClearDiskErrors {
 
     fn execute(self, node: &mut Node, now: Now) {
         node.health.disks.clear_errors(now, &self.0, &mut node.cluster, &mut node.jobs.schedule);
+    }
+}
+
+/// Asks for the state of each disk of this node.
+#[derive(Debug)]
+pub struct ListDiskStates;
+
+impl Command for ListDiskStates {
+    type Answer = Vec<DiskState>;
+
+    fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
+        node.cluster.membership.info.disks.iter().map(|disk| disk.state).collect()
     }
 }
 
