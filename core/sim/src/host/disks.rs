@@ -180,6 +180,14 @@ impl Host {
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
+    /// The operator has moved the blocks to a new disk, and has left the daily snapshots on the old one.
+    pub(crate) fn lose_daily_snapshots(&mut self, world: &mut World) {
+        assert!(self.process.is_none(), "it is running");
+        world.trace.record(world.now, format_args!("host {} loses its snapshots", self.number));
+        self.snapshots.retain(|id, _| !id.is_daily);
+        self.offers.clear();
+    }
+
     pub fn snapshot_disks(&self) -> HostSnapshot {
         HostSnapshot {
             database_disk: self.database_disk.copy(),

@@ -18,6 +18,7 @@ pub(super) enum GapCause {
     /// A clock that is off by days.
     WrongClock,
     Flood,
+    LostSnapshots,
     FullMetadataDisk,
     TightDisk,
 }
@@ -26,7 +27,7 @@ impl GapCause {
     fn explains(self, kind: &UndoGapKind) -> bool {
         match self {
             Self::ChangedNodes => *kind == UndoGapKind::NotKept,
-            Self::Flood => *kind == UndoGapKind::RowsEvicted,
+            Self::Flood | Self::LostSnapshots => *kind == UndoGapKind::RowsEvicted,
             Self::TightDisk => *kind != UndoGapKind::NotKept,
             Self::WrongClock | Self::FullMetadataDisk => true,
         }

@@ -28,6 +28,7 @@ enum Mishap {
     WrongClock,
     LayoutChange,
     LostDisks,
+    LostSnapshots,
     TightDisks,
     FullMetadataDisks,
     Flood,
@@ -56,7 +57,8 @@ impl Story<'_> {
             Mishap::PowerCut,
             Mishap::WrongClock,
             Mishap::LayoutChange,
-            Mishap::LostDisks,
+            // Not both: together with an absent host, they could take all three copies of a row.
+            self.stress.rng.pick(&[Mishap::LostDisks, Mishap::LostSnapshots]),
             Mishap::TightDisks,
             Mishap::FullMetadataDisks,
         ];
@@ -98,6 +100,7 @@ impl Story<'_> {
                 self.stress.wait_for_one_layout()?;
             }
             Mishap::LostDisks => self.replace_disks()?,
+            Mishap::LostSnapshots => self.lose_snapshots()?,
             Mishap::TightDisks => self.run_with_tight_disks()?,
             Mishap::FullMetadataDisks => self.run_with_full_metadata_disks()?,
             Mishap::Flood => self.flood_trash()?,
@@ -167,6 +170,21 @@ impl Story<'_> {
             }
             Err(format!("host {host}"))
         })
+    }
+
+    /// A member restarts without its daily snapshots, and must take exactly one new one.
+    fn lose_snapshots(&mut self) -> Result<(), String> {
+        self.gap_causes.insert(GapCause::LostSnapshots);
+        let stress = &mut *self.stress;
+        let host = stress.rng.pick(&stress.members);
+        stress.stop_host(host, Crash::Power);
+        stress.cluster.hosts[host].lose_daily_snapshots(&mut stress.cluster.world);
+        stress.boot(host)?;
+        self.wait_awake(3 * MINUTE)?;
+        match self.stress.cluster.hosts[host].list_snapshots().len() {
+            1 => Ok(()),
+            count => Err(format!("host {host} has replaced its lost snapshots by {count}")),
+        }
     }
 
     /// The disks of all members are tight for a while, so some objects lose their data.
