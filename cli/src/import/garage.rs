@@ -24,7 +24,7 @@ use crate::{
         model::{
             grant::{Grant, Permissions},
             inventory::{Inventory, InventoryBucket, KeyStatement},
-            setting::{CORS, KINDS, LIFECYCLE, SettingKind, WEBSITE},
+            setting::{CORS, LIFECYCLE, SettingKind, WEBSITE, list_imported_kinds},
             source::ObjectSource,
             statement::ARN_PREFIX,
         },
@@ -123,11 +123,11 @@ fn is_garage(info: &Value) -> bool {
 /// source. `info` is the answer to `GetBucketInfo`.
 fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), String> {
     let is_garage = is_garage(info);
-    let kinds: &[SettingKind] = if is_garage { &GARAGE_KINDS } else { &KINDS };
+    let kinds = if is_garage { GARAGE_KINDS.to_vec() } else { list_imported_kinds() };
     // The settings are read through the S3 API, which shows them only to an owner of the bucket.
     match bucket.object_source.as_ref().and_then(ObjectSource::as_store).cloned() {
-        Some(s3_bucket) if bucket.has_owner_access => read_from_source(bucket, &s3_bucket, kinds)?,
-        Some(_) | None => note_unread_settings(bucket, info, kinds),
+        Some(s3_bucket) if bucket.has_owner_access => read_from_source(bucket, &s3_bucket, &kinds)?,
+        Some(_) | None => note_unread_settings(bucket, info, &kinds),
     }
     // Garage has no tags, locks or ACLs. Mews has them, and tells of tags and locks in each HEAD
     // response.

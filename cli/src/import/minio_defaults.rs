@@ -9,23 +9,20 @@ use serde_json::Value;
 
 use crate::{
     client::{S3Bucket, S3Connection, S3Request},
-    transfer::model::{
-        inventory::InventoryBucket,
-        notes::Notes,
-        setting::{CORS, ENCRYPTION},
-        xml::escape_xml,
+    transfer::{
+        model::{
+            inventory::InventoryBucket,
+            notes::Notes,
+            setting::{CORS, ENCRYPTION},
+            xml::escape_xml,
+        },
+        read::cors::{ALL_METHODS, EXPOSED_HEADERS},
     },
 };
 
 /// The patterns for "any origin". `*` alone would not do, because a rule with that origin does not
 /// let browsers send credentials, whereas MinIO does. The first two patterns allow credentials.
 const ALL_ORIGINS: &str = "https://*,http://*,*";
-
-/// The response headers that scripts may read. MinIO exposes all, but a CORS rule must name each
-/// one.
-const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,\
-     Content-Disposition,x-amz-request-id,x-amz-version-id,x-amz-delete-marker,\
-     x-amz-server-side-encryption,x-amz-checksum-crc32";
 
 /// Gives a bucket a CORS rule and a default encryption like those of the server, unless the bucket
 /// has its own. `info` is MinIO's description of the server, as for `mc admin info`; null if it is
@@ -82,12 +79,12 @@ fn add_cors_rule(
     };
     let rule = [
         ("AllowedOrigin", origins),
-        ("AllowedMethod", "GET,HEAD,PUT,POST,DELETE"),
+        ("AllowedMethod", ALL_METHODS),
         ("AllowedHeader", "*"),
         ("ExposeHeader", EXPOSED_HEADERS),
     ];
     let rule = rule.map(to_elements).concat();
     let document = format!("<CORSConfiguration><CORSRule>{rule}</CORSRule></CORSConfiguration>");
-    bucket.replace_setting(CORS, Some(normalize_setting(CORS.parameter, &document)?));
+    bucket.replace_setting(CORS, Some(normalize_setting(CORS.name(), &document)?));
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::{
     transfer::{
         model::{
             inventory::{Inventory, InventoryBucket},
-            setting::KINDS,
+            setting::list_imported_kinds,
             source::ObjectSource,
         },
         plan::policy::remove_partly_public_website,
@@ -61,7 +61,7 @@ fn read_bucket(key: &Credentials, s3_bucket: S3Bucket) -> Result<Option<Inventor
         return Err(format!("cannot list it: {}", listed.error_text()));
     }
     let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
-    read_from_source(&mut bucket, &s3_bucket, &KINDS)?;
+    read_from_source(&mut bucket, &s3_bucket, &list_imported_kinds())?;
     if listed.header("server") == Some("MinIO") {
         apply_defaults(&mut bucket, &s3_bucket, &serde_json::Value::Null);
     }

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use mews_admin_api::api::{GrantRecord, PrefixGrantRecord};
+use mews_admin_api::api::{BucketRecord, GrantRecord, PrefixGrantRecord};
 use mews_backup::{BucketState, Folder, RunRecord};
 use mews_base::shell::quote;
 
@@ -25,7 +25,7 @@ use crate::{
             grant::{Grant, Permissions},
             inventory::{Inventory, InventoryBucket, InventoryKey},
             notes::Notes,
-            setting::{LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, Setting, list_cluster_kinds},
+            setting::{LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, Setting, SettingKind},
             source::{FileBucket, FileOrigin, ObjectSource},
             version::ObjectFeatures,
         },
@@ -277,14 +277,25 @@ fn select_states<'a>(
 
 /// Converts the state of a bucket in the backup into the form that a transfer works with.
 fn convert_state(state: &BucketState) -> InventoryBucket {
-    let record = &state.bucket;
+    // Each field is named, so a restore cannot overlook a new one.
+    let BucketRecord {
+        id,
+        global_aliases,
+        grants,
+        max_size,
+        max_objects,
+        public_prefixes,
+        settings,
+        creator,
+    } = state.bucket.clone();
     let mut bucket = InventoryBucket {
-        id: record.id.clone(),
-        aliases: record.global_aliases.clone(),
-        grants: record.grants.iter().map(convert_grant).collect(),
-        max_size: record.max_size,
-        max_objects: record.max_objects,
-        public_prefixes: record.public_prefixes.clone(),
+        id,
+        aliases: global_aliases,
+        grants: grants.iter().map(convert_grant).collect(),
+        max_size,
+        max_objects,
+        public_prefixes,
+        creator,
         features: ObjectFeatures { has_attributes: true, has_acls: true, ..Default::default() },
         ..InventoryBucket::default()
     };
@@ -292,9 +303,9 @@ fn convert_state(state: &BucketState) -> InventoryBucket {
     bucket.aliases.retain(|alias| !is_mark(alias));
     // Messages use the first alias. That should be the name which the user sees in the backup.
     bucket.aliases.sort_by_key(|alias| *alias != state.folder);
-    for (parameter, document) in &record.settings {
-        match list_cluster_kinds().find(|kind| kind.parameter == parameter) {
-            Some(kind) => bucket.settings.push(Setting { kind, document: document.clone() }),
+    for (parameter, document) in settings {
+        match SettingKind::list_documents().find(|kind| kind.name() == parameter) {
+            Some(kind) => bucket.settings.push(Setting { kind, document }),
             None => bucket
                 .notes
                 .report_omission(format!("this release does not know its setting {parameter}")),
@@ -323,6 +334,7 @@ fn rename_bucket(bucket: &mut InventoryBucket, name: &str) {
     bucket.id = String::new();
     bucket.aliases = vec![name.to_owned()];
     bucket.grants = Vec::new();
+    bucket.creator = None;
     bucket.close_public_access();
     bucket.features.drops_locks = true;
     for kind in [LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK] {

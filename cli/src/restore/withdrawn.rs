@@ -9,7 +9,7 @@ use crate::transfer::{
     model::{
         grant::{Grant, subtract_grant},
         inventory::InventoryBucket,
-        setting::ACCESS_KINDS,
+        setting::SettingKind,
     },
     plan::risks::may_allow_more,
 };
@@ -30,7 +30,7 @@ pub fn keep_withdrawals(bucket: &mut InventoryBucket, later: &InventoryBucket) {
     };
     let mut has_changed = prefixes != bucket.public_prefixes;
     bucket.public_prefixes = prefixes;
-    for kind in ACCESS_KINDS {
+    for kind in SettingKind::list_access_documents() {
         let later_document = later.find_setting(kind);
         if may_allow_more(kind, bucket.find_setting(kind), later_document) {
             bucket.replace_setting(kind, later_document.map(str::to_owned));

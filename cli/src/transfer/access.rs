@@ -10,7 +10,6 @@ use super::{
     model::{
         grant::{Grant, Permissions, subtract_grant},
         inventory::{InventoryBucket, InventoryKey, Treatment},
-        setting::ACCESS_KINDS,
     },
     plan::risks::{list_risky_changes, may_allow_more, publishes_more},
     session::Session,
@@ -47,8 +46,8 @@ pub fn build_question(session: &Session<'_>, surveys: &[Option<BucketSurvey>]) -
         let existing = cluster.buckets.get(&name).copied();
         for (kind, document) in survey.settings.iter().flat_map(|settings| &settings.writes) {
             let present = existing.and_then(|bucket| bucket.find_setting(*kind));
-            if ACCESS_KINDS.contains(kind) && may_allow_more(*kind, document.as_deref(), present) {
-                question.given.push(format!("~ bucket {name}: {} as in the backup", kind.name));
+            if may_allow_more(*kind, document.as_deref(), present) {
+                question.given.push(format!("~ bucket {name}: {} as in the backup", kind.title()));
             }
         }
         if let Some(diff) = &survey.objects

@@ -4,7 +4,8 @@
 //! 2. For each bucket, write its settings, and only then its permissions and public access. So a
 //!    `Deny` in its policy is in force before anybody can use the bucket.
 //! 3. Copy the objects, and then write the settings that would have hindered the copy.
-//! 4. For a restore, set the quotas. They come last, because a bucket may have exceeded its quota.
+//! 4. For a restore, set the quotas and the creators, whose quotas apply too. They come last,
+//!    because a bucket may have exceeded its quota.
 //!
 //! A restore gives its new buckets two *marks*, aliases that tell a repeated restore what is left
 //! to do. One is removed after step 2, and the other after step 4. If one bucket fails, the
@@ -12,7 +13,7 @@
 
 use std::cell::Cell;
 
-use mews_admin_api::call;
+use mews_admin_api::{api::UpdateBucketRequest, call};
 
 use super::{
     copy::{
@@ -34,6 +35,7 @@ use crate::{
         change::{Change, ChangeApplier},
     },
     client::S3Bucket,
+    failure::Failure,
 };
 
 /// A bucket that has its settings and permissions, and is ready for its objects.
@@ -83,8 +85,11 @@ pub fn apply_plan(
         .apply_each(session.plan.changes.iter().filter(|change| is_last_change(session, change)));
     for bucket in filled {
         if session.source.buckets[bucket.position].treatment.is_unfinished() {
-            let mark = marks::build_mark(&session.name_bucket(bucket.position));
-            remove_mark(session, &bucket, &mark, &mut summary);
+            let name = session.name_bucket(bucket.position);
+            match restore_creator(session, &bucket, &mut summary) {
+                Ok(()) => remove_mark(session, &bucket, &marks::build_mark(&name), &mut summary),
+                Err(failure) => summary.record_failure(format!("bucket {name}: {failure}")),
+            }
         }
     }
     for failure in applier.failures {
@@ -222,6 +227,34 @@ fn copy_objects(
         cache_space: &Cell::new(0),
     };
     walk.walk_keys(bucket.pending.take())
+}
+
+/// Gives a bucket the creator that it had in the backup. Fails only if a repetition may succeed.
+fn restore_creator(
+    session: &Session<'_>,
+    bucket: &ReadyBucket,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
+    let Some(creator) = &session.source.buckets[bucket.position].creator else { return Ok(()) };
+    let request = UpdateBucketRequest { creator: Some(creator.clone()), ..Default::default() };
+    let query = [("id", bucket.id.as_str())];
+    let reason = match session.client.post_with_query(call::UpdateBucket, &query, &request) {
+        Ok(_) => return Ok(()),
+        Err(Failure::Api { status: 400, .. }) => "the node is older than 0.8.0",
+        Err(Failure::Api { status: 403, .. }) => "the token lacks the scope UpdateBucket",
+        Err(Failure::Api { status: 409, .. }) => "another key has created this bucket",
+        Err(failure) => return Err(failure),
+    };
+    // Without a quota, the creator is only a name in listings.
+    let id = &creator.access_key_id;
+    if session.source.keys.iter().any(|key| key.id == *id && key.quotas != (None, None)) {
+        let name = session.name_bucket(bucket.position);
+        summary.notes.report_omission(format!(
+            "bucket {name}: the quota of key {id} no longer limits the writes of others, because \
+             {reason}. See `mews bucket set-quotas`"
+        ));
+    }
+    Ok(())
 }
 
 /// Removes the alias `mark` from a bucket. A failure goes into the summary.

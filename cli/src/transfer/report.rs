@@ -273,7 +273,7 @@ impl Preview {
 
 /// One bucket in the output of `--json`. Without a `tally`, the counts are null.
 fn describe_bucket(bucket: &InventoryBucket, tally: Option<&Tally>) -> Value {
-    let settings: Vec<_> = bucket.settings.iter().map(|setting| setting.kind.name).collect();
+    let settings: Vec<_> = bucket.settings.iter().map(|setting| setting.kind.title()).collect();
     json!({
         "bucket": bucket.name(),
         "settings": settings,

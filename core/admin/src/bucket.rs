@@ -305,6 +305,23 @@ fn check_no_rules(rules: Option<Vec<Value>>, what: &str) -> Result<(), AdminErro
     }
 }
 
+/// A creator has no stamp, so replicas could not agree on a later one. Its access key need not exist, because a second
+/// restore may bring the keys.
+fn set_creator(bucket: &mut BucketRow, creator: &api::BucketCreator) -> Result<(), AdminError> {
+    let api::BucketCreator { access_key_id, name } = creator;
+    key::check_id(access_key_id).map_err(AdminError::invalid)?;
+    row::check_name(Some(name.clone()))?;
+    match &bucket.owner {
+        None => bucket.owner = Some((access_key_id.clone(), name.clone())),
+        Some((present, _)) if present == access_key_id => {}
+        Some((present, _)) => {
+            let message = format!("key {present} has created the bucket, and stays its creator");
+            return Err(AdminError::conflict(ErrorCode::InvalidBucketState, message));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn update(
     cx: &Cx,
     id: &str,
@@ -358,6 +375,9 @@ pub(super) async fn update(
         if closes {
             public::make_private(bucket, now)
                 .map_err(|error| AdminError::internal(error.to_string()))?;
+        }
+        if let Some(creator) = &update.creator {
+            set_creator(bucket, creator)?;
         }
         if removes_rules {
             bucket.lifecycle.set(Vec::new(), now);

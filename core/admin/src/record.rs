@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use mews_admin_api::api::{
-    BucketRecord, ChecksumRecord, GrantRecord, HeaderRecord, ObjectRecord, PrefixGrantRecord,
-    RetentionRecord,
+    BucketCreator, BucketRecord, ChecksumRecord, GrantRecord, HeaderRecord, ObjectRecord,
+    PrefixGrantRecord, RetentionRecord,
 };
 use mews_base::{date, id::BucketId};
 use mews_domain::{bucket::public::effective_acl, data::Version};
@@ -42,6 +42,10 @@ pub fn describe_bucket<'a>(
         max_objects: row.quotas.value.max_objects,
         public_prefixes: public.map(|public| public.prefixes.iter().cloned().collect()),
         settings: print_settings(row, setting_rows)?,
+        creator: row
+            .owner
+            .clone()
+            .map(|(access_key_id, name)| BucketCreator { access_key_id, name }),
     })
 }
 

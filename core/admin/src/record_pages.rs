@@ -15,13 +15,13 @@ use mews_cluster::{
 };
 use mews_domain::{
     self as domain,
+    bucket::setting::BucketSetting,
     data::{Target, Version},
     limits::KEY_MAX,
     object::manifest::Manifest,
     pager::{Pager, ScanSource},
 };
 use mews_s3::{
-    bucket::document::SETTING_ROW_NAMES,
     list::versions::{VersionCursor, read_version_page},
     object::version,
 };
@@ -141,7 +141,8 @@ async fn read_setting_rows(
     buckets: &[(BucketId, BucketRow)],
 ) -> Result<Vec<BTreeMap<String, SettingRow>>, AdminError> {
     let mut settings = vec![BTreeMap::new(); buckets.len()];
-    for name in SETTING_ROW_NAMES {
+    for setting in BucketSetting::ALL.into_iter().filter(|setting| setting.has_own_row()) {
+        let name = setting.name();
         let keys = buckets.iter().map(|(id, _)| (Table::Setting, key::setting(*id, name)));
         let values = quorum::get_confirmed(cx, keys.collect()).await?;
         for (rows, value) in settings.iter_mut().zip(values) {

@@ -48,15 +48,21 @@ impl KeySettings {
 /// # Errors
 /// The rule that it breaks.
 pub fn check_credentials(id: &str, secret: &str) -> Result<(), &'static str> {
+    check_id(id)?;
+    if !(8..=256).contains(&secret.len()) || !secret.bytes().all(|b| b.is_ascii_graphic()) {
+        return Err("a secret access key has 8 to 256 visible ASCII characters");
+    }
+    Ok(())
+}
+
+/// The part of [`check_credentials`] that concerns the ID.
+pub fn check_id(id: &str) -> Result<(), &'static str> {
     // The ID is between `Credential=` and the first `/`. A comma or space would end it.
     let id_ok = |b: u8| b.is_ascii_graphic() && !matches!(b, b'/' | b',' | b'=');
     if !(1..=128).contains(&id.len()) || !id.bytes().all(id_ok) {
         return Err(
             "an access key ID has 1 to 128 visible ASCII characters other than `/`, `,` and `=`",
         );
-    }
-    if !(8..=256).contains(&secret.len()) || !secret.bytes().all(|b| b.is_ascii_graphic()) {
-        return Err("a secret access key has 8 to 256 visible ASCII characters");
     }
     Ok(())
 }

@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 
 use mews_admin_api::api::BucketRecord;
+use mews_domain::bucket::setting::BucketSetting;
 
 use crate::{
     catalog,
@@ -30,10 +31,6 @@ use crate::{
 /// After this many passes over a bucket that keeps changing, the run gives up repeating. It warns
 /// about the bucket in its report, and goes on with the next bucket.
 const PASSES_MAX: u32 = 4;
-
-/// The settings that decide who has access to a bucket, by their query parameters in S3.
-const ACCESS_SETTINGS: [&str; 5] =
-    ["acl", "ownershipControls", "policy", "publicAccessBlock", "website"];
 
 /// The buckets of one run.
 pub struct BucketPlan {
@@ -114,14 +111,17 @@ pub fn plan_buckets(
     Ok(plan)
 }
 
-/// Whether two states of a bucket have the same public prefixes and [`ACCESS_SETTINGS`].
+/// Whether two states of a bucket have the same public prefixes and settings of access.
 ///
 /// Only then may the new run keep an object that the store no longer lists. Say that the owner has
 /// deleted a private object, and then published the bucket. If the run still had the object, a
 /// restore would take it for a public one.
 fn is_equally_public(one: &BucketRecord, other: &BucketRecord) -> bool {
-    let is_equal = |name: &&str| one.settings.get(*name) == other.settings.get(*name);
-    one.public_prefixes == other.public_prefixes && ACCESS_SETTINGS.iter().all(is_equal)
+    let is_equal = |setting: BucketSetting| {
+        one.settings.get(setting.name()) == other.settings.get(setting.name())
+    };
+    one.public_prefixes == other.public_prefixes
+        && BucketSetting::list_access_documents().all(is_equal)
 }
 
 /// A bucket whose last pass has found no change, and has left nothing out.

@@ -6,6 +6,7 @@ use mews_admin_api::{
     call,
 };
 use mews_base::shell;
+use mews_domain::bucket::setting::BucketSetting;
 
 use super::pages::Printer;
 use crate::{
@@ -16,15 +17,6 @@ use crate::{
     },
     page::Page,
 };
-
-/// The documents of a [`BucketRecord`] that the new bucket does not get, and their names for people.
-const WITHHELD_SETTINGS: [(&str, &str); 5] = [
-    ("policy", "policy"),
-    ("acl", "ACL"),
-    ("website", "website"),
-    ("lifecycle", "lifecycle rules"),
-    ("notification", "event rules"),
-];
 
 /// `id` and `name` are those of the new bucket. Under another name than its former one, it gets no
 /// advice about aliases, because the former bucket may still have them.
@@ -70,15 +62,18 @@ pub(super) fn offer_access(
 
 fn list_withheld_settings(former: &BucketRecord) -> Vec<&'static str> {
     let mut names = Vec::new();
-    if former.public_prefixes.is_some() {
-        names.push("public read");
-    }
-    for (document, name) in WITHHELD_SETTINGS {
-        if former.settings.contains_key(document) {
-            names.push(name);
+    for setting in BucketSetting::ALL {
+        let was_set = if setting == BucketSetting::PublicRead {
+            former.public_prefixes.is_some()
+        } else {
+            former.settings.contains_key(setting.name())
+        };
+        if was_set && !setting.returns_in_undo() {
+            names.push(setting.title());
         }
     }
-    if former.settings.get("object-lock").is_some_and(|xml| xml.contains("<DefaultRetention>")) {
+    let lock = former.settings.get(BucketSetting::ObjectLock.name());
+    if lock.is_some_and(|xml| xml.contains("<DefaultRetention>")) {
         names.push("default retention");
     }
     names

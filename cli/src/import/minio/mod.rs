@@ -35,7 +35,7 @@ use crate::{
             grant::Grant,
             inventory::{Inventory, InventoryBucket, InventoryKey, KeyStatement},
             notes::Notes,
-            setting::{ACL, KINDS, POLICY},
+            setting::{ACL, POLICY, list_imported_kinds},
             source::ObjectSource,
             statement::{is_for_everybody, list_texts, list_values},
         },
@@ -124,7 +124,7 @@ fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
 fn read_bucket(store: &S3Store, name: &str, info: &Value) -> Result<InventoryBucket, String> {
     let s3_bucket = store.bucket(name);
     let mut bucket = InventoryBucket { aliases: vec![name.to_owned()], ..Default::default() };
-    let kinds: Vec<_> = KINDS.into_iter().filter(|kind| *kind != ACL).collect();
+    let kinds: Vec<_> = list_imported_kinds().into_iter().filter(|kind| *kind != ACL).collect();
     read_from_source(&mut bucket, &s3_bucket, &kinds)?;
     apply_defaults(&mut bucket, &s3_bucket, info);
     // MinIO tells the number of an object's tags in each HEAD response, so no further request is

@@ -75,10 +75,10 @@ fn write_setting(
         (_, Some(document)) => S3Request::bucket("PUT").body_with_md5(document.as_bytes()),
         (_, None) => S3Request::bucket("DELETE"),
     };
-    let request = request.query(format!("{}=", kind.parameter));
+    let request = request.query(format!("{}=", kind.name()));
     let response = smol::block_on(connection.send(target, &request));
     match response.and_then(|response| response.require_success()) {
         Ok(_) => Ok(()),
-        Err(reason) => Err(format!("{}: refused by the cluster: {reason}", kind.name)),
+        Err(reason) => Err(format!("{}: refused by the cluster: {reason}", kind.title())),
     }
 }

@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 
+use mews_admin_api::api::BucketCreator;
 use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ use super::{
     grant::{Grant, Permissions},
     notes::Notes,
     parsed::{ParsedSetting, parse_setting},
-    setting::{ACCESS_BLOCK, ACL, OWNERSHIP, POLICY, Setting, SettingKind, WEBSITE, find_document},
+    setting::{ACCESS_BLOCK, POLICY, Setting, SettingEffect, SettingKind, find_document},
     source::ObjectSource,
     statement,
     version::ObjectFeatures,
@@ -126,6 +127,8 @@ pub struct InventoryBucket {
     /// The prefixes of `mews bucket public`. An empty list publishes all objects, and `None` none.
     pub public_prefixes: Option<Vec<String>>,
     pub settings: Vec<Setting>,
+    /// Only a backup tells it.
+    pub creator: Option<BucketCreator>,
     /// The settings that could not be read, or are not transferred. The cluster keeps its own ones.
     pub unknown_settings: Vec<SettingKind>,
     /// The settings that only imitate behaviour of the whole source, such as MinIO's default for
@@ -225,13 +228,17 @@ impl InventoryBucket {
 
     /// Whether each setting that can restrict access could be read.
     pub fn knows_restrictions(&self) -> bool {
-        ![POLICY, ACCESS_BLOCK, OWNERSHIP].iter().any(|kind| self.unknown_settings.contains(kind))
+        let may_restrict =
+            |kind: &SettingKind| *kind == POLICY || kind.effect() == SettingEffect::RestrictsAccess;
+        !self.unknown_settings.iter().any(may_restrict)
     }
 
     /// Leaves out everything that would open the bucket or its objects to the public.
     pub fn close_public_access(&mut self) {
-        for kind in [POLICY, ACL, WEBSITE] {
-            self.skip_setting(kind);
+        for kind in SettingKind::list_documents() {
+            if kind.effect() == SettingEffect::GivesAccess {
+                self.skip_setting(kind);
+            }
         }
         self.public_prefixes = None;
         self.features.has_acls = false;
@@ -256,7 +263,7 @@ impl InventoryBucket {
     pub fn ignore_public_acls(&mut self) {
         let document = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls>\
                         </PublicAccessBlockConfiguration>";
-        let document = normalize_setting(ACCESS_BLOCK.parameter, document).ok();
+        let document = normalize_setting(ACCESS_BLOCK.name(), document).ok();
         self.replace_setting(ACCESS_BLOCK, document);
     }
 }

@@ -117,7 +117,7 @@ impl AccessBlock {
         let is_block = |it: &&mut Element| it.name == BLOCK_PUBLIC_ACLS && it.text == "true";
         root.children.iter_mut().find(is_block)?.text = "false".to_owned();
         let document = root.to_xml();
-        Some(normalize_setting(ACCESS_BLOCK.parameter, &document).unwrap_or(document))
+        Some(normalize_setting(ACCESS_BLOCK.name(), &document).unwrap_or(document))
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
     /// Wraps `content` in the element `root`, lets Mews print that document, and parses the result.
     fn parse_printed<T: ParsedSetting>(root: &str, content: &str) -> T {
         let document = format!("<{root}>{content}</{root}>");
-        T::parse(&normalize_setting(T::KIND.parameter, &document).unwrap())
+        T::parse(&normalize_setting(T::KIND.name(), &document).unwrap())
     }
 
     #[test]
@@ -178,7 +178,7 @@ mod tests {
                 "<PublicAccessBlockConfiguration><BlockPublicAcls>{blocks}</BlockPublicAcls>\
                  <IgnorePublicAcls>true</IgnorePublicAcls></PublicAccessBlockConfiguration>"
             );
-            normalize_setting(ACCESS_BLOCK.parameter, &document).unwrap()
+            normalize_setting(ACCESS_BLOCK.name(), &document).unwrap()
         };
         assert!(AccessBlock::parse(&print(true)).blocks_public_acls);
         assert!(AccessBlock::parse(&print(false)).ignores_public_acls);

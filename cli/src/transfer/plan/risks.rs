@@ -8,18 +8,18 @@ use serde_json::Value;
 
 use crate::transfer::model::{
     inventory::InventoryBucket,
-    setting::{ACCESS_KINDS, ACL, LIFECYCLE, POLICY, SettingKind, WEBSITE},
+    setting::{POLICY, SettingEffect, SettingKind, WEBSITE},
     statement::parse_statements,
 };
 
-/// Whether the document `one` of an access setting may allow something that the document `other`
+/// Whether the document `one` of a setting may allow something that the document `other`
 /// does not. `None` means that the setting is absent. In doubt, the answer is yes.
 pub fn may_allow_more(kind: SettingKind, one: Option<&str>, other: Option<&str>) -> bool {
     if one == other {
         return false;
     }
-    match kind {
-        POLICY => {
+    match kind.effect() {
+        SettingEffect::GivesAccess if kind == POLICY => {
             let one = parse_statements(one.unwrap_or_default());
             let other = parse_statements(other.unwrap_or_default());
             let is_deny = |statement: &Value| statement["Effect"] == "Deny";
@@ -27,11 +27,13 @@ pub fn may_allow_more(kind: SettingKind, one: Option<&str>, other: Option<&str>)
             let lacks_deny = other.iter().any(|it| is_deny(it) && !one.contains(it));
             adds_allow || lacks_deny
         }
-        ACL => one.is_some(),
         // Any website shows all objects, so two websites allow the same.
-        WEBSITE => other.is_none(),
-        // A public access block and ownership controls only restrict.
-        _ => other.is_some(),
+        SettingEffect::GivesAccess if kind == WEBSITE => other.is_none(),
+        SettingEffect::GivesAccess => one.is_some(),
+        SettingEffect::RestrictsAccess => other.is_some(),
+        SettingEffect::Harmless | SettingEffect::DeletesObjects | SettingEffect::SendsEvents => {
+            false
+        }
     }
 }
 
@@ -55,15 +57,16 @@ pub fn list_risky_changes(
     backup: &InventoryBucket,
 ) -> Vec<&'static str> {
     let mut names = Vec::new();
-    for kind in [LIFECYCLE].into_iter().chain(ACCESS_KINDS) {
+    for kind in SettingKind::list_documents() {
         let now = present.find_setting(kind);
         let before = backup.find_setting(kind);
-        let is_risky = match kind {
-            LIFECYCLE | WEBSITE => now.is_some() && now != before,
-            _ => may_allow_more(kind, now, before),
+        let is_risky = if kind == WEBSITE || kind.effect() == SettingEffect::DeletesObjects {
+            now.is_some() && now != before
+        } else {
+            may_allow_more(kind, now, before)
         };
         if is_risky {
-            names.push(kind.name);
+            names.push(kind.title());
         }
     }
     if publishes_more(present.public_prefixes.as_deref(), backup.public_prefixes.as_deref()) {
@@ -75,7 +78,7 @@ pub fn list_risky_changes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::model::setting::{ACCESS_BLOCK, CORS};
+    use crate::transfer::model::setting::{ACCESS_BLOCK, ACL, CORS, LIFECYCLE};
 
     const ALLOW: Option<&str> = Some(r#"{"Statement": {"Effect": "Allow"}}"#);
     const DENY: Option<&str> = Some(r#"{"Statement": {"Effect": "Deny"}}"#);
@@ -99,7 +102,7 @@ mod tests {
             (ACCESS_BLOCK, None, Some("block"), true),
             (ACCESS_BLOCK, Some("block"), None, false),
         ] {
-            let row = (kind.name, one, other);
+            let row = (kind.title(), one, other);
             assert_eq!(may_allow_more(kind, one, other), allows_more, "{row:?}");
         }
     }
@@ -123,7 +126,7 @@ mod tests {
             (CORS, Some("other"), None, false),
         ] {
             let names = list_risky_changes(&build_bucket(kind, now), &build_bucket(kind, before));
-            let expected = if is_risky { vec![kind.name] } else { Vec::new() };
+            let expected = if is_risky { vec![kind.title()] } else { Vec::new() };
             assert_eq!(names, expected, "{now:?} {before:?}");
         }
         let private = InventoryBucket::default();

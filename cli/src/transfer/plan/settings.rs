@@ -14,16 +14,18 @@ use crate::transfer::model::{
     notes::Notes,
     parsed::{AccessBlock, ObjectLock, Ownership, ParsedSetting, Versioning},
     setting::{
-        ACCESS_BLOCK, ACL, LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting,
-        SettingKind, VERSIONING, WEBSITE, find_document, list_cluster_kinds,
+        ACCESS_BLOCK, ACL, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting, SettingEffect,
+        SettingKind, VERSIONING, WEBSITE, find_document,
     },
     statement,
 };
 
-/// The settings that give access or delete objects. If only the cluster has such a setting, the
+/// Whether a setting gives access or deletes objects. If only the cluster has such a setting, the
 /// transfer reports it, or removes it with `--overwrite`. Other settings that only the cluster has
 /// are left alone.
-const RISKY_KINDS: [SettingKind; 4] = [LIFECYCLE, POLICY, ACL, WEBSITE];
+fn is_risky(kind: SettingKind) -> bool {
+    matches!(kind.effect(), SettingEffect::GivesAccess | SettingEffect::DeletesObjects)
+}
 
 const VERSIONING_ENABLED: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -63,14 +65,14 @@ pub fn plan_settings(
     overwrites: bool,
 ) -> SettingsPlan {
     let mut plan = SettingsPlan::default();
-    for kind in list_cluster_kinds() {
+    for kind in SettingKind::list_documents() {
         let present = find_document(existing, kind);
         let mut wanted = source.find_setting(kind);
         // A setting that only imitates a default of the source never replaces one of the cluster.
         if let Some((_, notes)) = source.default_settings.iter().find(|(each, _)| *each == kind) {
             match present {
                 Some(_) => wanted = present,
-                None => plan.notes.append(kind.name, notes),
+                None => plan.notes.append(kind.title(), notes),
             }
         }
         if source.treatment == Treatment::ObjectsOnly {
@@ -100,15 +102,15 @@ impl TargetFeatures {
     /// Takes into account that the bucket has this document for a setting during the copy.
     fn note_setting(&mut self, kind: SettingKind, document: Option<&str>) {
         let Some(document) = document else { return };
-        match kind {
-            VERSIONING => self.keeps_versions = Versioning::parse(document).is_enabled,
-            OBJECT_LOCK => {
-                self.has_object_lock = true;
-                self.has_default_retention = ObjectLock::parse(document).has_default_retention;
-            }
-            OWNERSHIP => self.refuses_acls |= Ownership::parse(document).disables_acls,
-            ACCESS_BLOCK => self.refuses_acls |= AccessBlock::parse(document).blocks_public_acls,
-            _ => {}
+        if kind == VERSIONING {
+            self.keeps_versions = Versioning::parse(document).is_enabled;
+        } else if kind == OBJECT_LOCK {
+            self.has_object_lock = true;
+            self.has_default_retention = ObjectLock::parse(document).has_default_retention;
+        } else if kind == OWNERSHIP {
+            self.refuses_acls |= Ownership::parse(document).disables_acls;
+        } else if kind == ACCESS_BLOCK {
+            self.refuses_acls |= AccessBlock::parse(document).blocks_public_acls;
         }
     }
 
@@ -136,9 +138,7 @@ impl SettingPair<'_> {
             (Some(_), None) => true,
             (Some(wanted), Some(present)) if kind == POLICY => !policy::is_equal(wanted, present),
             (Some(wanted), Some(present)) => wanted != present,
-            (None, Some(_)) => {
-                RISKY_KINDS.contains(&kind) && !self.source.unknown_settings.contains(&kind)
-            }
+            (None, Some(_)) => is_risky(kind) && !self.source.unknown_settings.contains(&kind),
         }
     }
 
@@ -207,7 +207,7 @@ impl SettingsPlan {
     /// Returns whether a setting is to be written. If it differs but must stay, a note says why.
     fn decide_write(&mut self, setting: &SettingPair<'_>, may_write: bool) -> bool {
         let SettingPair { source, kind, wanted, present } = *setting;
-        let name = kind.name;
+        let name = kind.title();
         if !setting.needs_change() {
             if source.is_from_files() && wanted.is_none() && present.is_some() {
                 self.notes.hint(format!("{name}: only in the cluster, not removed"));
@@ -237,15 +237,15 @@ impl SettingsPlan {
             // Restored objects are not new, so they must not cause events.
             return self.deferred.push((kind, document.to_owned()));
         }
-        let provisional = match kind {
+        let provisional = if kind == VERSIONING && !Versioning::parse(document).is_enabled {
             // A bucket with suspended versioning may have older versions, which must be copied
             // first.
-            VERSIONING if !Versioning::parse(document).is_enabled => {
-                Some(VERSIONING_ENABLED.to_owned())
-            }
+            Some(VERSIONING_ENABLED.to_owned())
+        } else if kind == ACCESS_BLOCK && is_restore {
             // Objects may have got their public ACLs before the bucket began to refuse new ones.
-            ACCESS_BLOCK if is_restore => AccessBlock::unblock_public_acls(document),
-            _ => None,
+            AccessBlock::unblock_public_acls(document)
+        } else {
+            None
         };
         if provisional.is_some() {
             self.deferred.push((kind, document.to_owned()));
@@ -261,12 +261,12 @@ impl SettingsPlan {
         let mut changes = Vec::new();
         for (kind, document) in &self.writes {
             let negation = if document.is_some() { "" } else { "no " };
-            changes.push(format!("{negation}{}", kind.name));
+            changes.push(format!("{negation}{}", kind.title()));
         }
         // Only notifications are missing from `writes`. Each other deferred setting has a
         // provisional document there, and so is listed already.
         if self.deferred.iter().any(|(kind, _)| *kind == NOTIFICATIONS) {
-            changes.push(NOTIFICATIONS.name.to_owned());
+            changes.push(NOTIFICATIONS.title().to_owned());
         }
         changes
     }
@@ -277,7 +277,10 @@ mod tests {
     use std::rc::Rc;
 
     use super::*;
-    use crate::transfer::model::source::{FileBucket, FileOrigin, ObjectSource};
+    use crate::transfer::model::{
+        setting::LIFECYCLE,
+        source::{FileBucket, FileOrigin, ObjectSource},
+    };
 
     fn to_settings(settings: &[(SettingKind, &str)]) -> Vec<Setting> {
         let setting = |(kind, text): &(_, &str)| Setting { kind: *kind, document: (*text).into() };
@@ -347,7 +350,7 @@ mod tests {
             let source =
                 &InventoryBucket { treatment, object_source, ..InventoryBucket::default() };
             let setting = SettingPair { source, kind, wanted: Some("wanted"), present };
-            let row = (treatment, kind.name, present, has_objects);
+            let row = (treatment, kind.title(), present, has_objects);
             assert_eq!(setting.is_safe_to_write(has_objects), is_safe, "{row:?}");
         }
     }

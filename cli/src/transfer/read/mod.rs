@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod comparison;
+pub mod cors;
 pub mod error;
 pub mod file;
 pub mod folder;

@@ -7,6 +7,7 @@
 use mews_s3::{bucket::document::normalize_setting, request::acl::canned_name};
 use serde_json::Value;
 
+use super::cors::convert_cors;
 use crate::{
     client::{S3Bucket, S3Connection, S3Request},
     transfer::model::{
@@ -15,19 +16,16 @@ use crate::{
         notes::Notes,
         parsed::{AccessBlock, Ownership},
         setting::{
-            ACL, ENCRYPTION, LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, POLICY, Setting, SettingKind,
-            TAGS, VERSIONING, WEBSITE, list_cluster_kinds,
+            ACL, CORS, ENCRYPTION, LIFECYCLE, OBJECT_LOCK, POLICY, Setting, SettingKind, TAGS,
+            VERSIONING, WEBSITE,
         },
         xml::{self, Element, escape_xml},
     },
 };
 
-/// Settings that refer to other services of the source, such as a queue. They cannot be imported.
-const FOREIGN_KINDS: [SettingKind; 3] = [
-    NOTIFICATIONS,
-    SettingKind::new("replication", "replication"),
-    SettingKind::new("access logging", "logging"),
-];
+/// The settings of S3 that Mews lacks: their names in messages, and their query parameters.
+const FOREIGN_SETTINGS: [(&str, &str); 2] =
+    [("replication", "replication"), ("access logging", "logging")];
 
 /// Builds the S3 document of a website from its description in the Admin API. That description is
 /// available even if no access key may read the bucket's settings. `None` if there is no website.
@@ -39,7 +37,7 @@ pub fn website_from_config(config: &Value) -> Option<String> {
         .map(|key| format!("<ErrorDocument><Key>{}</Key></ErrorDocument>", escape_xml(key)));
     let error = error.unwrap_or_default();
     let document = format!("<WebsiteConfiguration>{index}{error}</WebsiteConfiguration>");
-    Some(normalize_setting(WEBSITE.parameter, &document).unwrap_or(document))
+    Some(normalize_setting(WEBSITE.name(), &document).unwrap_or(document))
 }
 
 /// What a store answers when it is asked for one setting.
@@ -55,9 +53,9 @@ enum FetchedSetting {
 fn fetch_setting(
     connection: &mut S3Connection,
     s3_bucket: &S3Bucket,
-    kind: SettingKind,
+    parameter: &str,
 ) -> Result<FetchedSetting, String> {
-    let request = S3Request::bucket("GET").query(format!("{}=", kind.parameter));
+    let request = S3Request::bucket("GET").query(format!("{parameter}="));
     let response = smol::block_on(connection.send(s3_bucket, &request))?;
     let document = response.text();
     // SeaweedFS ignores a parameter that it does not know, and answers with a listing of the
@@ -66,7 +64,7 @@ fn fetch_setting(
     // Some settings are never absent, but come as an empty document, such as
     // `<VersioningConfiguration/>`.
     let is_blank_xml =
-        kind != POLICY && Element::parse_any(&document).is_ok_and(|it| it.is_blank());
+        parameter != POLICY.name() && Element::parse_any(&document).is_ok_and(|it| it.is_blank());
     Ok(if response.is_unsupported() || is_listing {
         FetchedSetting::Unsupported
     } else if response.status == 404 {
@@ -92,11 +90,11 @@ fn fetch_setting(
 pub fn read_from_cluster(s3_bucket: &S3Bucket, purpose: Purpose) -> Result<Vec<Setting>, String> {
     let mut connection = S3Connection::new(&s3_bucket.store);
     let mut settings = Vec::new();
-    for kind in list_cluster_kinds() {
-        if kind == NOTIFICATIONS && !purpose.is_restore() {
+    for kind in SettingKind::list_documents() {
+        if !kind.is_imported() && !purpose.is_restore() {
             continue;
         }
-        match fetch_setting(&mut connection, s3_bucket, kind)? {
+        match fetch_setting(&mut connection, s3_bucket, kind.name())? {
             FetchedSetting::Set(document) if purpose.is_restore() && kind != ACL => {
                 settings.push(Setting { kind, document });
             }
@@ -106,7 +104,7 @@ pub fn read_from_cluster(s3_bucket: &S3Bucket, purpose: Purpose) -> Result<Vec<S
             }
             FetchedSetting::Unset | FetchedSetting::Unsupported => {}
             FetchedSetting::Refused(reason) => {
-                return Err(format!("cannot read its {} in the cluster: {reason}", kind.name));
+                return Err(format!("cannot read its {} in the cluster: {reason}", kind.title()));
             }
         }
     }
@@ -123,7 +121,7 @@ pub fn read_from_source(
     let mut connection = S3Connection::new(&s3_bucket.store);
     let mut unreadable = Vec::new();
     for kind in kinds.iter().copied() {
-        let fetched = fetch_setting(&mut connection, s3_bucket, kind)?;
+        let fetched = fetch_setting(&mut connection, s3_bucket, kind.name())?;
         let is_supported = !matches!(fetched, FetchedSetting::Unsupported);
         // A store with tags or ACLs for buckets is assumed to have them for objects, too.
         bucket.features.hides_tags |= kind == TAGS && is_supported;
@@ -135,21 +133,24 @@ pub fn read_from_source(
                     Err(reason) => {
                         bucket
                             .notes
-                            .report_omission(format!("{}: not imported: {reason}", kind.name));
+                            .report_omission(format!("{}: not imported: {reason}", kind.title()));
                         bucket.unknown_settings.push(kind);
                     }
                 }
             }
             FetchedSetting::Unset | FetchedSetting::Unsupported => {}
             FetchedSetting::Refused(reason) => {
-                unreadable.push(format!("{} ({reason})", kind.name));
+                unreadable.push(format!("{} ({reason})", kind.title()));
                 bucket.unknown_settings.push(kind);
             }
         }
     }
-    for kind in FOREIGN_KINDS {
-        if let FetchedSetting::Set(_) = fetch_setting(&mut connection, s3_bucket, kind)? {
-            bucket.notes.report_omission(format!("{}: not imported", kind.name));
+    let left_out = SettingKind::list_documents().filter(|kind| !kind.is_imported());
+    for (title, parameter) in
+        left_out.map(|kind| (kind.title(), kind.name())).chain(FOREIGN_SETTINGS)
+    {
+        if let FetchedSetting::Set(_) = fetch_setting(&mut connection, s3_bucket, parameter)? {
+            bucket.notes.report_omission(format!("{title}: not imported"));
         }
     }
     if !unreadable.is_empty() {
@@ -188,16 +189,20 @@ fn convert_setting(
         return Ok(canned.map(|acl| canned_name(acl).to_owned()));
     }
     let mut root = Element::parse_any(document)?;
-    match kind {
-        LIFECYCLE => convert_lifecycle(&mut root, notes),
-        ENCRYPTION => return Ok(convert_encryption(&root, notes)),
-        VERSIONING => convert_versioning(&mut root, notes),
-        _ => {}
+    if kind == ENCRYPTION {
+        return Ok(convert_encryption(&root, notes));
+    }
+    if kind == CORS {
+        convert_cors(&mut root, notes);
+    } else if kind == LIFECYCLE {
+        convert_lifecycle(&mut root, notes);
+    } else if kind == VERSIONING {
+        convert_versioning(&mut root, notes);
     }
     if root.children.is_empty() {
         return Ok(None);
     }
-    normalize_setting(kind.parameter, &root.to_xml()).map(Some)
+    normalize_setting(kind.name(), &root.to_xml()).map(Some)
 }
 
 /// Keeps only the `Status` of a versioning configuration. Any other option that is on gets a note.
@@ -252,7 +257,7 @@ fn convert_lifecycle(root: &mut Element, notes: &mut Notes) {
             ));
         }
         let alone = format!("<{0}>{1}</{0}>", root.name, rule.to_xml());
-        match normalize_setting(LIFECYCLE.parameter, &alone) {
+        match normalize_setting(LIFECYCLE.name(), &alone) {
             Ok(_) => root.children.push(rule),
             Err(reason) => {
                 notes.report_omission(format!("lifecycle rule {name}: not imported: {reason}"))
@@ -288,6 +293,28 @@ mod tests {
         assert!(omissions[1].contains("odd: not imported"), "{omissions:?}");
         // The cluster's answer compares as equal.
         assert_eq!(convert_document(LIFECYCLE, &converted), (converted, vec![]));
+    }
+
+    #[test]
+    fn cors_rules_of_garage_keep_their_effect() {
+        let document = "<CORSConfiguration>\
+             <CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>OPTIONS</AllowedMethod>\
+             </CORSRule>\
+             <CORSRule><AllowedOrigin>https://a.example</AllowedOrigin><MaxAgeSeconds/>\
+             <AllowedMethod>*</AllowedMethod><ExposeHeader>*</ExposeHeader></CORSRule>\
+             <CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedOrigin>a, b</AllowedOrigin>\
+             <AllowedMethod>GET</AllowedMethod><AllowedMethod>put</AllowedMethod>\
+             <ExposeHeader>x-amz-*</ExposeHeader></CORSRule></CORSConfiguration>";
+        let (converted, omissions) = convert_document(CORS, document);
+        assert_eq!(omissions, [""; 0]);
+        let rules = Element::parse_any(&converted).unwrap().children;
+        assert_eq!(rules.len(), 2, "{converted}");
+        assert_eq!(rules[0].find_all("AllowedMethod").count(), 5);
+        assert_eq!(rules[0].find_text("ExposeHeader"), Some("ETag"));
+        let values: Vec<_> = rules[1].children.iter().map(|it| it.text.as_str()).collect();
+        assert_eq!(values, ["*", "GET"]);
+        // The cluster's answer compares as equal.
+        assert_eq!(convert_document(CORS, &converted), (converted, vec![]));
     }
 
     #[test]

@@ -34,6 +34,19 @@ pub struct BucketRecord {
     pub public_prefixes: Option<Vec<String>>,
     /// The documents that S3 returns, by their query parameters, such as `lifecycle`. `acl` is the name of a canned ACL.
     pub settings: BTreeMap<String, String>,
+    /// Missing if no access key has created the bucket, and before 0.8.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub creator: Option<BucketCreator>,
+}
+
+/// The access key that has created a bucket. While it owns the bucket, its quota applies to everybody's writes there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct BucketCreator {
+    pub access_key_id: String,
+    /// The name that the key had at that time.
+    pub name: String,
 }
 
 /// The permissions and local aliases of an access key for a bucket.

@@ -12,7 +12,7 @@ use mews_store::table::access::Permissions;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{KeyFlags, NewQuotas, PermissionFlags, ZoneRedundancy};
+use super::{BucketCreator, KeyFlags, NewQuotas, PermissionFlags, ZoneRedundancy};
 
 /// Blocks per call of `PurgeBlocks`. For each block, all rows of the shards that refer to it are read.
 pub const PURGE_MAX: usize = 100;
@@ -208,6 +208,9 @@ pub struct UpdateBucketRequest {
     /// Remove the public prefixes, the public statements of the policy, the ACL and the website, and ignore the ACLs of objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub close_public_access: Option<bool>,
+    /// For a restore. It is refused if the bucket has another creator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub creator: Option<BucketCreator>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

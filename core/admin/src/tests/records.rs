@@ -8,7 +8,7 @@ use mews_admin_api::api::{
 };
 use mews_cluster::view::EncryptionKey;
 use mews_core::testing::{Host, KEY_ID, Reply, Req, cluster::Cluster};
-use mews_domain::digest::md5;
+use mews_domain::{bucket::setting::BucketSetting, digest::md5};
 use mews_store::{
     Table, Writer,
     table::{self, key, object::ObjectRow},
@@ -119,7 +119,8 @@ fn bucket_record_has_each_setting_as_s3_returns_it() {
     }
     send_ok(&mut host, Req::put("/bucket?acl", "").header("x-amz-acl", "public-read"));
     let record = only_bucket(&mut host);
-    assert_eq!((record.settings.len(), &*record.settings["acl"]), (12, "public-read"));
+    assert_eq!(record.settings.len(), BucketSetting::list_documents().count());
+    assert_eq!(record.settings["acl"], "public-read");
     for (name, document) in record.settings.iter().filter(|(name, _)| *name != "acl") {
         let target = format!("/bucket?{name}");
         assert_eq!(host.send(Req::get(&target)).text(), document, "{name}");
@@ -143,6 +144,7 @@ fn bucket_record_has_grants_quotas_and_no_secret() {
     let expected = json!({
         "id": id, "globalAliases": ["bucket"], "maxSize": 7, "maxObjects": null,
         "publicPrefixes": ["p/"], "settings": {},
+        "creator": { "accessKeyId": KEY_ID, "name": format!("key {KEY_ID}") },
         "grants": [
             {
                 "accessKeyId": "MKother", "read": false, "write": false, "owner": false,
@@ -152,6 +154,20 @@ fn bucket_record_has_grants_quotas_and_no_secret() {
         ],
     });
     assert_eq!(json!(only_bucket(&mut host)), expected);
+}
+
+#[test]
+fn bucket_gets_only_one_creator() {
+    let mut host = Host::new();
+    let created = host.admin("CreateBucket", &json!({ "globalAlias": "restored" })).ok();
+    let call = format!("UpdateBucket?id={}", created["id"].as_str().unwrap());
+    let mut set_creator = |id: &str| {
+        host.admin(&call, &json!({ "creator": { "accessKeyId": id, "name": "friend" } }))
+    };
+    assert!(set_creator(&"x".repeat(5000)).error().starts_with("400"));
+    set_creator("MKfriend").ok();
+    set_creator("MKfriend").ok();
+    assert_eq!(set_creator("MKother").error(), "409 InvalidBucketState");
 }
 
 #[test]

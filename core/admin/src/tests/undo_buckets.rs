@@ -170,3 +170,34 @@ fn access_and_new_buckets_need_scopes_of_their_own() {
         assert_eq!(answer.status, status, "{scope}: {}", answer.json);
     }
 }
+
+#[test]
+fn a_deleted_bucket_returns_with_its_tags_and_its_creator() {
+    const TAGS: &str =
+        "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
+    let read_record = |store: &mut Store| {
+        store.cluster.admin(0, "ListBucketRecords", &Value::Null).ok()["buckets"][0].clone()
+    };
+    for has_snapshot in [false, true] {
+        let mut store = Store::with_trash(3);
+        store.put("key", "contents");
+        store.send_ok(Req::put("/bucket?tagging", TAGS).with_md5());
+        let before = read_record(&mut store);
+        if has_snapshot {
+            store.take_snapshots();
+        }
+        store.mark_time();
+        store.delete("key");
+        store.send_ok(Req::new("DELETE", "/bucket"));
+        store.undo(json!({}));
+        let after = read_record(&mut store);
+        assert_eq!(after["settings"], before["settings"]);
+        assert_eq!(after["creator"]["accessKeyId"], KEY_ID);
+
+        let grant = json!({ "bucketId": after["id"], "accessKeyId": KEY_ID, "permissions": { "owner": true } });
+        store.cluster.admin(0, "AllowBucketKey", &grant).ok();
+        store.send_ok(Req::new("DELETE", "/bucket?tagging"));
+        store.undo(json!({}));
+        assert_eq!(read_record(&mut store)["settings"], json!({}), "a later change stays");
+    }
+}

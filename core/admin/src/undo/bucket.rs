@@ -3,7 +3,7 @@
 //! A deleted bucket comes back as a new one: private, and without permissions. The undo never changes the settings of any
 //! other bucket.
 
-use std::{cmp::Reverse, ops::Range};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 
 use mews_admin_api::api::{self, ErrorCode, Refusal, UndoRequest, UndoTargetState};
 use mews_base::{
@@ -17,20 +17,20 @@ use mews_domain::{
         self,
         create::{CreateOutcome, NewBucket, NewSettings, create_bucket},
         name,
+        setting::{BucketSetting, merge_returning_settings},
     },
     index::{self, ListKind},
 };
 use mews_s3::undo::UndoWriter;
 use mews_store::{
-    ListQuery, ListStart,
+    Batch, ListQuery, ListStart, Op,
     table::{
-        access::{BucketRow, Lww, Quotas, SettingRow, is_internal_alias},
+        access::{BucketRow, Quotas, SettingRow, is_internal_alias},
         key,
-        lock::ObjectLock,
-        merge::Row,
     },
 };
 
+use super::former::FormerBucket;
 use crate::{error::AdminError, row::parse_bucket_id};
 
 /// The setting of a bucket that an undo has created. It has the ID of the source, so that a repeated undo continues.
@@ -194,21 +194,21 @@ fn describe_need_of_name(cause: String) -> AdminError {
     AdminError::conflict(ErrorCode::BucketAlreadyExists, message).with_refusal(Refusal::NameTaken)
 }
 
-/// Adds the settings of the former bucket that neither open, delete, report nor lock anything. The others may be an
-/// attacker's. The settings keep their stamps, so a repetition never overrules a later change.
-fn merge_harmless_settings(row: &BucketRow, former: &BucketRow) -> BucketRow {
-    let lock = former.lock.value.map(|_| ObjectLock::default());
-    row.clone().merge(BucketRow {
-        versioning: former.versioning.clone(),
-        lock: Lww { at: former.lock.at, value: lock },
-        quotas: former.quotas.clone(),
-        cors: former.cors.clone(),
-        encryption: former.encryption.clone(),
-        encryption_options: former.encryption_options.clone(),
-        ownership: former.ownership.clone(),
-        public_access_block: former.public_access_block.clone(),
-        ..row.clone()
-    })
+/// Gives the new bucket the returning settings that have rows of their own. Like the others, they keep their stamps.
+async fn copy_setting_rows(
+    cx: &Cx,
+    id: BucketId,
+    former_rows: &BTreeMap<String, SettingRow>,
+) -> Result<(), PeerError> {
+    for setting in BucketSetting::ALL {
+        if setting.returns_in_undo()
+            && let Some(row) = former_rows.get(setting.name())
+        {
+            let ops = vec![Op::merge(key::setting(id, setting.name()), row)];
+            quorum::write_full_copy_to_majority(cx, Batch::new(cx.now().wall, ops)).await?;
+        }
+    }
+    Ok(())
 }
 
 impl UndoTarget {
@@ -252,7 +252,7 @@ impl UndoTarget {
 
     /// Lets a dry run judge by the settings that the new bucket will have.
     pub(super) fn plan_settings(&mut self, former: &BucketRow) {
-        self.row = merge_harmless_settings(&self.row, former);
+        self.row = merge_returning_settings(&self.row, former);
     }
 
     /// `None` without a quota.
@@ -272,15 +272,17 @@ impl UndoTarget {
         &mut self,
         cx: &Cx,
         source: BucketId,
-        former: &BucketRow,
+        former: &FormerBucket<'_>,
     ) -> Result<(), AdminError> {
         let id = match self.id {
             Some(id) => id,
             None => self.create_empty(cx, source).await?,
         };
         self.id = Some(id);
+        let setting_rows = former.read_setting_rows(cx, source).await?;
+        copy_setting_rows(cx, id, &setting_rows).await?;
         let change = |row: &mut BucketRow| {
-            *row = merge_harmless_settings(row, former);
+            *row = merge_returning_settings(row, former.row);
             Ok::<_, AdminError>(())
         };
         self.read_at = cx.now().mono;

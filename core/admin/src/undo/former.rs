@@ -54,15 +54,24 @@ impl<'a> FormerBucket<'a> {
         trashed.unwrap_or(Self { row: rule.bucket, origin: BucketOrigin::Present })
     }
 
-    /// The settings, with the permissions of the access keys that still exist.
-    pub(super) async fn describe(&self, cx: &Cx, id: BucketId) -> Result<BucketRecord, AdminError> {
+    /// The bucket's rows of the table `Setting`, by their names.
+    pub(super) async fn read_setting_rows(
+        &self,
+        cx: &Cx,
+        id: BucketId,
+    ) -> Result<BTreeMap<String, SettingRow>, PeerError> {
         let mut settings = BTreeMap::new();
         let add_setting = |name: &[u8], row: SettingRow| {
             let name = String::from_utf8_lossy(name.strip_prefix(&id.0).unwrap_or(name));
             settings.insert(name.into_owned(), row);
         };
         self.scan_rows(cx, key::prefix_range(id.0), add_setting).await?;
+        Ok(settings)
+    }
 
+    /// The settings, with the permissions of the access keys that still exist.
+    pub(super) async fn describe(&self, cx: &Cx, id: BucketId) -> Result<BucketRecord, AdminError> {
+        let settings = self.read_setting_rows(cx, id).await?;
         let present_keys = mews_domain::key::list_all(cx).await?;
         if !matches!(self.origin, BucketOrigin::Snapshot(_)) {
             // The trash keeps no access keys, because their rows have secrets.

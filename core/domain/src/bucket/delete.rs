@@ -18,7 +18,7 @@ use mews_store::{
     },
 };
 
-use super::{alias::build_change, seal};
+use super::{alias::build_change, seal, setting::BucketSetting};
 use crate::{
     index::{self, ListKind},
     pager::{Pager, ScanSource},
@@ -218,13 +218,9 @@ async fn delete_by_consensus(
 fn to_tombstone(row: &BucketRow, now: Timestamp) -> BucketRow {
     let mut row = BucketRow { deleted: true, ..row.clone() };
     row.aliases.values_mut().for_each(|used| used.set(false, now));
-    // The row stays on every node for ever, so it loses its large settings.
-    row.website.set(None, now);
-    row.policy.set(None, now);
-    row.public_read.set(None, now);
-    row.cors.set(Vec::new(), now);
-    row.lifecycle.set(Vec::new(), now);
-    row.notifications.set(Vec::new(), now);
+    for setting in BucketSetting::ALL {
+        setting.clear_for_deletion(&mut row, now);
+    }
     row
 }
 

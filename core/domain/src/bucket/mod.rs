@@ -7,6 +7,7 @@ pub mod find;
 pub mod name;
 pub mod public;
 pub mod seal;
+pub mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mews_domain::{
-    bucket::public::effective_acl,
+    bucket::{public::effective_acl, setting::BucketSetting},
     policy::{BucketPolicy, PolicyError, SIZE_MAX},
 };
 use mews_store::table::{
@@ -24,9 +24,6 @@ use crate::{
     request::acl::canned_name,
 };
 
-/// The names of the settings that have a [`SettingRow`] of their own.
-pub const SETTING_ROW_NAMES: [&str; 1] = [BucketTagging::NAME];
-
 /// The maximum size of a bucket policy.
 pub const POLICY_SIZE_MAX: usize = SIZE_MAX;
 
@@ -35,16 +32,26 @@ pub const POLICY_SIZE_MAX: usize = SIZE_MAX;
 /// # Errors
 /// The reason for which the PUT is refused.
 pub fn normalize_setting(parameter: &str, document: &str) -> Result<String, String> {
-    let normalize = match parameter {
-        "cors" => reprint_setting::<BucketCors>,
-        "lifecycle" => reprint_setting::<BucketLifecycle>,
-        "object-lock" => reprint_setting::<BucketLock>,
-        "ownershipControls" => reprint_setting::<BucketOwnership>,
-        "publicAccessBlock" => reprint_setting::<BucketPublicAccess>,
-        "tagging" => reprint_setting::<BucketTagging>,
-        "versioning" => reprint_setting::<BucketVersioning>,
-        "website" => reprint_setting::<BucketWebsite>,
-        _ => return Err(format!("the setting {parameter} cannot be checked without its bucket")),
+    let setting = BucketSetting::list_documents().find(|setting| setting.name() == parameter);
+    let normalize = match setting.ok_or_else(|| format!("the setting {parameter} is unknown"))? {
+        BucketSetting::Cors => reprint_setting::<BucketCors>,
+        BucketSetting::Lifecycle => reprint_setting::<BucketLifecycle>,
+        BucketSetting::ObjectLock => reprint_setting::<BucketLock>,
+        BucketSetting::Ownership => reprint_setting::<BucketOwnership>,
+        BucketSetting::PublicAccessBlock => reprint_setting::<BucketPublicAccess>,
+        BucketSetting::Tags => reprint_setting::<BucketTagging>,
+        BucketSetting::Versioning => reprint_setting::<BucketVersioning>,
+        BucketSetting::Website => reprint_setting::<BucketWebsite>,
+        BucketSetting::Creator
+        | BucketSetting::Location
+        | BucketSetting::Quotas
+        | BucketSetting::PublicRead
+        | BucketSetting::Encryption
+        | BucketSetting::Policy
+        | BucketSetting::Acl
+        | BucketSetting::Notifications => {
+            return Err(format!("the setting {parameter} cannot be checked without its bucket"));
+        }
     };
     normalize(document)
 }
@@ -77,26 +84,47 @@ pub fn print_settings(
     row: &BucketRow,
     setting_rows: &BTreeMap<String, SettingRow>,
 ) -> Result<BTreeMap<String, String>, S3Error> {
-    let tags = setting_rows.get(BucketTagging::NAME).and_then(|row| row.document.value.clone());
-    let acl = Some(effective_acl(row, row.acl.value)).filter(|acl| *acl != Acl::Private);
-    let documents = [
-        ("acl", acl.map(|acl| canned_name(acl).into())),
-        ("cors", print_if_set::<BucketCors>(&row.cors.value)?),
-        ("encryption", print_encryption(row)?),
-        ("lifecycle", print_if_set::<BucketLifecycle>(&row.lifecycle.value)?),
-        ("notification", print_if_set::<Notifications>(&row.notifications.value)?),
-        ("object-lock", print_if_set::<BucketLock>(&row.lock.value)?),
-        ("ownershipControls", print_if_set::<BucketOwnership>(&row.ownership.value)?),
-        ("policy", row.policy.value.clone().map(Bytes::from)),
-        ("publicAccessBlock", print_if_set::<BucketPublicAccess>(&row.public_access_block.value)?),
-        ("tagging", print_if_set::<BucketTagging>(&tags)?),
-        ("versioning", print_if_set::<BucketVersioning>(&row.versioning.value)?),
-        ("website", print_if_set::<BucketWebsite>(&row.website.value)?),
-    ];
-    let to_text = |(name, document): (&str, Option<Bytes>)| {
-        Some((name.to_owned(), String::from_utf8_lossy(&document?).into_owned()))
-    };
-    Ok(documents.into_iter().filter_map(to_text).collect())
+    let mut documents = BTreeMap::new();
+    for setting in BucketSetting::ALL {
+        if let Some(document) = print_document(setting, row, setting_rows.get(setting.name()))? {
+            let text = String::from_utf8_lossy(&document).into_owned();
+            documents.insert(setting.name().to_owned(), text);
+        }
+    }
+    Ok(documents)
+}
+
+/// `None` if the bucket lacks the setting, or if the setting is no document.
+fn print_document(
+    setting: BucketSetting,
+    row: &BucketRow,
+    own_row: Option<&SettingRow>,
+) -> Result<Option<Bytes>, S3Error> {
+    match setting {
+        // The record of a bucket has a field for each of these.
+        BucketSetting::Creator | BucketSetting::Quotas | BucketSetting::PublicRead => Ok(None),
+        // A restored bucket is in the region of its new cluster.
+        BucketSetting::Location => Ok(None),
+        BucketSetting::Versioning => print_if_set::<BucketVersioning>(&row.versioning.value),
+        BucketSetting::ObjectLock => print_if_set::<BucketLock>(&row.lock.value),
+        BucketSetting::Cors => print_if_set::<BucketCors>(&row.cors.value),
+        BucketSetting::Lifecycle => print_if_set::<BucketLifecycle>(&row.lifecycle.value),
+        BucketSetting::Tags => {
+            print_if_set::<BucketTagging>(&own_row.and_then(|row| row.document.value.clone()))
+        }
+        BucketSetting::Encryption => print_encryption(row),
+        BucketSetting::Ownership => print_if_set::<BucketOwnership>(&row.ownership.value),
+        BucketSetting::Policy => Ok(row.policy.value.clone().map(Bytes::from)),
+        BucketSetting::Acl => {
+            let acl = effective_acl(row, row.acl.value);
+            Ok(if acl == Acl::Private { None } else { Some(canned_name(acl).into()) })
+        }
+        BucketSetting::PublicAccessBlock => {
+            print_if_set::<BucketPublicAccess>(&row.public_access_block.value)
+        }
+        BucketSetting::Website => print_if_set::<BucketWebsite>(&row.website.value),
+        BucketSetting::Notifications => print_if_set::<Notifications>(&row.notifications.value),
+    }
 }
 
 fn print_if_set<S: Setting>(value: &S::Value) -> Result<Option<Bytes>, S3Error> {

@@ -2,6 +2,8 @@
 
 use std::{fs, process::Command};
 
+use serde_json::json;
+
 use super::Site;
 use crate::daemon::{ACCESS_KEY, BUCKET};
 
@@ -287,4 +289,27 @@ fn restore_of_a_prefix_fails_if_the_catalog_has_lost_its_lines() {
     // The remaining lines are sound, as after the loss of one of several files.
     fs::write(&catalog, lines.split_inclusive('\n').take(2).collect::<String>()).unwrap();
     site.expect(&restore, 1, "objects may be missing");
+}
+
+#[test]
+#[ignore = "left to .ci/run"]
+fn quota_of_the_creator_limits_other_keys_after_a_restore() {
+    let old = Site::start();
+    let backup = old.path("backup");
+    let friend = old.json(&["key", "create", "friend"]);
+    let alias = json!({ "accessKeyId": friend["accessKeyId"], "alias": "mine" });
+    let request = json!({ "globalAlias": "family", "localAlias": alias });
+    old.run_ok(&["json-api", "CreateBucket", &request.to_string()]);
+    old.run_ok(&["bucket", "allow", "family", "--key", "friend", "--owner"]);
+    old.run_ok(&["bucket", "allow", "family", "--key", ACCESS_KEY, "--read", "--write"]);
+    old.bucket("family").put("cat", b"more than the quota");
+    old.run_ok(&["key", "set-quotas", "friend", "--max-size", "10"]);
+    old.run_ok(&["backup", &backup, "--keys"]);
+
+    let new = Site::start();
+    new.run_ok(&["restore", &backup, "--keys", "--yes"]);
+    let family = new.bucket("family");
+    assert_eq!(family.get("cat"), "more than the quota");
+    let refusal = family.send("PUT", ("video", ""), &[], b"video");
+    assert!(String::from_utf8_lossy(&refusal.body).contains("QuotaExceeded"));
 }
