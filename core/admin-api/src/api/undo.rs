@@ -17,6 +17,10 @@ pub struct UndoRequest {
     /// Undo the deletions from this time on.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub since: String,
+    /// The end of the accident. Versions from after this time are ignored, and objects that were first deleted or overwritten after it stay as they are. It may be in the future. Nodes before 0.8.0 refuse this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub until: Option<String>,
     /// The beginning of keys.
     pub prefix: Option<String>,
     /// The name of the bucket that gets the objects. It is created if the name is free.
@@ -27,6 +31,9 @@ pub struct UndoRequest {
     /// Keep public ACLs, and bring back objects that get new readers. Needs the scope `UpdateBucket`.
     #[serde(default)]
     pub allow_access: bool,
+    /// Leave out the objects that were created after `since`. Set it if the plan exceeds a quota, so that temporary files do not take the room of older objects. Nodes before 0.8.0 refuse this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_short_lived: bool,
     /// Only count the objects.
     #[serde(default)]
     pub dry_run: bool,
@@ -68,6 +75,24 @@ pub struct UndoPage {
     /// The latest of these deletions.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub last_earlier_deletion: Option<String>,
+    /// The node accepts `until` and `skipShortLived`.
+    #[serde(default)]
+    pub supports_until: bool,
+    /// Objects that were deleted after `until`, and stay deleted.
+    #[serde(default)]
+    pub deleted_later: u64,
+    /// Objects that were first overwritten after `until`, and keep their present contents.
+    #[serde(default)]
+    pub overwritten_later: u64,
+    /// The keys of the objects that come back although they may have been deleted or overwritten after `until`. Public ones are `exposed` instead, unless `allowAccess` is set.
+    #[serde(default)]
+    pub undated: Vec<String>,
+    /// Objects that stay deleted because of `skipShortLived`. They are in no other count.
+    #[serde(default)]
+    pub skipped: ObjectCount,
+    /// When the target got its present public settings. Null if it is private.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub public_since: Option<String>,
     /// Why objects are `exposed`, such as `the website serves all objects to everybody`.
     pub public_settings: Vec<String>,
     /// The objects that cannot come back, or have not come back. One that is back only in an older version is also in `restored`.
@@ -123,6 +148,9 @@ pub struct ReturningObject {
     pub is_overwritten: bool,
     /// The object was created after `since`.
     pub is_short_lived: bool,
+    /// A website, a public prefix, a public policy or its own ACL may let everybody read the object.
+    #[serde(default)]
+    pub is_public: bool,
 }
 
 /// How much the quotas of a bucket and of its owner still admit. Null is no limit.
@@ -131,6 +159,14 @@ pub struct ReturningObject {
 pub struct QuotaRoom {
     pub objects: Option<u64>,
     pub bytes: Option<u64>,
+}
+
+impl QuotaRoom {
+    /// A returned object reduces the room and the growth alike, so a repeated undo gets the same answer.
+    pub fn admits_growth(self, growth: ObjectCount) -> bool {
+        self.objects.is_none_or(|objects| growth.objects <= objects)
+            && self.bytes.is_none_or(|bytes| growth.bytes <= bytes)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

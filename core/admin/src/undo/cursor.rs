@@ -17,6 +17,10 @@ pub(super) struct Cursor {
     /// For `overwrite`: a time after these snapshots, and before the first write.
     pub overwrites_before: Option<Timestamp>,
     pub upload: Option<UnfinishedUpload>,
+    /// For `until`: an earlier page has found no gap. The undo's own writes may overflow the trash, and that gap must not
+    /// revive later deletions. Without `until`, the cursor lacks this field, so that 0.7.0 can read it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub had_all_writes: bool,
 }
 
 /// A very large object that has got only some of its parts.

@@ -28,10 +28,16 @@ impl TrashSource {
         self.complete_since
             .is_some_and(|start| start <= since.max(bucket.created.after(START_DELAY_MAX)))
     }
+
+    /// Whether the node still has each row of the bucket that was replaced since this time.
+    pub(super) fn has_all_rows(&self, bucket: &BucketRow, since: Timestamp) -> bool {
+        self.covers_bucket(bucket, since)
+            && self.rows_evicted_until < Some(since.max(bucket.created))
+    }
 }
 
 /// The time up to which the trash has expired. 0 without a trash, or without an agreed time.
-pub(super) fn find_horizon(cx: &Cx) -> Timestamp {
+pub(crate) fn find_horizon(cx: &Cx) -> Timestamp {
     let view = cx.view();
     match (view.agreed_time(cx.now()), view.config.tuning.trash_lifetime()) {
         (Some(now), Some(lifetime)) if view.supports(Feature::Trash) => now.before(lifetime),

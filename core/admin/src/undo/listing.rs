@@ -10,6 +10,7 @@ use std::{
 
 use mews_base::{
     id::{BucketId, NodeId, Position, VersionId},
+    sort,
     time::Timestamp,
 };
 use mews_cluster::{
@@ -36,13 +37,14 @@ use mews_store::{
         key,
         object::{Content, Meta, ObjectRow},
     },
-    trash::{TrashEntry, TrashPage, TrashQuery},
+    trash::{NEWEST_ENTRIES, TrashEntry, TrashPage, TrashQuery},
 };
 
 use super::{
     bucket::UndoSource,
     coverage::has_quorums,
     gaps::{TrashSource, find_horizon},
+    period::Period,
     snapshots::Offers,
 };
 use crate::error::AdminError;
@@ -90,7 +92,7 @@ pub(super) async fn read_keys(
     cx: &Cx,
     source: &UndoSource,
     offers: Offers,
-    since: Timestamp,
+    period: Period,
     prefix: &[u8],
     after: Option<&[u8]>,
 ) -> Result<KeyPage, AdminError> {
@@ -146,10 +148,10 @@ pub(super) async fn read_keys(
         prefix: prefix.to_vec(),
         after: after.map(<[u8]>::to_vec),
         through: page.last_key.clone(),
-        since,
+        since: period.since,
         limit: reader.query.limit,
     };
-    let silent_nodes = page.add_trashes(cx, trashes, &query, since).await;
+    let silent_nodes = page.add_trashes(cx, trashes, &query, period).await;
     complete_nodes.retain(|node| !silent_nodes.contains(node));
     // Otherwise a timeout would choose an older version, which a repeated undo takes for a later write.
     if !has_quorums(&cx.view().ring, &positions, &complete_nodes) {
@@ -167,9 +169,10 @@ impl KeyPage {
         cx: &Cx,
         offered: Vec<TrashSource>,
         query: &TrashQuery,
-        since: Timestamp,
+        Period { since, until }: Period,
     ) -> Vec<NodeId> {
-        let reads = offered.iter().map(|trash| list_trash(cx, trash.node, query.clone())).collect();
+        let reads =
+            offered.iter().map(|trash| list_trash(cx, trash.node, query.clone(), until)).collect();
         let mut silent_nodes = Vec::new();
         for (trash, answer) in offered.into_iter().zip(join_all(reads).await) {
             match answer {
@@ -223,15 +226,44 @@ impl KeyPage {
     }
 }
 
+/// Of a key with many entries, a trash lists only the ones around the time of the query, and the newest. The last version
+/// from before `until` then needs a second query.
 fn list_trash(
     cx: &Cx,
     node: NodeId,
-    query: TrashQuery,
+    mut query: TrashQuery,
+    until: Option<Timestamp>,
 ) -> BoxFuture<'_, Result<TrashPage, PeerError>> {
     Box::pin(async move {
-        let answer = cx.read(node, Read::Trash(query)).await?;
-        if let Answer::Trash(page) = answer { Ok(page) } else { Err(PeerError::Malformed) }
+        let first = query_trash(cx, node, query.clone()).await?;
+        let mut keys = first.entries.chunk_by(|one, other| one.key == other.key);
+        if let Some(until) = until
+            && keys.any(|entries| entries.len() > NEWEST_ENTRIES)
+            && let TrashQuery::List { since, .. } = &mut query
+        {
+            *since = until;
+            return Ok(merge_trash_pages(first, query_trash(cx, node, query).await?));
+        }
+        Ok(first)
     })
+}
+
+async fn query_trash(cx: &Cx, node: NodeId, query: TrashQuery) -> Result<TrashPage, PeerError> {
+    let answer = cx.read(node, Read::Trash(query)).await?;
+    if let Answer::Trash(page) = answer { Ok(page) } else { Err(PeerError::Malformed) }
+}
+
+/// Keeps the entries of the keys that both pages cover. The rule does not mind duplicates.
+fn merge_trash_pages(mut first: TrashPage, second: TrashPage) -> TrashPage {
+    let truncated = [&first, &second].into_iter().filter(|page| page.truncated);
+    let end = truncated.filter_map(|page| Some(page.entries.last()?.key.clone())).min();
+    first.entries.extend(second.entries);
+    sort::by_key(&mut first.entries, |entry| entry.key.clone());
+    if let Some(end) = end {
+        first.entries.retain(|entry| entry.key <= end);
+        first.truncated = true;
+    }
+    first
 }
 
 fn list_replicas(view: &View, positions: &[Position]) -> Vec<NodeId> {

@@ -12,6 +12,7 @@ mod listing;
 mod object;
 mod overwrite;
 mod page;
+mod period;
 mod reach;
 mod rescue;
 mod snapshots;
@@ -25,7 +26,7 @@ use mews_cluster::{
     flow::{self, BoxFuture},
     task::Cx,
 };
-use mews_domain::undo::{rule::Rule, source::SnapshotSource};
+use mews_domain::undo::{access::date_publication, rule::Rule, source::SnapshotSource};
 
 use self::{
     bucket::{UndoSource, UndoTarget},
@@ -33,8 +34,10 @@ use self::{
     former::FormerBucket,
     listing::KeyPage,
     object::ObjectUndo,
+    period::Period,
 };
 pub(super) use self::{
+    gaps::find_horizon,
     reach::describe_reach,
     rescue::{RESCUE_TIME, find_offers},
     snapshots::{list_own_snapshots, request_own_snapshot},
@@ -55,8 +58,9 @@ async fn undo_page(
     principal: &AdminPrincipal,
     request: &UndoRequest,
 ) -> Result<UndoPage, AdminError> {
-    let since = parse_since(cx, &request.since)?;
-    let cursor = Cursor::decode(request.cursor.as_deref())?;
+    let period = Period::parse(cx, request)?;
+    let since = period.since;
+    let mut cursor = Cursor::decode(request.cursor.as_deref())?;
     if request.allow_access && !request.dry_run {
         principal.check_scope(Call::UpdateBucket.name())?;
     }
@@ -68,7 +72,7 @@ async fn undo_page(
     coverage::drop_superseded(ring, since, &mut offers.snapshots);
     let prefix = request.prefix.as_deref().unwrap_or_default().as_bytes();
     let after = cursor.after.as_deref();
-    let listed = Box::pin(listing::read_keys(cx, &source, offers, since, prefix, after));
+    let listed = Box::pin(listing::read_keys(cx, &source, offers, period, prefix, after));
     let first_target_key = Box::pin(target.find_first_key(cx, prefix, after));
     let (listed, first_target_key) = flow::join(listed, first_target_key).await;
     let first_target_key = first_target_key?;
@@ -78,10 +82,13 @@ async fn undo_page(
         // The rows that this undo replaces may overflow the trash, which costs it nothing.
         page.gaps.clear();
     }
+    let until = period.build_until(ring, &source, &listed, &cursor);
+    cursor.had_all_writes = until.is_some_and(|until| until.has_all_writes);
     let KeyPage { records, last_key, snapshots, trashes, .. } = listed;
     let now = cx.now().wall;
     let rule = Rule {
         since,
+        until,
         now,
         horizon: gaps::find_horizon(cx),
         node: cx.view().node,
@@ -98,13 +105,14 @@ async fn undo_page(
             target.plan_settings(former.row);
         } else if request.cursor.is_none() || target.id.is_none() {
             principal.check_scope(Call::CreateBucket.name())?;
-            Box::pin(target.create(cx, source.id, former.row)).await?;
+            Box::pin(target.create(cx, source.id, &former)).await?;
         }
     }
     let status = cluster::read_status(cx).await;
     page.is_shortened = status.nodes.iter().any(|node| node.notices.holds.is_yielding);
     page.time = date::to_iso8601(cursor.overwrites_before.unwrap_or(now));
     page.target = target.describe();
+    page.public_since = date_publication(&target.row, &cx.view().config).map(date::to_iso8601);
     if request.dry_run && request.cursor.is_none() {
         page.quota_room = Box::pin(target.measure_room(cx)).await?;
     }
@@ -150,6 +158,7 @@ fn describe_sources(
         has_versions: source.row.new_version_slot().is_some(),
         has_trash: trashes.iter().any(|trash| trash.complete_since.is_some()),
         gaps: gaps::list_gaps(ring, trashes, &source.row, since),
+        supports_until: true,
         ..UndoPage::default()
     };
     if page.oldest_snapshot.is_some() {
@@ -164,19 +173,6 @@ fn describe_sources(
         return Err(describe_lack_of_snapshots(page.missing_nodes.len()));
     }
     Ok(page)
-}
-
-fn parse_since(cx: &Cx, text: &str) -> Result<Timestamp, AdminError> {
-    let Some(since) = date::parse_iso8601(text.as_bytes()) else {
-        let message = format!("since: invalid time `{text}`; example: 2026-01-31T12:00:00Z");
-        return Err(AdminError::invalid(message));
-    };
-    let now = cx.now().wall;
-    if since.is_ahead_of(now.max(cx.view().corrected_time(cx.now()))) {
-        let now = date::to_iso8601(now);
-        return Err(AdminError::invalid(format!("since: `{text}` is in the future; it is {now}")));
-    }
-    Ok(since)
 }
 
 /// Whether the undo is about to replace objects, and has not yet made sure that they can come back in turn.

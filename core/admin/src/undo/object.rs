@@ -51,6 +51,8 @@ pub(super) struct WantedObject<'a> {
     pub present: Option<Box<ObjectRow>>,
     pub is_outdated: bool,
     pub is_short_lived: bool,
+    /// See [`Arrival::is_undated`].
+    pub is_undated: bool,
     /// Takes the place of an incomplete candidate.
     pub fallback: Option<Box<Candidate>>,
     /// The fallback has taken that place.
@@ -76,6 +78,8 @@ impl WantedObject<'_> {
 pub(super) enum ObjectOutcome {
     /// Another target has it already.
     AlreadyBack,
+    /// It was created after `since`, and the request leaves such objects out.
+    Skipped,
     /// The judgement is against it.
     Rejected(Judgement),
     Accepted {
@@ -198,12 +202,16 @@ impl ObjectUndo<'_> {
             let omission = Omission::new(OmissionKind::Occupied, message);
             return Plan::Skip(ObjectOutcome::Rejected(Judgement::Omitted(omission)));
         }
+        if wanted.is_short_lived && self.request.skip_short_lived {
+            return Plan::Skip(ObjectOutcome::Skipped);
+        }
         let arrival = Arrival {
             key: &wanted.record.key,
             target: bucket,
             is_foreign: !self.target.is_source() && !self.target.is_new(),
             audience: self.rule.find_audience_row(&wanted.candidate),
             hidden_null: state.hidden_null.as_ref(),
+            is_undated: wanted.is_undated,
             allows_access: self.request.allow_access,
             config: &self.cx.view().config,
             now: self.rule.now,

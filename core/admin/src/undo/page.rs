@@ -5,16 +5,20 @@ use std::time::Duration;
 use mews_admin_api::api::{OmissionReason, ReturningObject, UndoOmission, UndoPage};
 use mews_base::{date, sort, time::Timestamp};
 use mews_cluster::flow::{self, CONCURRENT_CALLS, Window};
-use mews_domain::undo::{
-    Omission, OmissionKind,
-    blocks::CHUNK_BYTES,
-    choice::Choice,
-    judge::Judgement,
-    rule::{Candidate, KeyRecord, Verdict},
-    versions::{add_versions, needs_versions},
+use mews_domain::{
+    bucket::public::effective_acl,
+    undo::{
+        Omission, OmissionKind,
+        access::is_key_public,
+        blocks::CHUNK_BYTES,
+        choice::Choice,
+        judge::Judgement,
+        rule::{Candidate, KeyRecord, Verdict},
+        versions::{add_versions, needs_versions},
+    },
 };
 use mews_s3::undo::count_freed_bytes;
-use mews_store::table::object::Content;
+use mews_store::table::{object::Content, public::Acl};
 
 use super::{
     cursor::{Cursor, UnfinishedUpload},
@@ -144,7 +148,7 @@ impl Tally<'_> {
     /// Decides about a key. Counts it at once, unless a version should come back.
     fn select_wanted<'r>(&mut self, record: &'r KeyRecord) -> Option<WantedObject<'r>> {
         let undo = self.undo;
-        let Choice { verdict, fallback, shortfall, has_fallen_back } =
+        let Choice { verdict, fallback, shortfall, has_fallen_back, is_undated } =
             undo.rule.choose_versions(record);
         if let Some(time) = undo.rule.find_rewrite(record, &verdict) {
             self.page.rewritten += 1;
@@ -156,6 +160,7 @@ impl Tally<'_> {
             present: None,
             is_outdated: false,
             is_short_lived: false,
+            is_undated,
             fallback,
             is_fallback: false,
             shortfall,
@@ -185,6 +190,8 @@ impl Tally<'_> {
                 self.page.deleted_earlier += 1;
                 self.last_earlier_deletion = self.last_earlier_deletion.max(time);
             }
+            Verdict::DeletedLater => self.page.deleted_later += 1,
+            Verdict::OverwrittenLater => self.page.overwritten_later += 1,
             Verdict::Omitted(omission) => self.omit_key(&record.key, omission),
             Verdict::Unchanged => {}
         }
@@ -198,6 +205,7 @@ impl Tally<'_> {
         }
         match outcome {
             ObjectOutcome::AlreadyBack | ObjectOutcome::Rejected(Judgement::Accepted { .. }) => {}
+            ObjectOutcome::Skipped => self.page.skipped.add_object(wanted.candidate.meta().size),
             ObjectOutcome::Rejected(Judgement::Expired) => self.page.expired += 1,
             ObjectOutcome::Rejected(Judgement::Omitted(omission)) => self.omit_key(key, omission),
             ObjectOutcome::Rejected(Judgement::Exposed(settings)) => {
@@ -237,21 +245,35 @@ impl Tally<'_> {
             }
             Some(_) | None => self.page.growth.add_object(size),
         }
+        let key = String::from_utf8_lossy(&wanted.record.key);
+        if wanted.is_undated {
+            self.page.undated.push(key.to_string());
+        }
         if request.dry_run {
+            let is_public = self.is_public(wanted);
             self.page.returning.push(ReturningObject {
-                key: String::from_utf8_lossy(&wanted.record.key).into_owned(),
+                key: key.into_owned(),
                 size,
                 last_modified: date::to_iso8601(wanted.candidate.sighting.row.last_modified()),
                 is_overwritten: wanted.present.is_some(),
                 is_short_lived: wanted.is_short_lived,
+                is_public,
             });
         }
+    }
+
+    /// A public ACL counts also without `allowAccess`, because the operator may allow it after the plan.
+    fn is_public(&self, wanted: &WantedObject<'_>) -> bool {
+        let bucket = &self.undo.target.row;
+        effective_acl(bucket, wanted.candidate.sighting.row.marks.acl.value) != Acl::Private
+            || is_key_public(bucket, &wanted.record.key, &self.undo.cx.view().config)
     }
 
     /// Names an object whose outcome is that of an older version, unless that outcome names it.
     fn name_shortfall(&mut self, key: &[u8], mut shortfall: Omission, outcome: &ObjectOutcome) {
         match outcome {
             ObjectOutcome::Rejected(Judgement::Omitted(_) | Judgement::Exposed(_))
+            | ObjectOutcome::Skipped
             | ObjectOutcome::Accepted { progress: Progress::Failed(_), .. } => return,
             ObjectOutcome::Rejected(Judgement::Expired | Judgement::Accepted { .. }) => {}
             ObjectOutcome::AlreadyBack | ObjectOutcome::Accepted { .. } => {
@@ -296,6 +318,7 @@ impl Tally<'_> {
         self.page.first_rewrite = self.first_rewrite.map(date::to_iso8601);
         sort::by_key(&mut self.page.returning, |object| object.key.clone());
         sort::by_key(&mut self.page.omitted, |omission| omission.key.clone());
+        self.page.undated.sort();
         self.unfinished
     }
 }

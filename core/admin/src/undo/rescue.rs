@@ -30,6 +30,7 @@ use super::{
     coverage, gaps,
     listing::{self, KeyPage},
     object::{find_hidden_null, read_live_row},
+    period::Period,
     snapshots,
 };
 use crate::error::AdminError;
@@ -97,6 +98,7 @@ async fn find_offer(cx: &Cx, name: &VersionName) -> Result<Option<UndoOffer>, Ad
         };
         let rule = Rule {
             since,
+            until: None,
             now: cx.now().wall,
             horizon: gaps::find_horizon(cx),
             node: cx.view().node,
@@ -115,6 +117,7 @@ async fn find_offer(cx: &Cx, name: &VersionName) -> Result<Option<UndoOffer>, Ad
             is_foreign: false,
             audience: rule.find_audience_row(&candidate),
             hidden_null: hidden_null.as_ref(),
+            is_undated: false,
             // The undo itself asks about new readers.
             allows_access: true,
             config: &cx.view().config,
@@ -146,7 +149,7 @@ async fn read_prefix(
 ) -> Result<KeyPage, AdminError> {
     let mut offers = snapshots::list_offers(cx).await?;
     coverage::drop_superseded(&cx.view().ring, since, &mut offers.snapshots);
-    listing::read_keys(cx, source, offers, since, prefix, None).await
+    listing::read_keys(cx, source, offers, Period { since, until: None }, prefix, None).await
 }
 
 async fn is_complete(

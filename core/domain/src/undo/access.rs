@@ -37,6 +37,25 @@ pub fn list_new_openings(
     openings
 }
 
+/// Whether the bucket may let everybody read this key. Any public policy counts, whatever its resources.
+pub fn is_key_public(row: &BucketRow, key: &[u8], config: &Config) -> bool {
+    let settings = PublicAccess::of(row, config).settings;
+    settings.iter().any(|setting| *setting == PublicSetting::Policy || serves_key(setting, key))
+}
+
+/// When the bucket got its present public settings. `None` if it is private.
+pub fn date_publication(row: &BucketRow, config: &Config) -> Option<Timestamp> {
+    let settings = PublicAccess::of(row, config).settings;
+    let stamps = settings.iter().map(|setting| match setting {
+        PublicSetting::Prefixes(_) => row.public_read.at,
+        PublicSetting::Policy => row.policy.at,
+        PublicSetting::Acl(_) => row.acl.at.max(row.ownership.at),
+        PublicSetting::Website => row.website.at,
+    });
+    // A public access block may have suspended these settings until its last change.
+    Some(stamps.max()?.max(row.public_access_block.at).wall())
+}
+
 /// The last change of any setting on which [`list_new_openings`] depends.
 pub(super) fn date_last_change(row: &BucketRow) -> Timestamp {
     row.list_access_stamps().into_iter().max().unwrap_or_default().wall()

@@ -6,6 +6,7 @@ use mews_store::table::object::ObjectRow;
 use super::{
     Omission,
     rule::{Candidate, KeyRecord, Rule, Sighting, Verdict},
+    until::Ending,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +19,14 @@ pub struct Choice {
     /// The key was deleted, and now has the contents of that other version. The report of the undo that fell back may never
     /// have reached the operator.
     pub has_fallen_back: bool,
+    /// No source tells whether the version of the verdict was deleted or overwritten before [`Rule::until`].
+    pub is_undated: bool,
+}
+
+impl From<Verdict> for Choice {
+    fn from(verdict: Verdict) -> Self {
+        Self { verdict, fallback: None, shortfall: None, has_fallen_back: false, is_undated: false }
+    }
 }
 
 impl Verdict {
@@ -26,22 +35,33 @@ impl Verdict {
             Self::Deleted { candidate, .. } | Self::Overwritten { candidate, .. } => {
                 Some(candidate)
             }
-            Self::Unchanged | Self::Written { .. } | Self::DeletedEarlier(_) | Self::Omitted(_) => {
-                None
-            }
+            Self::Unchanged
+            | Self::Written { .. }
+            | Self::DeletedEarlier(_)
+            | Self::DeletedLater
+            | Self::OverwrittenLater
+            | Self::Omitted(_) => None,
         }
     }
 }
 
 impl Rule<'_> {
-    /// Decides with and without the trash, so that a gap in the trash hides nothing that the snapshots have.
+    /// Depends on no other key, so an interrupted undo chooses the same versions when it is repeated.
     pub fn choose_versions(&self, record: &KeyRecord) -> Choice {
-        let mut choice = Choice {
-            verdict: self.decide(record),
-            fallback: None,
-            shortfall: None,
-            has_fallen_back: false,
-        };
+        let choice = self.decide_with_fallback(record);
+        let Some(candidate) = choice.verdict.candidate() else { return choice };
+        let is_deleted = matches!(choice.verdict, Verdict::Deleted { .. });
+        match self.judge_ending(record, &candidate.sighting) {
+            Ending::DuringAccident => choice,
+            Ending::Undated => Choice { is_undated: true, ..choice },
+            Ending::AfterAccident if is_deleted => Verdict::DeletedLater.into(),
+            Ending::AfterAccident => Verdict::OverwrittenLater.into(),
+        }
+    }
+
+    /// Decides with and without the trash, so that a gap in the trash hides nothing that the snapshots have.
+    fn decide_with_fallback(&self, record: &KeyRecord) -> Choice {
+        let mut choice = Choice::from(self.decide(record));
         if record.sightings.iter().all(|sighting| sighting.trash().is_none()) {
             return choice;
         }
@@ -66,7 +86,9 @@ impl Rule<'_> {
             Verdict::Written { has_replaced: true } => Omission::not_kept(),
             Verdict::Written { has_replaced: false }
             | Verdict::Unchanged
-            | Verdict::DeletedEarlier(_) => return choice,
+            | Verdict::DeletedEarlier(_)
+            | Verdict::DeletedLater
+            | Verdict::OverwrittenLater => return choice,
         };
         Choice { verdict, shortfall: Some(shortfall), ..choice }
     }
@@ -96,6 +118,7 @@ impl Rule<'_> {
         }
         let mut later = self.select_valid(record);
         later.retain(|it| !it.row.is_restored() && !self.is_before(record, &it.row));
+        later.retain(|it| !self.is_after_accident(record, &it.row));
         sort::by_key(&mut later, |sighting| self.rank(&sighting.row));
         let last_contents = later.iter().rev().find_map(|it| it.row.content.meta())?;
         later.windows(2).rev().find_map(|pair| {

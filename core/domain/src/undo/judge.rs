@@ -8,13 +8,20 @@ use mews_store::table::{
     public::Acl,
 };
 
-use super::{Omission, OmissionKind, access::list_new_openings, rule::Candidate};
+use super::{
+    Omission, OmissionKind,
+    access::{is_key_public, list_new_openings},
+    rule::Candidate,
+};
 use crate::{
     bucket::public::effective_acl,
     encryption::cluster_decryptor,
     lifecycle::{ItemKind, LifecycleItem, find_due_rule},
     policy::{self, BucketPolicy},
 };
+
+const UNDATED_AND_PUBLIC: &str =
+    "the object would be public, and may have been removed on purpose after the accident";
 
 /// The circumstances in which a version would come back.
 #[derive(Clone, Copy)]
@@ -28,6 +35,8 @@ pub struct Arrival<'a> {
     pub audience: Option<&'a BucketRow>,
     /// A null version that is not current, and that the write would destroy, because versioning is suspended.
     pub hidden_null: Option<&'a Meta>,
+    /// The version may have been withdrawn on purpose after the accident.
+    pub is_undated: bool,
     pub allows_access: bool,
     pub config: &'a Config,
     pub now: Timestamp,
@@ -83,6 +92,9 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
             && policy::has_property(target, BucketPolicy::depends_on_object_tags)
         {
             openings.push("the policy depends on tags, and earlier tags would return".to_owned());
+        }
+        if arrival.is_undated && is_key_public(target, key, config) {
+            openings.push(UNDATED_AND_PUBLIC.to_owned());
         }
         if !openings.is_empty() {
             return Judgement::Exposed(openings);

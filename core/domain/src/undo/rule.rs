@@ -14,7 +14,7 @@ use mews_store::table::{
     object::{Content, Meta, ObjectRow, VersionSlot, WriteOrder},
 };
 
-use super::{Omission, OmissionKind, source::SnapshotSource, trash::TrashOrigin};
+use super::{Omission, OmissionKind, source::SnapshotSource, trash::TrashOrigin, until::Until};
 use crate::data::Version;
 
 const HIDDEN_BY_DAMAGE: &str =
@@ -42,12 +42,21 @@ pub struct Sighting {
 
 impl Sighting {
     /// A listing has a placeholder without a version for a damaged row.
-    fn is_damaged(&self) -> bool {
+    pub(super) fn is_damaged(&self) -> bool {
         self.row.version == VersionId::default()
     }
 
     pub(super) fn has_contents(&self) -> bool {
         self.row.content.meta().is_some()
+    }
+
+    /// A client that deletes all versions makes each of them current for a moment, even a withdrawn one.
+    fn is_uncovered(&self) -> bool {
+        self.trash().is_some() && self.row.is_restored()
+    }
+
+    fn is_new_version(&self) -> bool {
+        self.has_contents() && !self.is_uncovered()
     }
 }
 
@@ -77,7 +86,8 @@ pub struct Candidate {
     /// Its best copy, with the tags and the ACL from before [`Rule::since`].
     pub sighting: Sighting,
     pub audience: Audience,
-    /// Other tags had replaced the chosen ones by the time of the audience. A policy may have relied on the later tags.
+    /// The object returns with older tags than it had last. If the bucket's policy depends on tags, the newer ones may have
+    /// kept the object private.
     pub has_outdated_tags: bool,
 }
 
@@ -117,6 +127,10 @@ pub enum Verdict {
     },
     /// It was deleted before the time: then, if that is known.
     DeletedEarlier(Option<Timestamp>),
+    /// It was deleted after [`Rule::until`].
+    DeletedLater,
+    /// It was first overwritten after [`Rule::until`].
+    OverwrittenLater,
     Omitted(Omission),
 }
 
@@ -124,6 +138,8 @@ pub enum Verdict {
 #[derive(Clone, Copy)]
 pub struct Rule<'a> {
     pub since: Timestamp,
+    /// `None` if all changes up to now belong to the accident.
+    pub until: Option<Until>,
     pub now: Timestamp,
     /// The trash has expired up to this time. Earlier deletions are a gap, so their keys are not named one by one.
     pub horizon: Timestamp,
@@ -136,7 +152,8 @@ pub struct Rule<'a> {
 }
 
 impl Rule<'_> {
-    pub fn decide(&self, record: &KeyRecord) -> Verdict {
+    /// Ignores the versions from after [`Rule::until`]. [`Rule::choose_versions`] then checks when the chosen one ended.
+    pub(super) fn decide(&self, record: &KeyRecord) -> Verdict {
         let sightings = self.select_valid(record);
         let is_earlier = |sighting: &&Sighting| self.is_before(record, &sighting.row);
         let (earlier, later): (Vec<&Sighting>, Vec<&Sighting>) =
@@ -178,10 +195,9 @@ impl Rule<'_> {
         if is_then_unknown {
             return Verdict::Omitted(Omission::not_kept());
         }
-        // A client that deletes all versions makes each of them current for a moment, even a withdrawn one.
-        let is_uncovered = |it: &Sighting| it.trash().is_some() && it.row.is_restored();
-        let later_versions = later.iter().filter(|it| it.has_contents() && !is_uncovered(it));
-        let newest = later_versions.max_by_key(|sighting| self.rank(&sighting.row));
+        let (during, after) = self.split_at_until(record, later);
+        let new_versions = during.iter().filter(|it| it.is_new_version());
+        let newest = new_versions.max_by_key(|sighting| self.rank(&sighting.row));
         if let Some(then) = version_then {
             let is_outdated =
                 newest.is_some_and(|newest| newest.row.content.meta() != then.row.content.meta());
@@ -199,14 +215,21 @@ impl Rule<'_> {
             };
         }
         let has_damage = record.sightings.iter().any(Sighting::is_damaged);
-        let is_withdrawn = then.is_some() && later.iter().any(|it| is_uncovered(it));
-        let has_lost_object =
-            !is_withdrawn && later.iter().any(|it| self.may_have_deleted_object(record, &it.row));
+        let is_withdrawn =
+            then.is_some() && during.iter().chain(&after).any(|it| it.is_uncovered());
+        let has_lost_object = |rows: &[&Sighting]| {
+            !is_withdrawn && rows.iter().any(|it| self.may_have_deleted_object(record, &it.row))
+        };
         match then {
             None if has_damage => {
                 Verdict::Omitted(Omission::new(OmissionKind::Damaged, "its metadata is damaged"))
             }
-            _ if has_lost_object => Verdict::Omitted(Omission::not_kept()),
+            _ if has_lost_object(&during) => Verdict::Omitted(Omission::not_kept()),
+            _ if after.iter().any(|it| it.is_new_version()) => Verdict::DeletedLater,
+            // Without a gap, such a DELETE has found no object.
+            _ if has_lost_object(&after) && !self.knows_all_writes(record) => {
+                Verdict::Omitted(Omission::not_kept())
+            }
             Some(then) if then.has_contents() => Verdict::DeletedEarlier(successor.map(|it| it.at)),
             Some(then) => Verdict::DeletedEarlier(Some(self.date_row(record, &then.row))),
             None => Verdict::Unchanged,
@@ -264,11 +287,16 @@ impl Rule<'_> {
         self.date_row(record, row) < self.since
     }
 
-    /// When a row became the current one. A time in the future is from a wrong clock, so the oldest snapshot with the row
-    /// stands in. No row is later than its successor.
-    pub(super) fn date_row(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
+    /// When a row became the current one, by the clocks of the writers. No row is later than its successor.
+    pub(super) fn read_date(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
         let time = if row.is_restored() { row.stamp().wall() } else { row.last_modified() };
-        let time = self.find_successor(record, row).map_or(time, |next| next.at.min(time));
+        self.find_successor(record, row).map_or(time, |next| next.at.min(time))
+    }
+
+    /// When a row became the current one. A time in the future is from a wrong clock, so the oldest snapshot with the row
+    /// stands in.
+    pub(super) fn date_row(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
+        let time = self.read_date(record, row);
         if time <= self.now {
             return time;
         }

@@ -27,6 +27,7 @@ use super::{
     },
     source::SnapshotSource,
     trash::TrashOrigin,
+    until::Until,
 };
 use crate::data::Version;
 
@@ -60,6 +61,7 @@ struct Case {
     bucket: BucketRow,
     snapshots: Vec<SnapshotSource>,
     record: KeyRecord,
+    until: Option<Until>,
 }
 
 impl Case {
@@ -78,12 +80,13 @@ impl Case {
         let record =
             KeyRecord { key: b"key".to_vec(), sightings: sightings.collect(), purges: Vec::new() };
         let bucket = BucketRow { shards: 1, ..BucketRow::default() };
-        Self { bucket, snapshots: snapshots.to_vec(), record }
+        Self { bucket, snapshots: snapshots.to_vec(), record, until: None }
     }
 
     fn build_rule(&self) -> Rule<'_> {
         Rule {
             since: Timestamp(SINCE),
+            until: self.until,
             now: Timestamp(NOW),
             horizon: Timestamp(0),
             node: NodeId([1; 32]),
@@ -109,6 +112,8 @@ impl Case {
             Verdict::Written { has_replaced: false } => "written".to_owned(),
             Verdict::Written { has_replaced: true } => "replaced".to_owned(),
             Verdict::DeletedEarlier(time) => format!("earlier {:?}", time.map(|time| time.0)),
+            Verdict::DeletedLater => "deleted later".to_owned(),
+            Verdict::OverwrittenLater => "overwritten later".to_owned(),
             Verdict::Omitted(omission) => format!("{:?}", omission.kind),
         }
     }
@@ -333,6 +338,7 @@ fn the_target_decides_whether_and_how_a_version_returns() {
         is_foreign: false,
         audience: None,
         hidden_null: None,
+        is_undated: false,
         allows_access: false,
         config: &config,
         now: Timestamp(NOW),
@@ -452,4 +458,50 @@ fn a_deletion_before_resharding_counts_although_the_key_is_written_again() {
     case.bucket.reshard.as_mut().unwrap().since = put_at(60).stamp();
     case.record.sightings[2].shard = 1;
     assert_eq!(case.describe_verdict(), "written");
+}
+
+/// The verdict for an accident from 50 to 70.
+fn describe_until(rows: &[(Origin, ObjectRow)], has_all_writes: bool, quorum: usize) -> String {
+    let mut case = Case::new(rows.to_vec());
+    case.until = Some(Until { time: Timestamp(70), has_all_writes, quorum });
+    let is_undated = case.build_rule().choose_versions(&case.record).is_undated;
+    case.describe_verdict() + if is_undated { ", undated" } else { "" }
+}
+
+#[test]
+fn only_proof_of_a_later_end_leaves_a_version_out() {
+    let old = || (Snapshot(1), put_at(10));
+    let tombstone = |time| (Replica, delete_at(time));
+    let deleted = |time, end| trash_row(put_at(time), &delete_at(end));
+    let replaced = |time, end| trash_row(put_at(time), &put_at(end));
+    let first_tombstone = trash_row(delete_at(60), &delete_at(90));
+    let far_future = 1 << 40;
+    // The rows, the verdict without a gap, and the verdict in a gap.
+    let cases = [
+        (vec![old(), tombstone(70)], "deleted 10", "deleted 10"),
+        (vec![old(), tombstone(71)], "deleted later", "deleted 10, undated"),
+        (vec![old(), first_tombstone, tombstone(90)], "deleted 10", "deleted 10"),
+        (vec![old()], "deleted 10, undated", "deleted 10, undated"),
+        (vec![old(), tombstone(far_future)], "deleted 10, undated", "deleted 10, undated"),
+        (vec![old(), (Replica, put_at(90))], "overwritten later", "overwritten 10, undated"),
+        (vec![old(), replaced(60, 90), (Replica, put_at(90))], "overwritten 10", "overwritten 10"),
+        (vec![deleted(46, 60), deleted(80, 90)], "deleted 46", "deleted 46"),
+        (vec![deleted(55, 60), deleted(80, 90)], "deleted 55", "deleted 55"),
+        (vec![deleted(55, 90)], "deleted later", "deleted 55, undated"),
+        (vec![deleted(80, 90), tombstone(90)], "deleted later", "deleted later"),
+        (vec![tombstone(90)], "unchanged", "TooNew"),
+    ];
+    for (index, (rows, without_gap, in_gap)) in cases.into_iter().enumerate() {
+        assert_eq!(describe_until(&rows, true, 2), without_gap, "case {index}");
+        assert_eq!(describe_until(&rows, false, 2), in_gap, "case {index}, in a gap");
+    }
+}
+
+#[test]
+fn in_a_gap_a_quorum_must_have_seen_the_version_after_the_accident() {
+    for witness in [(Snapshot(2), put_at(10)), trash_row(put_at(10), &delete_at(90))] {
+        let rows = [witness];
+        assert_eq!(describe_until(&rows, false, 1), "deleted later");
+        assert_eq!(describe_until(&rows, false, 2), "deleted 10, undated");
+    }
 }

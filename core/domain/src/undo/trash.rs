@@ -71,7 +71,7 @@ impl Rule<'_> {
     }
 
     /// The successor of an entry, unless resharding may have written it to clean an old shard.
-    fn read_successor(&self, record: &KeyRecord, entry: &Sighting) -> Option<Successor> {
+    pub(super) fn read_successor(&self, record: &KeyRecord, entry: &Sighting) -> Option<Successor> {
         let successor = entry.trash()?.successor?;
         if let Some(reshard) = &self.bucket.reshard
             && successor.is_deletion
@@ -116,7 +116,8 @@ impl Rule<'_> {
         entry.node != node || (ends_later && self.is_before(record, &intact.row))
     }
 
-    /// Whether a tombstone may have deleted an object that the trash should have. A repeated DELETE has not.
+    /// Whether this tombstone suggests that the trash has lost an object. It does not if it is older than the trash reaches,
+    /// or if it has only replaced another tombstone, as a repeated DELETE does.
     pub(super) fn may_have_deleted_object(
         &self,
         record: &KeyRecord,

@@ -36,6 +36,9 @@ pub async fn add_versions(
     let range = key::prefix_range(key::versions_prefix(&target.row_key));
     let mut pager = Pager::quorum(cx, target.position, Table::Object, range).limit(ROWS_PER_READ);
     let mut later_contents = Vec::new();
+    let sight = |row| Sighting { origin: Origin::VersionRow, shard: target.shard, row };
+    // The last skipped row has replaced the next older version, and so dates the end of that version.
+    let mut skipped = None;
     while let Some((row_key, value)) = pager.next_row().await? {
         let row: ObjectRow = table::decode(Table::Object, &value)?;
         let id = key::split_version(&row_key).and_then(|(_, id)| id);
@@ -53,16 +56,27 @@ pub async fn add_versions(
         let is_in_order = id.is_some();
         if is_in_order && !is_earlier {
             // Only the last two contents matter, and a key may have millions of versions.
-            let Some(meta) = row.content.meta() else { continue };
-            if later_contents.len() == 2 || later_contents.contains(meta) {
-                continue;
+            match row.content.meta() {
+                Some(meta)
+                    if later_contents.len() < 2
+                        && !later_contents.contains(meta)
+                        && !rule.is_after_accident(record, &row) =>
+                {
+                    later_contents.push(meta.clone());
+                }
+                Some(_) | None if rule.until.is_some() => {
+                    skipped = Some(sight(row));
+                    continue;
+                }
+                Some(_) | None => continue,
             }
-            later_contents.push(meta.clone());
         }
-        record.sightings.push(Sighting { origin: Origin::VersionRow, shard: target.shard, row });
+        record.sightings.extend(skipped.take());
+        record.sightings.push(sight(row));
         if is_in_order && is_earlier {
             break;
         }
     }
+    record.sightings.extend(skipped);
     Ok(())
 }

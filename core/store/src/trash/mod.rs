@@ -11,7 +11,7 @@ mod tests;
 
 use mews_base::{id::Position, time::Timestamp};
 pub(crate) use query::answer_query;
-pub use query::{Coverage, Place, Successor, TrashEntry, TrashPage, TrashQuery};
+pub use query::{Coverage, NEWEST_ENTRIES, Place, Successor, TrashEntry, TrashPage, TrashQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -21,8 +21,8 @@ use crate::{
     },
 };
 
-/// The newest entries of one [`EntryClass`] that a listing has for a key, besides the oldest. A key may have 100,000.
-const NEWEST_ENTRIES: usize = 16;
+/// The newest entries of one `EntryClass` that a listing has for a key, besides the oldest. A key may have 100,000.
+pub const NEWEST_ENTRIES: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrashQuery {
