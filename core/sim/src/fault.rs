@@ -161,6 +161,10 @@ pub enum PlantedFault {
     SilentGap,
     /// The trash always reports a gap, which would excuse everything.
     NeedlessGap,
+    /// An undo ignores the end of the accident.
+    IgnoredUntil,
+    /// The trash forgets replaced tombstones, so a repeated DELETE moves a deletion out of the accident.
+    RedatedDeletion,
     /// An eviction from the trash also costs the snapshots their rows, so a flood prevents a reversal.
     FloodedSnapshot,
     /// The trash keeps most of its rows on a full metadata disk.
@@ -196,7 +200,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 61] = [
+    pub const CLUSTER: [Self; 63] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -256,6 +260,8 @@ impl PlantedFault {
         Self::StaleTrash,
         Self::SilentGap,
         Self::NeedlessGap,
+        Self::IgnoredUntil,
+        Self::RedatedDeletion,
         Self::FloodedSnapshot,
         Self::StubbornTrash,
     ];
@@ -341,6 +347,8 @@ impl PlantedFault {
             Self::StaleTrash => "stale-trash",
             Self::SilentGap => "silent-gap",
             Self::NeedlessGap => "needless-gap",
+            Self::IgnoredUntil => "ignored-until",
+            Self::RedatedDeletion => "redated-deletion",
             Self::FloodedSnapshot => "flooded-snapshot",
             Self::StubbornTrash => "stubborn-trash",
         }

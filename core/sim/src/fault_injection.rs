@@ -114,6 +114,8 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
 | PlantedFault::StaleTrash
 | PlantedFault::SilentGap
 | PlantedFault::NeedlessGap
+| PlantedFault::IgnoredUntil
+| PlantedFault::RedatedDeletion
 | PlantedFault::FloodedSnapshot
 | PlantedFault::StubbornTrash
         | PlantedFault::AlwaysHealthy => {}

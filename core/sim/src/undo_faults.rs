@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mews_core::{
+    admin_api::api::UndoRequest,
     effect::{Effect, PeerEffect, SnapshotId},
     id::{NodeId, VersionId},
     store::{
@@ -59,12 +60,26 @@ fn removes_entry(op: &Op) -> bool {
     matches!(op, Op::Remove { table: Table::Meta, key, .. } if key.starts_with(trash::PREFIX))
 }
 
+/// Changes a request before a node reads it.
+pub fn corrupt_request(fault: Option<PlantedFault>, mut request: UndoRequest) -> UndoRequest {
+    if fault == Some(PlantedFault::IgnoredUntil) {
+        request.until = None;
+    }
+    request
+}
+
 /// Changes the answer of a node's database.
 pub fn corrupt_answer(fault: Option<PlantedFault>, answer: &mut Answer) {
     let Answer::Trash(page) = answer else { return };
     if fault == Some(PlantedFault::StaleTrash) {
         page.entries.retain(|entry| entry.place == Place::Current);
         page.entries.dedup_by(|later, first| later.key == first.key);
+    }
+    if fault == Some(PlantedFault::RedatedDeletion) {
+        page.entries.retain(|entry| {
+            let row = table::decode::<ObjectRow>(Table::Object, &entry.row);
+            entry.successor.is_none() || row.is_ok_and(|row| row.content.meta().is_some())
+        });
     }
     if fault == Some(PlantedFault::SilentGap) {
         page.coverage = Coverage { complete_since: Some(Timestamp(0)), evicted_until: None };

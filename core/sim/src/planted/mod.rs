@@ -29,7 +29,8 @@
 //! | [`EXPORTS_WHOLE`] | `host::offers` | early-release |
 //! | [`FITS_WITH_HOLDS`] | `scripts::holds` | endless-hold |
 //! | [`FREES_HELD_BLOCKS`] | `stress::holds` | endless-hold |
-//! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot, stale-trash, silent-gap |
+//! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot, stale-trash, silent-gap, redated-deletion |
+//! | [`UNDO_HAS_AN_END`] | `scripts::undo` | ignored-until |
 //! | [`UNDO_HAS_NO_GAP`] | `scripts::undo` | needless-gap |
 //! | [`BOUNDS_TRASH`] | `stress::trash` | stubborn-trash |
 //! | [`UNDO_KEEPS_WRITES`] | `scripts::undo` | late-undo, flooded-snapshot |
@@ -132,6 +133,9 @@ pub const UNDO_HAS_NO_GAP: &str = "the trash has a gap without a cause";
 /// An undo brings each deleted object back, unless a tight disk or a reported gap excuses that.
 pub const UNDO_RETURNS: &str = "an undo does not bring the right object back";
 
+/// A change after `until` stays, unless the undo reports a gap and names the object.
+pub const UNDO_HAS_AN_END: &str = "an undo reverts a change after the accident";
+
 /// An acknowledged write stays current. If an undo was told to overwrite it, a second one brings it back.
 pub const UNDO_KEEPS_WRITES: &str = "an undo loses a write";
 
@@ -145,8 +149,8 @@ const SEEDS_MAX: u64 = 200;
 const FIRST_SEEDS: [(PlantedFault, u64); 5] = [
     (PlantedFault::EarlyTombstoneGc, 164),
     (PlantedFault::IgnoredPromises, 171),
-    (PlantedFault::SilentGap, 10),
-    (PlantedFault::FloodedSnapshot, 6),
+    (PlantedFault::SilentGap, 23),
+    (PlantedFault::FloodedSnapshot, 21),
     (PlantedFault::StubbornTrash, 8),
 ];
 
@@ -179,7 +183,7 @@ enum FaultSetting {
     /// The careful operator has the day of these lines, and the check of this property must catch the fault.
     BadDay { property: &'static str, lines: &'static [(&'static str, &'static str)] },
     /// The operator undoes an accident, and the check of this property must catch the fault.
-    Undo { property: &'static str },
+    Undo { script: &'static str, property: &'static str },
 }
 
 impl FaultCase {
@@ -205,7 +209,7 @@ impl FaultCase {
             let error = self.find_first_error(seed, Some(self.fault))?;
             if let FaultSetting::FailingDisks { property, .. }
             | FaultSetting::BadDay { property, .. }
-            | FaultSetting::Undo { property } = self.setting
+            | FaultSetting::Undo { property, .. } = self.setting
                 && !error.starts_with(property)
             {
                 return None;
@@ -250,8 +254,8 @@ impl FaultCase {
                 let day = PlanOverrides::default().with("bad_day", "yes");
                 run_cluster(&with_lines(day, lines), seed, fault)
             }
-            FaultSetting::Undo { .. } => {
-                run_cluster(&PlanOverrides::default().with("undo", "yes"), seed, fault)
+            FaultSetting::Undo { script, .. } => {
+                run_cluster(&PlanOverrides::default().with("undo", script), seed, fault)
             }
             FaultSetting::Disaster(by, lines) => {
                 let quiet = with_lines(small_cluster(), NO_FAULTS).with("disasters", by.name());

@@ -118,6 +118,7 @@ test_scenarios! {
     timer_not_looked_at,
     undo,
     undo_speed,
+    undo_until,
     undo_with_four_hosts,
     undone_from_a_snapshot,
     upgraded_during_faults,

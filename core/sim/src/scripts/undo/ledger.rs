@@ -68,6 +68,14 @@ pub(super) enum Harm {
     Overwritten(Vec<u8>),
 }
 
+/// A deliberate change after the operator's `until`, of a key that the accident has spared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LaterChange {
+    /// Its object from before the accident was deleted or overwritten.
+    Replaced,
+    CreatedAndDeleted,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct KeyRecord {
     pub name: String,
@@ -79,7 +87,8 @@ pub(super) struct KeyRecord {
     pub objects: Vec<Object>,
     pub age: Age,
     pub harm: Harm,
-    /// The bytes of an acknowledged PUT during the undo.
+    pub later_change: Option<LaterChange>,
+    /// The bytes of an acknowledged PUT after the accident, mostly during the undo.
     pub concurrent_write: Option<Vec<u8>>,
     /// The result of the last read.
     pub current: Option<Object>,
@@ -94,6 +103,7 @@ impl KeyRecord {
             objects: Vec::new(),
             age,
             harm: Harm::Spared,
+            later_change: None,
             concurrent_write: None,
             current: None,
         }

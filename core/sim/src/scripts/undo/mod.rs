@@ -1,10 +1,12 @@
 //! The checker of `mews undo`. Clients delete and overwrite objects, and the operator undoes that at any node.
 //!
 //! **The property:** each object comes back for four days after its deletion, unless the undo reports a gap that has a
-//! cause. Overwritten contents can be brought back in turn, and nobody gets access without a confirmation.
+//! cause. Overwritten contents can be brought back in turn, and nobody gets access without a confirmation. With `until`,
+//! deliberate changes after the accident stay.
 //!
 //! The verdict rests on S3, the Admin API and the checker's own ledger. A scenario selects a script with `undo =`.
 
+mod aftermath;
 mod fixed;
 mod gaps;
 mod ledger;
@@ -33,7 +35,8 @@ const INLINE_MAX: u32 = 64;
 /// Replaces the plan of a seed by that of a script.
 pub(crate) fn enable_undo(plan: &mut RunPlan, seed: u64, name: &str) -> Result<(), String> {
     match name {
-        "yes" => draw_plan(plan, seed),
+        "yes" => draw_plan(plan, seed, story::play),
+        "until" => draw_plan(plan, seed, story::play_with_until),
         "four-hosts" => set_plan(plan, seed, 4, fixed::undo_with_four_hosts),
         "speed" => set_plan(plan, seed, 3, fixed::undo_many_objects),
         other => return Err(format!("no undo `{other}`")),
@@ -82,9 +85,9 @@ fn set_plan(plan: &mut RunPlan, seed: u64, hosts: usize, script: ScriptFn) {
 }
 
 /// Three to five hosts and a spare. A third of the buckets has versioning, and a third moves to more shards.
-fn draw_plan(plan: &mut RunPlan, seed: u64) {
+fn draw_plan(plan: &mut RunPlan, seed: u64, script: ScriptFn) {
     let mut rng = Rng::new(seed ^ 0x756e_646f);
-    set_plan(plan, seed, 3 + rng.index(3), story::play);
+    set_plan(plan, seed, 3 + rng.index(3), script);
     plan.spare_hosts = 1;
     if rng.one_in(2) {
         plan.zones.fill(0);

@@ -30,6 +30,7 @@ use crate::{
     planted::{UNDO_GIVES_NO_ACCESS, UNDO_KEEPS_WRITES, UNDO_RETURNS},
     scripts::SECOND,
     sim::access_key,
+    undo_faults,
 };
 
 /// The pause before a repetition doubles each time. All pauses together are 21 minutes.
@@ -78,9 +79,13 @@ pub(super) enum Attempt<T> {
 }
 
 impl Story<'_> {
-    /// The arguments of `mews undo BUCKET --since TIME`.
+    /// The arguments of `mews undo BUCKET --since TIME [--until TIME]`.
     pub(super) fn build_command(&self) -> UndoRequest {
-        UndoRequest { since: date::to_iso8601(self.since), ..UndoRequest::default() }
+        UndoRequest {
+            since: date::to_iso8601(self.since),
+            until: self.until.map(date::to_iso8601),
+            ..UndoRequest::default()
+        }
     }
 
     pub(super) fn undo_accident(&mut self) -> Result<(), String> {
@@ -95,6 +100,11 @@ impl Story<'_> {
         if report.has_omission(&OmissionReason::Exposed) {
             command.allow_access = true;
             let report = self.undo_amid_events(&command)?;
+            self.judge_keys(&command, &report)?;
+        }
+        if self.until.is_some() {
+            let mut meanwhile = Meanwhile::calm(self);
+            let report = self.repeat_command(&mut meanwhile, &command)?;
             self.judge_keys(&command, &report)?;
         }
         self.heal_faults()?;
@@ -164,9 +174,13 @@ impl Story<'_> {
             }
             let page = match self.request_page(meanwhile, host, &request)? {
                 Attempt::Done(page) => page,
-                Attempt::Failed(message) => return Ok(Attempt::Failed(message)),
+                Attempt::Failed(message) => {
+                    self.has_lost_answer |= !request.dry_run;
+                    return Ok(Attempt::Failed(message));
+                }
             };
             report.add_page(&page);
+            self.record_undated(&page, &report)?;
             if request.dry_run {
                 report.planned += page.deleted.objects;
             } else if !awaits_snapshots {
@@ -199,6 +213,7 @@ impl Story<'_> {
         host: usize,
         request: &UndoRequest,
     ) -> Result<Attempt<UndoPage>, String> {
+        let request = undo_faults::corrupt_request(self.stress.plan.options.fault, request.clone());
         let body = serde_json::to_value(request).map_err(|error| error.to_string())?;
         let sent = SentRequest::for_admin(Call::UndoDeletions, "", &body);
         let Some(response) = meanwhile.exchange(self, host, sent)? else {
@@ -249,7 +264,10 @@ impl Story<'_> {
         };
         self.read_all_keys().map_err(|error| format!("{UNDO_RETURNS}: {error}"))?;
         for record in &self.ledger {
-            judge_key(record, report.omitted.get(&record.name), circumstances)?;
+            match record.later_change {
+                Some(_) => self.judge_later_change(record, command.overwrite, report)?,
+                None => judge_key(record, report.omitted.get(&record.name), circumstances)?,
+            }
         }
         if command.overwrite {
             let unnamed = self.ledger.iter().filter(|it| !report.omitted.contains_key(&it.name));
@@ -265,12 +283,14 @@ impl Story<'_> {
             let record = &self.ledger[index];
             let was_gone = record.age == Age::Purged
                 || record.harm != Harm::Spared
+                || record.later_change.is_some()
                 || record.concurrent_write.is_some();
             let has_returned = was_gone && record.has_former_object();
             // Everybody could read this object from the accident until a client has replaced it.
             let was_published = self.bucket == BucketState::Public
                 && record.age != Age::Purged
                 && record.harm == Harm::Spared
+                && record.later_change.is_none()
                 && record.has_last_object();
             if !has_returned || record.is_public || was_published {
                 continue;

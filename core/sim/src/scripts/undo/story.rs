@@ -29,8 +29,8 @@ const NEW_KEYS: usize = 2;
 /// The accident always deletes this old key, and no client writes it later. So each undo must bring something back.
 pub(super) const WITNESS: usize = 0;
 
-/// The operator's `since` is this long before the accident: more than the error of any clock at that time.
-const SINCE_MARGIN: Duration = Duration::from_secs(20 * 60);
+/// The operator's `since` and `until` are this far from the accident: more than the error of any clock at that time.
+pub(super) const MARGIN: Duration = Duration::from_secs(20 * 60);
 
 const ENABLE_ACLS: ClientRequest = ClientRequest::Configure(
     "ownershipControls",
@@ -71,6 +71,12 @@ pub(super) struct Story<'a> {
     pub accident_at: Instant,
     /// The operator's `since`.
     pub since: Timestamp,
+    /// The operator's `until`.
+    pub until: Option<Timestamp>,
+    /// The keys that any attempt has named as undated, together with gaps that excuse that.
+    pub undated_keys: BTreeSet<String>,
+    /// Whether an answer to the work of an undo has failed to reach the operator.
+    pub has_lost_answer: bool,
     /// The `time` of each undo that may have overwritten objects.
     pub reversal_times: Vec<String>,
     /// The member whose clock is always wrong, and its lead in milliseconds.
@@ -87,7 +93,22 @@ pub(super) struct Story<'a> {
     move_begins_at: Option<Moment>,
 }
 
+/// The times that the operator gives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Times {
+    Since,
+    SinceAndUntil,
+}
+
 pub(super) fn play(stress: &mut Stress) -> Result<(), String> {
+    play_story(stress, Times::Since)
+}
+
+pub(super) fn play_with_until(stress: &mut Stress) -> Result<(), String> {
+    play_story(stress, Times::SinceAndUntil)
+}
+
+fn play_story(stress: &mut Stress, times: Times) -> Result<(), String> {
     let mut story = Story::new(stress);
     story.skew_clock_at_random();
     story.plan_move()?;
@@ -102,8 +123,11 @@ pub(super) fn play(stress: &mut Stress) -> Result<(), String> {
     story.write_young_objects()?;
     story.pass_time(HOUR)?;
     story.begin_move_if(Moment::BeforeAccident)?;
-    story.cause_accident()?;
+    story.cause_accident(times)?;
     story.begin_move_if(Moment::AfterAccident)?;
+    if times == Times::SinceAndUntil {
+        story.make_later_changes()?;
+    }
     let half_hours: u32 = story.stress.rng.pick(&[1, 10, 36, 60, 94, 128, 186]);
     story.suffer_mishaps(half_hours * 30 * MINUTE)?;
     story.begin_move_if(Moment::BeforeUndo)?;
@@ -123,6 +147,9 @@ impl<'a> Story<'a> {
             content_count: 0,
             accident_at: now,
             since,
+            until: None,
+            undated_keys: BTreeSet::new(),
+            has_lost_answer: false,
             reversal_times: Vec::new(),
             skewed_clock: None,
             absent_host: None,
@@ -320,12 +347,12 @@ impl<'a> Story<'a> {
 
     pub(super) fn begin_accident(&mut self) {
         self.accident_at = self.now();
-        self.since = self.stress.cluster.world.true_time().before(SINCE_MARGIN);
+        self.since = self.stress.cluster.world.true_time().before(MARGIN);
         let since = date::to_iso8601(self.since);
         self.stress.add_trace_line(&format!("the accident begins; the undo is since {since}"));
     }
 
-    fn cause_accident(&mut self) -> Result<(), String> {
+    fn cause_accident(&mut self, times: Times) -> Result<(), String> {
         self.begin_accident();
         self.bucket = match self.stress.rng.below(6) {
             0 => BucketState::Deleted,
@@ -339,7 +366,7 @@ impl<'a> Story<'a> {
                 // Its version needs no snapshot, so its age excuses nothing.
                 self.ledger[index].age = Age::Old;
             }
-            let harm = self.harm_key(index)?;
+            let harm = self.harm_key(index, times)?;
             self.ledger[index].harm = harm;
         }
         self.reorder_writes()?;
@@ -351,7 +378,7 @@ impl<'a> Story<'a> {
         self.settle()
     }
 
-    fn harm_key(&mut self, index: usize) -> Result<Harm, String> {
+    fn harm_key(&mut self, index: usize, times: Times) -> Result<Harm, String> {
         if self.ledger[index].age == Age::Purged {
             return Ok(Harm::Spared);
         }
@@ -359,7 +386,12 @@ impl<'a> Story<'a> {
             // The key goes with its bucket.
             return Ok(Harm::Deleted);
         }
-        let choice = if index == WITNESS { 0 } else { self.stress.rng.below(8) };
+        let choices = match times {
+            Times::Since => 8,
+            // More keys are spared, for the later changes.
+            Times::SinceAndUntil => 11,
+        };
+        let choice = if index == WITNESS { 0 } else { self.stress.rng.below(choices) };
         match choice {
             0..4 => self.delete_object(index).map(|()| Harm::Deleted),
             4..7 => {
