@@ -154,6 +154,8 @@ struct Waiter {
 struct ParkedBlock {
     client: ClientId,
     bytes: usize,
+    /// Together with the client's prefetched blocks. A download prefetches before it parks.
+    held_bytes: usize,
     /// Set once its download must shrink: the bytes that it may keep.
     shrink_to: Option<usize>,
 }
@@ -268,9 +270,11 @@ impl Buffers {
     pub fn park_block(&mut self, request: MemoryRequest) -> Ticket {
         let MemoryRequest { client, bytes, .. } = request;
         let ticket = self.issue_ticket();
-        self.parked.insert(ticket, ParkedBlock { client, bytes, shrink_to: None });
+        let usage = self.clients.get_mut(&client).expect("it holds the block");
+        usage.parked_bytes += bytes;
         self.parked_bytes += bytes;
-        self.clients.get_mut(&client).expect("it holds the block").parked_bytes += bytes;
+        let block = ParkedBlock { client, bytes, held_bytes: usage.bytes, shrink_to: None };
+        self.parked.insert(ticket, block);
         ticket
     }
 
@@ -363,7 +367,7 @@ impl Buffers {
             if expected_free >= needed {
                 break;
             }
-            let held = self.clients[&block.client].bytes;
+            let held = block.held_bytes;
             if held > share && block.shrink_to.is_none() {
                 block.shrink_to = Some(kept);
                 chosen.push(*ticket);
