@@ -243,8 +243,11 @@ def run_clients(clients: list[SlowClient]) -> list[SlowClient]:
         now = time.monotonic()
         client.oversleep = max(client.oversleep, now - due)
         try:
-            if next_due := next(task, None):
-                heapq.heappush(turns, (max(now, next_due), number, client, task))
+            # A late client catches up in one turn, or the handshakes of others would keep it behind.
+            for next_due in task:
+                if next_due > now:
+                    heapq.heappush(turns, (next_due, number, client, task))
+                    break
         except (OSError, HTTPException) as error:
             client.failure = str(error) or type(error).__name__
     return clients
