@@ -276,10 +276,10 @@ pub const ALL: [FaultCase; 88] = [
     in_undo(PlantedFault::StaleTrash, UNDO_RETURNS),
     in_undo(PlantedFault::SilentGap, UNDO_RETURNS),
     in_undo(PlantedFault::NeedlessGap, UNDO_HAS_NO_GAP),
-    in_undo(PlantedFault::FloodedSnapshot, UNDO_KEEPS_WRITES),
-    in_undo(PlantedFault::StubbornTrash, BOUNDS_TRASH),
     in_undo_until(PlantedFault::IgnoredUntil, UNDO_HAS_AN_END),
     in_undo_until(PlantedFault::RedatedDeletion, UNDO_RETURNS),
+    in_undo(PlantedFault::FloodedSnapshot, UNDO_KEEPS_WRITES),
+    in_undo(PlantedFault::StubbornTrash, BOUNDS_TRASH),
 ];
 
 /// Clients overwrite objects while the hosts make daily snapshots.
