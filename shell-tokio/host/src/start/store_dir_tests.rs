@@ -433,7 +433,8 @@ fn lost_node_key_error_suggests_a_new_join() {
     assert!(error.contains("fetches its metadata") && !error.contains("mewsd join"), "{error}");
     fs::remove_file(home.meta(plan::NODE_KEY)).expect("removed");
     let error = home.open().err().expect("its blocks would all be orphans");
-    assert!(error.contains("`mewsd join`") && !error.contains(&node.to_string()), "{error}");
+    let option_for_pods = format!("adopt_data_of = \"{node}\"");
+    assert!(error.contains("`mewsd join`") && error.contains(&option_for_pods), "{error}");
 }
 
 #[test]
