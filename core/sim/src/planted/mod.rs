@@ -151,7 +151,7 @@ const FIRST_SEEDS: [(PlantedFault, u64); 5] = [
     (PlantedFault::IgnoredPromises, 171),
     (PlantedFault::SilentGap, 23),
     (PlantedFault::FloodedSnapshot, 21),
-    (PlantedFault::StubbornTrash, 8),
+    (PlantedFault::StubbornTrash, 11),
 ];
 
 #[derive(Clone, Debug)]
