@@ -292,7 +292,7 @@ fn describe_no_database(meta: &str, data: &str, former: Option<NodeId>) -> Strin
         "{meta} has no metadata, but {data} has blocks.\n\
          {MOUNT}\n  \
          In a cluster: run `mews fix` at another node, and its `mewsd join` command here.\n  \
-         Helm with several pods: add this option to `config` instead.\n    \
+         Helm with several pods: add this to `config` instead.\n    \
          adopt_data_of = \"{former}\"\n  \
          {RESTORE}\n    \
          Then start once with --adopt-data.\n  \
