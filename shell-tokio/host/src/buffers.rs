@@ -37,11 +37,16 @@ pub struct BlockMemory {
 
 impl BlockMemory {
     /// Allocates within these bounds, and starts the thread that evicts stalled uploads while others wait for memory.
-    pub fn new(bounds: &ResourceLimits, clock: Clock) -> io::Result<Self> {
+    /// That thread tells `report_exhaustion` whether uploads wait for their turn.
+    pub fn new(
+        bounds: &ResourceLimits,
+        clock: Clock,
+        report_exhaustion: impl Fn(bool) + Send + 'static,
+    ) -> io::Result<Self> {
         let uploads = Capacity { total: bounds.direction_bytes, working: bounds.upload_bytes };
         let downloads = Capacity { working: bounds.download_bytes, ..uploads };
         Ok(Self {
-            uploads: MemoryPool::with_watchdog(uploads, clock)?,
+            uploads: MemoryPool::with_watchdog(uploads, clock, report_exhaustion)?,
             downloads: MemoryPool::new(Direction::Download, downloads, clock),
             loads: MemoryPool::new(Direction::Internal, bounds.load_bytes.into(), clock),
         })
@@ -139,13 +144,17 @@ impl MemoryPool {
     }
 
     /// A pool for uploads, with a thread that evicts stalled ones while others wait.
-    fn with_watchdog(capacity: Capacity, clock: Clock) -> io::Result<Self> {
+    fn with_watchdog(
+        capacity: Capacity,
+        clock: Clock,
+        report_exhaustion: impl Fn(bool) + Send + 'static,
+    ) -> io::Result<Self> {
         let pool = Self::new(Direction::Upload, capacity, clock);
         let guarded = pool.clone();
         let thread = thread::Builder::new().name("buffers".to_owned());
         thread.spawn(move || {
             let _abort = AbortOnPanic::new("the thread that evicts stalled uploads");
-            guarded.run_watchdog();
+            guarded.run_watchdog(report_exhaustion);
         })?;
         Ok(pool)
     }
@@ -172,7 +181,7 @@ impl MemoryPool {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    fn run_watchdog(&self) -> ! {
+    fn run_watchdog(&self, report_exhaustion: impl Fn(bool)) -> ! {
         let mut state = self.lock();
         loop {
             // Sleeps while no task waits for memory.
@@ -192,6 +201,7 @@ impl MemoryPool {
                 wakers.into_iter().for_each(Waker::wake);
                 state = self.lock();
             }
+            report_exhaustion(state.buffers.is_exhausted());
         }
     }
 }

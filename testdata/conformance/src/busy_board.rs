@@ -61,6 +61,10 @@ fn send_to_each(streams: &[TcpStream], len: usize) {
     }
 }
 
+fn count_free_mib(daemon: &Daemon) -> usize {
+    read_metric(daemon, "block_ram_buffer_free_kb") as usize / 1024
+}
+
 fn wait_until(goal: &str, is_reached: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_reached() {
@@ -74,7 +78,7 @@ fn slow_uploads_stay_open_while_boto3_waits_with_heartbeats(binary: &Path) {
     let daemon = &start_board(binary);
     let slow: Vec<_> = (0..UPLOAD_BLOCKS).map(|number| begin_upload(daemon, number, "")).collect();
     send_to_each(&slow, PIECE);
-    wait_until("full buffers", || read_metric(daemon, "block_ram_buffer_free_kb") as usize <= 1024);
+    wait_until("full buffers", || count_free_mib(daemon) == 1);
     let fields = "User-Agent: Botocore/1.40.0\r\nExpect: 100-continue\r\n";
     let mut patient = begin_upload(daemon, UPLOAD_BLOCKS, fields);
     for _ in 1..STEPS {
@@ -84,6 +88,7 @@ fn slow_uploads_stay_open_while_boto3_waits_with_heartbeats(binary: &Path) {
     let mut early = [0; 64];
     let len = patient.peek(&mut early).expect("a heartbeat");
     assert!(len > 0 && b"HTTP/1.1".starts_with(early[..len].trim_ascii_end()), "{early:?}");
+    wait_until("the metric to show that an upload waits", || count_free_mib(daemon) == 0);
     send_to_each(&slow, MIB - STEPS * PIECE);
     assert_eq!(read_status(&patient), "100");
     patient.write_all(&vec![7; MIB]).expect("the upload is open");
@@ -95,11 +100,10 @@ fn slow_uploads_stay_open_while_boto3_waits_with_heartbeats(binary: &Path) {
 fn fast_upload_passes_slow_ones_of_its_key(binary: &Path) {
     const PHONES: usize = 20;
     let daemon = &start_board(binary);
-    let count_free_mib = || read_metric(daemon, "block_ram_buffer_free_kb") as usize / 1024;
-    let all = count_free_mib();
+    let all = count_free_mib(daemon);
     let slow: Vec<_> = (0..PHONES).map(|number| begin_upload(daemon, number, "")).collect();
     send_to_each(&slow, PIECE);
-    wait_until("a block for each phone", || count_free_mib() + PHONES <= all);
+    wait_until("a block for each phone", || count_free_mib(daemon) + PHONES == all);
     assert_eq!(signed::put(daemon, "fast", &vec![1; 3 * MIB]).status, 200);
     send_to_each(&slow, MIB - PIECE);
     for stream in &slow {

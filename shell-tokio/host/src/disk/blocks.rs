@@ -77,13 +77,21 @@ impl<R: Runtime> Blocks<R> {
         let limits =
             WriteLimits { deferred_max, group_bytes: bounds.upload_bytes / 2 / files.dir_count() };
         let workers = Workers::start(&files, limits, bounds.blocking_threads)?;
-        files.metrics().blocks.buffer_capacity.set(bounds.direction_bytes as u64);
+        let capacity = bounds.direction_bytes as u64;
+        let measured = Arc::downgrade(&files);
+        // Alerts expect no free buffer while uploads wait, even if the part for slow clients is unused.
+        let report_exhaustion = move |is_exhausted| {
+            if let Some(files) = measured.upgrade() {
+                files.metrics().blocks.buffer_capacity.set(if is_exhausted { 0 } else { capacity });
+            }
+        };
+        report_exhaustion(false);
         Ok(Self {
             runtime,
             files,
             workers,
             hash_permits: Arc::new(Semaphore::new(bounds.blocking_threads / 2)),
-            memory: BlockMemory::new(bounds, clock)?,
+            memory: BlockMemory::new(bounds, clock, report_exhaustion)?,
             background_loads: Arc::new(Semaphore::new(
                 (bounds.load_bytes / 2 / config.block_size as usize).max(1),
             )),
