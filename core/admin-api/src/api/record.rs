@@ -42,7 +42,7 @@ pub struct BucketRecord {
 /// The access key that has created a bucket. While it owns the bucket, its quota applies to everybody's writes there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BucketCreator {
     pub access_key_id: String,
     /// The name that the key had at that time.
