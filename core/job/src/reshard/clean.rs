@@ -93,7 +93,8 @@ impl BucketMove<'_> {
 
     /// A tombstone that replaces this row, even if it is locked: its copy has the lock.
     fn build_tombstone(&self, row: &ObjectRow) -> ObjectRow {
-        let id = self.cx.new_version_after(row.changed_at());
+        // An undo takes a tombstone from before the move for a client's, so a slow clock must not date this one earlier.
+        let id = self.cx.new_version_after(row.changed_at().max(self.reshard.since));
         let lock = row.lock.map(|_| Lock { ballot: Some(id), ..Lock::default() });
         ObjectRow { lock, ..ObjectRow::new(id, Content::Deleted) }
     }
