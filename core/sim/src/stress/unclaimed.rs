@@ -34,6 +34,7 @@ impl Stress {
     /// Runs these repairs on all running hosts to their end, with `--yes` and without a limit for orphans.
     pub(crate) fn free_unclaimed_data(&mut self) -> Result<(), String> {
         self.accept_losses();
+        self.confirm_clocks_of_former_members()?;
         let no_limit = json!({ "variable": Variable::OrphansMax.name(), "value": "100" });
         for host in 0..self.cluster.hosts.len() {
             if self.cluster.hosts[host].is_up() {
@@ -46,6 +47,17 @@ impl Stress {
             let mut running = stress.cluster.hosts.iter().filter(|host| host.is_up());
             running.try_for_each(|host| stress.check_repairs_ended(host))
         })
+    }
+
+    /// Beside a single storage host, a host without a role also stalls its repairs after a jump of its clock, and asks
+    /// the operator for a confirmation.
+    fn confirm_clocks_of_former_members(&mut self) -> Result<(), String> {
+        if self.members.len() > self.plan.gateways + 1 {
+            return Ok(());
+        }
+        let running = self.cluster.hosts.iter().filter(|host| host.is_up()).map(|host| host.number);
+        let former = running.filter(|host| !self.members.contains(host)).collect();
+        self.confirm_clocks_of(former)
     }
 
     fn check_repairs_ended(&self, host: &Host) -> Result<(), String> {
