@@ -75,10 +75,13 @@ pub(super) async fn list_unreadable(cx: &Cx) -> Vec<Timestamp> {
     missing.into_iter().chain(damaged).collect()
 }
 
-/// Whether the last check could not open this snapshot, although all disks work.
+/// Whether the last check could not open this snapshot although all disks work, and a second read fails too.
 pub(super) async fn is_damaged(cx: &Cx, id: SnapshotId) -> bool {
     let check = recall_check(cx).await;
-    id.is_daily && check.findings.damaged == Some(id.at) && !check.has_faulty_disk()
+    let is_suspect =
+        id.is_daily && check.findings.damaged == Some(id.at) && !check.has_faulty_disk();
+    // The verdict is final, and the first error may have been a hiccup of USB or NFS.
+    is_suspect && fails_to_open(cx, id).await
 }
 
 /// Checks the files of the daily snapshots, if there is a new occasion.
@@ -112,7 +115,7 @@ pub(crate) async fn check_files(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Looks for each snapshot, and reads one row of the newest in the way that an undo does.
+/// Looks for each snapshot, and opens the newest.
 async fn examine_files(cx: &Cx) -> Result<Findings, PeerError> {
     let mut findings = Findings::default();
     let mut own = own::list_own(cx, SnapshotKind::Daily).await?;
@@ -123,20 +126,23 @@ async fn examine_files(cx: &Cx) -> Result<Findings, PeerError> {
         log::warn!("the daily snapshot of {} is on no writable disk", date::to_iso8601(id.at));
         findings.missing.push(id.at);
     }
-    if !on_disk.contains(&newest) {
-        return Ok(findings);
-    }
-    let read = Read::Get(vec![(Table::Meta, EPOCH_KEY.to_vec())]);
-    match cx.read_snapshot(cx.view().node, newest, read).await {
-        // A lack of memory or of file descriptors says nothing about the file.
-        Ok(_) | Err(PeerError::Busy) => {}
-        Err(error) => {
-            let date = date::to_iso8601(newest.at);
-            log::warn!("cannot read the daily snapshot of {date}: {error}");
-            findings.damaged = Some(newest.at);
-        }
+    if on_disk.contains(&newest) && fails_to_open(cx, newest).await {
+        findings.damaged = Some(newest.at);
     }
     Ok(findings)
+}
+
+/// Reads one row, in the way that an undo does.
+async fn fails_to_open(cx: &Cx, id: SnapshotId) -> bool {
+    let read = Read::Get(vec![(Table::Meta, EPOCH_KEY.to_vec())]);
+    match cx.read_snapshot(cx.view().node, id, read).await {
+        // A lack of memory or of file descriptors says nothing about the file.
+        Ok(_) | Err(PeerError::Busy) => false,
+        Err(error) => {
+            log::warn!("cannot read the daily snapshot of {}: {error}", date::to_iso8601(id.at));
+            true
+        }
+    }
 }
 
 /// Takes a daily snapshot early if the newest one, named `newest`, is unreadable.

@@ -56,6 +56,20 @@ fn lost_or_damaged_snapshot_is_replaced_once_and_leaves_a_gap() {
 }
 
 #[test]
+fn snapshot_that_fails_only_one_read_leaves_no_gap() {
+    let mut host = create_host();
+    let newest = host.snapshots[1];
+    let rows = host.snapshot_rows.remove(&newest).unwrap();
+    host.view_mut().dir_changes += 1;
+    host.elapse(MINUTE);
+    host.run(Job::Trash);
+    host.snapshot_rows.insert(newest, rows);
+    run_jobs(&mut host);
+    assert_eq!(host.snapshots.len(), 3, "the failed read has caused a replacement");
+    assert_eq!(read_stored_gap(&mut host), None);
+}
+
+#[test]
 fn sleeping_disk_is_not_checked_until_an_undo_wakes_it() {
     let mut host = create_host();
     host.snapshots.clear();
