@@ -357,14 +357,23 @@ impl RepairRun<'_> {
         if repair.searches_unclaimed_data() {
             self.load_search(repair).await?;
         }
-        // The first step is always saved, so that a run that fails early still advances.
+        // The first step is always saved, so that a run that is aborted early still advances.
         let mut save_at = cx.now().mono;
         loop {
             let began = cx.now().mono;
+            let row_before = self.row.clone();
             let search_before = self.search.clone();
             let more = match self.take_step(repair).await {
                 Ok(more) => more,
-                Err(StepError::Failed(error)) => return Err(error),
+                Err(StepError::Failed(error)) => {
+                    // Keep the earlier steps, or an unreliable peer would allow only one step for each retry.
+                    if row_before != stored {
+                        self.row = row_before;
+                        self.search = search_before;
+                        self.save_progress(repair, &stored, true).await?;
+                    }
+                    return Err(error);
+                }
                 Err(StepError::Wait(reason)) => {
                     if self.search != search_before || self.row != stored {
                         self.save_progress(repair, &stored, true).await?;

@@ -1,6 +1,7 @@
 //! Long passes take turns, resume after a restart, and list each folder once.
 
 use mews_base::id::BucketId;
+use mews_core::testing::CommitFault;
 use mews_store::{
     COUNTER_REPAIR_KEY, RECOUNT_DUE_KEY, Writer as _,
     block::disk::Disk,
@@ -207,6 +208,21 @@ fn quick_repair_without_findings_saves_only_its_first_step_and_its_end() {
     host.trace.clear();
     assert_eq!(host.run(Job::Repair), JobOutcome::Done);
     assert_eq!(host.trace.iter().filter(|line| line.starts_with("Commit")).count(), 2);
+}
+
+#[test]
+fn failed_step_of_a_repair_keeps_the_unsaved_steps_before_it() {
+    let mut host = bare_host(8);
+    add_counted_files(&mut host, 7, 600);
+    let missing = key::block_ref(Hash([8; 32]), test_id(1));
+    host.apply_ops(vec![Op::merge(missing, &BlockRefRow::Live { owner: Some(POSITION) })]);
+    host.run(Job::Repair);
+    launch_repair(&mut host, Repair::Blocks);
+    // The first commit saves the first page. The second one queues the missing block, on the third page.
+    host.faults.commit = Some((1, CommitFault::NotApplied(PeerError::TimedOut)));
+    assert_eq!(host.run(Job::Repair), JobOutcome::Failed);
+    let running = host.run_flow(|cx| async move { list_running(&cx).await }).unwrap();
+    assert_eq!(running[0].1.checked, 2 * PAGE_ROWS as u64);
 }
 
 #[test]
