@@ -99,6 +99,7 @@ test_scenarios! {
     proposed_before_a_collected_tombstone,
     put_back_after_tombstones,
     put_back_before_the_first_sync,
+    quarantined_among_the_newest,
     read_while_its_bucket_is_deleted,
     rebalance_of_20_gib,
     recovered_during_a_cut,

@@ -18,7 +18,7 @@ use super::{
 const LISTED_FILES_MAX: usize = if cfg!(test) { 4 } else { 1 << 17 };
 
 impl BlockStore {
-    /// Only [`BlockChore::Orphan`] and [`BlockChore::Unlink`] call `is_referenced`.
+    /// Only [`BlockChore::Orphan`], [`BlockChore::Search`] and [`BlockChore::Unlink`] call `is_referenced`.
     pub fn run_chore(
         &self,
         chore: &BlockChore,
@@ -42,7 +42,7 @@ impl BlockStore {
             BlockChore::Rebalance(hash) => self.rebalance(*hash).map(ChoreReport::Moved),
             BlockChore::IdentifyDirs => Ok(ChoreReport::Dirs(self.identify_dirs())),
             BlockChore::Search { blocks, copied_before } => {
-                self.search_files(blocks, *copied_before).map(ChoreReport::Files)
+                self.search_files(blocks, *copied_before, is_referenced).map(ChoreReport::Files)
             }
             BlockChore::Unlink(blocks) => {
                 self.unlink_each(blocks, is_referenced).map(ChoreReport::Files)

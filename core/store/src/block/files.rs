@@ -280,7 +280,7 @@ impl BlockStore {
         }
     }
 
-    fn stat_block(&self, hash: Hash) -> Result<Option<Timestamp>, PeerError> {
+    pub(super) fn stat_block(&self, hash: Hash) -> Result<Option<Timestamp>, PeerError> {
         let mut failure = None;
         for (_, _, file) in self.dirs.candidate_paths(hash) {
             match self.dirs.disk.stat(&file) {

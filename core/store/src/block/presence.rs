@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::files::BlockStore;
+use super::files::{BlockStore, ReferenceCheck};
 use crate::table::names::{MetaKey, MetaPrefix};
 
 /// The key of the [`CheckRow`] in [`Table::Meta`](crate::Table::Meta).
@@ -96,11 +96,12 @@ impl BlockStore {
         &self,
         blocks: &[Hash],
         copied_before: Option<Timestamp>,
+        is_referenced: ReferenceCheck,
     ) -> Result<Vec<Hash>, PeerError> {
         let mut missing = Vec::new();
         let mut dated = Vec::new();
         for block in blocks {
-            match self.find_file_date(*block) {
+            match self.search_file(*block, is_referenced) {
                 Ok(Some(written)) if Some(written) <= copied_before => {
                     dated.push((written, *block))
                 }
@@ -120,6 +121,21 @@ impl BlockStore {
             }
         }
         Ok(missing)
+    }
+
+    /// Like [`Self::find_file_date`], but leaves an unreferenced file in quarantine. Otherwise each start of the node would
+    /// begin the quarantine of its newest files anew.
+    fn search_file(
+        &self,
+        block: Hash,
+        is_referenced: ReferenceCheck,
+    ) -> Result<Option<Timestamp>, PeerError> {
+        self.wait_for_unlink(block)?;
+        match self.stat_block(block)? {
+            // An unreadable row may be a reference.
+            None if is_referenced(block) != Ok(false) => self.find_file_date(block),
+            found => Ok(found),
+        }
     }
 
     /// An error proves nothing while a disk may be spinning up. The shell then repeats the work.

@@ -64,6 +64,21 @@ fn quarantined_orphan_is_unlinked_after_a_week_unless_used_again() {
 }
 
 #[test]
+fn search_for_files_ends_the_quarantine_only_of_a_referenced_block() {
+    let disk = Arc::new(MemDisk::new());
+    let files = open_one_dir(&disk);
+    store_all(&files, &[test_block(0)]);
+    let hash = test_block(0).hash();
+    disk.set_clock(2 * DAY);
+    assert_eq!(check_orphan(&files, hash, 2 * DAY, false), OrphanState::Found);
+    let search = BlockChore::Search { blocks: vec![hash], copied_before: None };
+    assert_eq!(files.run_chore(&search, &no_refs).unwrap().into_files(), [hash]);
+    assert_eq!(check_orphan(&files, hash, 3 * DAY, false), OrphanState::Kept);
+    assert_eq!(files.run_chore(&search, &|_| Ok(true)).unwrap().into_files(), []);
+    assert!(!block_path(&disk, hash).ends_with(".orphan"));
+}
+
+#[test]
 fn future_mtime_restarts_the_retention_of_an_orphan() {
     let disk = Arc::new(MemDisk::new());
     let files = open_one_dir(&disk);
