@@ -51,11 +51,21 @@ impl View {
         if storage.len() == 1 && self.trusted_clock.is_some_and(has_jumped) {
             return None;
         }
+        let majority = self.find_majority_time(now)?;
+        (now.wall <= majority.after(CLOCK_LEAD_MAX)).then(|| now.wall.min(majority))
+    }
+
+    /// Whether this node's clock is known to be far ahead of the majority of the storage nodes.
+    pub fn is_clock_ahead(&self, now: Now) -> bool {
+        self.find_majority_time(now).is_some_and(|time| now.wall > time.after(CLOCK_LEAD_MAX))
+    }
+
+    fn find_majority_time(&self, now: Now) -> Option<Timestamp> {
+        let storage = &self.ring.writes.last()?.storage.nodes;
         let mut times: Vec<Timestamp> =
             storage.iter().filter_map(|node| self.read_clock(*node, now)).collect();
         times.sort_unstable();
-        let majority = *times.iter().rev().nth(storage.len() / 2)?;
-        (now.wall <= majority.after(CLOCK_LEAD_MAX)).then(|| now.wall.min(majority))
+        times.into_iter().rev().nth(storage.len() / 2)
     }
 
     /// Whether `time` has come by the [agreed time](Self::agreed_time). Jobs ask this before they delete something

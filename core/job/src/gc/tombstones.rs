@@ -129,6 +129,10 @@ async fn collect_group(
         // The node that is down delays them anyway, so the others need not be asked.
         waiting.append(&mut collectable);
     }
+    if view.is_clock_ahead(cx.now()) {
+        // The holders would agree three hours early, and the next daily snapshot would then lack the deletion.
+        waiting.append(&mut collectable);
+    }
     // This node is last, here and below: while its own jobs are queued, it retries.
     let asked =
         repeat(false).zip(&former).chain(repeat(true).zip(others.clone().chain([&view.node])));

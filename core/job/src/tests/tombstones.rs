@@ -158,6 +158,17 @@ fn one_wrong_clock_collects_no_tombstone_early() {
     cluster.assert_rows(Table::Object, 0);
 }
 
+#[test]
+fn fast_clock_collects_no_tombstone_in_the_last_hours_of_its_day() {
+    let mut cluster = three_replicas();
+    let written = cluster.now.wall.0;
+    cluster.apply_on_replicas(vec![object_op(written, Content::Deleted)]);
+    cluster.skew[1] = PAST_ALL_DELAYS.as_millis() as u64;
+    cluster.elapse(Duration::from_secs(22 * 3600));
+    assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
+    cluster.assert_rows(Table::Object, 1);
+}
+
 /// Such a tombstone deletes an object whose writer's clock was ahead.
 #[test]
 fn future_dated_tombstone_is_collected_eventually() {
