@@ -319,14 +319,16 @@ impl Net {
         conn.list_hops(0).into_iter().any(|(a, b)| self.is_blocked(a, b))
     }
 
+    fn is_working(&self, conn: &SimConnection) -> bool {
+        conn.ends.iter().all(|end| end.alive) && !conn.is_relay_down && !self.is_cut(conn)
+    }
+
     /// The connections of a host that carry messages both ways: the peer and the number of each.
     pub(crate) fn list_working_connections(
         &self,
         host: usize,
     ) -> impl Iterator<Item = (usize, u64)> {
-        let working = self.conns.iter().filter(|(_, conn)| {
-            conn.ends.iter().all(|end| end.alive) && !conn.is_relay_down && !self.is_cut(conn)
-        });
+        let working = self.conns.iter().filter(|(_, conn)| self.is_working(conn));
         working.filter_map(move |(number, conn)| {
             let own = conn.ends.iter().position(|end| end.host == host)?;
             Some((conn.ends[1 - own].host, *number))

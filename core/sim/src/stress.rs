@@ -244,7 +244,9 @@ impl Stress {
         let has_operator = !self.plan.moves.is_empty() || self.plan.bad_day.is_some();
         let is_long = !self.plan.disasters.is_empty() || has_operator || waits_for_remedies;
         let waits = (is_long || self.waits_for_days) && self.pending_count() == 0;
-        if waits && now >= self.suspend_at && self.cluster.is_idle() {
+        let is_due = waits && now >= self.suspend_at;
+        // A ping in flight would time out, and break a connection after all faults have ended.
+        if is_due && self.cluster.is_idle() && !self.cluster.net.has_bytes_in_flight() {
             self.cluster.skip_time(SUSPEND_TIME.min(until.since(now)));
             self.suspend_at = self.cluster.world.now.after(AWAKE_TIME);
         }

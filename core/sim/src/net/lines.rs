@@ -91,6 +91,13 @@ pub(super) fn open_wire(world: &mut World, rng: &mut Rng, conn: u64) -> Box<[Wir
 }
 
 impl Net {
+    /// Whether a working connection carries bytes, such as a ping.
+    pub(crate) fn has_bytes_in_flight(&self) -> bool {
+        let working = self.conns.values().filter(|conn| self.is_working(conn));
+        let mut wires = working.filter_map(|conn| conn.wire.as_deref());
+        wires.any(|ends| ends.iter().any(|end| end.bytes_in_flight > 0))
+    }
+
     fn find_wire(&mut self, conn: u64, end: usize) -> Option<&mut WireEnd> {
         let conn = self.conns.get_mut(&conn).filter(|conn| conn.ends[end].alive)?;
         Some(&mut conn.wire.as_mut()?[end])
