@@ -115,7 +115,9 @@ impl Host {
             }
             SnapshotCommand::Remove { id } => {
                 self.forget_offer(world, id);
-                if let Some(removed) = self.snapshots.remove(&id) {
+                if let Some(removed) = self.snapshots.remove(&id)
+                    && !self.has_spared_enough_before(id)
+                {
                     world.errors.extend(self.check_removal(&removed).err());
                 }
             }
@@ -137,6 +139,14 @@ impl Host {
             db.commit(&[Batch::new(Timestamp(0), vec![remove])])?;
         }
         Ok(copy)
+    }
+
+    /// Lasting damage must not fill the metadata disk. So it spares only as many of the operator's oldest snapshots as the
+    /// settings keep of the newest.
+    fn has_spared_enough_before(&self, removed: SnapshotId) -> bool {
+        let older = self.snapshots.keys().filter(|id| !id.is_daily && id.at < removed.at);
+        let kept = self.options.config.tuning.snapshots_kept;
+        !removed.is_daily && older.count() as u64 >= u64::from(kept)
     }
 
     /// Fails if only this snapshot had the sound value of a row that is still damaged.
