@@ -51,14 +51,22 @@ impl Story<'_> {
         self.stress.cluster.hosts[host].set_skew(skew);
     }
 
+    /// Never both losses: together with an absent host, they could take all three copies of a row.
+    fn pick_loss(&mut self) -> Mishap {
+        // A draw would change the stories of the seeds that `undo.txt` pins.
+        if self.until.is_none() {
+            return Mishap::LostDisks;
+        }
+        self.stress.rng.pick(&[Mishap::LostDisks, Mishap::LostSnapshots])
+    }
+
     /// Lets this time since the accident pass, with up to two mishaps. A member may then be off, or have a tight disk.
     pub(super) fn suffer_mishaps(&mut self, delay: Duration) -> Result<(), String> {
         let mut mishaps = vec![
             Mishap::PowerCut,
             Mishap::WrongClock,
             Mishap::LayoutChange,
-            // Not both: together with an absent host, they could take all three copies of a row.
-            self.stress.rng.pick(&[Mishap::LostDisks, Mishap::LostSnapshots]),
+            self.pick_loss(),
             Mishap::TightDisks,
             Mishap::FullMetadataDisks,
         ];
