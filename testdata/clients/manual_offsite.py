@@ -41,3 +41,9 @@ def follow_offsite_copy(folder, programs):
         new.run(f"{aws} s3api get-object --bucket photos --key cat cat", expect="image/png")
         assert new.read("cat") == "new"
         assert new.run("rclone cat --quiet offsite:deleted") in ("olddog", "dogold")
+
+        # Unlike the restore, this command also replaces an object that looks unchanged.
+        force = "rclone copyto --metadata --ignore-times"
+        assert f"`{force}`" in page.text
+        new.run("mews bucket allow photos --key offsite --write")
+        new.run(f"{force} --verbose offsite:current/photos/cat home:photos/cat 2>&1", expect="replaced existing")

@@ -29,9 +29,32 @@ pub(super) fn restore_lost_objects(
     let name = choice.backup.as_deref().unwrap_or_default();
     let Some(folder) = find_local_folder(name) else {
         let command = choice.command.as_deref().unwrap_or_default();
-        return Err(Failure::Failed(format!(
-            "the backup {name} is not mounted on this machine. Where its folder is, run: {command}"
-        )));
+        return Err(Failure::Failed(advise_restore(name, command)));
     };
     restore::restore_lost_objects(client.clone(), folder, yes)
+}
+
+fn advise_restore(name: &str, command: &str) -> String {
+    if api::locate_backup(name).is_some() {
+        return format!(
+            "the backup {name} is not mounted on this machine. Where its folder is, run: {command}"
+        );
+    }
+    format!(
+        "the place of the backup {name} is unknown. If another program has made it, such as \
+         rclone, use that program to upload the objects that `mews lost` lists. For a folder of \
+         `mews backup`, run: {command}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_allows_for_another_program_only_if_the_name_has_no_folder() {
+        let advise = |name| advise_restore(name, "mews restore FOLDER --lost");
+        assert!(advise("rclone").contains("use that program"));
+        assert!(advise("nas:/mnt/usb").contains("is not mounted"));
+    }
 }

@@ -28,11 +28,15 @@ pub(crate) fn offer_restores(status: &mut api::GetClusterStatusResponse) {
 
 fn build_choice((backup, number): (&api::BackupResp, u32)) -> api::ChoiceResp {
     let kind = ChoiceKind::RestoreBackup;
-    let folder = api::locate_backup(&backup.name).map_or("FOLDER", |(_, folder)| folder);
+    let (folder, remark) = match api::locate_backup(&backup.name) {
+        Some((_, folder)) => (folder, ""),
+        // Other programs, such as rclone, also report under a name of their choice.
+        None => ("FOLDER", ", if Mews has made it"),
+    };
     api::ChoiceResp {
         id: format!("{kind}-{number}"),
         kind,
-        label: format!("Restore the lost objects from the backup {}", backup.name),
+        label: format!("Restore the lost objects from the backup {}{remark}", backup.name),
         command: Some(format!("mews restore {} --lost", quote(folder))),
         backup: Some(backup.name.clone()),
         ..api::ChoiceResp::default()
@@ -59,6 +63,8 @@ mod tests {
         let commands: Vec<_> = choices(0).iter().map(|it| it.command.as_deref()).collect();
         let here = "mews restore '/mnt/my disk' --lost";
         assert_eq!(commands, [Some(here), Some("mews restore FOLDER --lost"), None]);
+        assert!(choices(0)[0].label.ends_with("photos,docs"));
+        assert!(choices(0)[1].label.ends_with("nightly, if Mews has made it"));
         assert_eq!(choices(1).len(), 1);
     }
 }
