@@ -6,17 +6,17 @@ use super::{
 };
 use crate::{daemon::BUCKET, programs, signed};
 
-fn put(cli: &CliRunner, key: &str, body: &str) {
+fn put_object(cli: &CliRunner, key: &str, body: &str) {
     assert_eq!(signed::put(&cli.daemon, key, body.as_bytes()).status, 200, "{key}");
 }
 
-fn delete(cli: &CliRunner, key: &str) {
+fn delete_object(cli: &CliRunner, key: &str) {
     assert_eq!(signed::send(&cli.daemon, "DELETE", key, b"").status, 204, "{key}");
 }
 
 fn put_and_delete(cli: &CliRunner, key: &str) {
-    put(cli, key, "junk");
-    delete(cli, key);
+    put_object(cli, key, "junk");
+    delete_object(cli, key);
 }
 
 fn has_object(cli: &CliRunner, key: &str) -> bool {
@@ -27,9 +27,9 @@ fn has_object(cli: &CliRunner, key: &str) -> bool {
 fn withdrawn_file_of_a_website_is_named_and_stays_deleted_with_until() {
     let cli = &CliRunner::start(&programs::mewsd());
     cli.run_ok(&["bucket", "website", BUCKET, "--allow"]);
-    put(cli, "cat.jpg", "cat");
+    put_object(cli, "cat.jpg", "cat");
     let since = &mark_time();
-    delete(cli, "cat.jpg");
+    delete_object(cli, "cat.jpg");
     let until = &mark_time();
     put_and_delete(cli, ".env");
 
@@ -48,12 +48,12 @@ fn withdrawn_file_of_a_website_is_named_and_stays_deleted_with_until() {
 #[test]
 fn temporary_files_leave_the_quota_to_older_objects() {
     let cli = &CliRunner::start(&programs::mewsd());
-    put(cli, "media/cat.jpg", "cat");
+    put_object(cli, "media/cat.jpg", "cat");
     let since = &mark_time();
     for key in ["cache/1", "cache/2", "cache/3"] {
         put_and_delete(cli, key);
     }
-    delete(cli, "media/cat.jpg");
+    delete_object(cli, "media/cat.jpg");
     cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-objects", "2"]);
 
     let dry_run = cli.output(&["undo", BUCKET, "--since", since, "--dry-run"]);
@@ -64,7 +64,7 @@ fn temporary_files_leave_the_quota_to_older_objects() {
         cli.expect_err(&undo, 1, "3 objects are left out because of a quota");
         assert!(has_object(cli, "media/cat.jpg"));
     }
-    put(cli, "media/new.jpg", "new");
+    put_object(cli, "media/new.jpg", "new");
     cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-objects", "9"]);
     cli.expect(&undo, "3 objects are back.");
 }
@@ -72,7 +72,7 @@ fn temporary_files_leave_the_quota_to_older_objects() {
 #[test]
 fn bucket_that_was_deleted_after_until_comes_back() {
     let cli = &CliRunner::start(&programs::mewsd());
-    put(cli, "cat.jpg", "cat");
+    put_object(cli, "cat.jpg", "cat");
     let until = &mark_time();
     cli.run_ok(&["bucket", "delete", BUCKET, "--force", "--yes"]);
     cli.run_ok(&["undo", BUCKET, "--since", "1h", "--until", until, "--yes"]);
@@ -83,9 +83,9 @@ fn bucket_that_was_deleted_after_until_comes_back() {
 fn reversal_of_an_undo_with_an_end_has_its_own_end() {
     let cli = &CliRunner::start(&programs::mewsd());
     cli.run_ok(&["bucket", "versioning", BUCKET, "--enable"]);
-    put(cli, "letter", "first");
+    put_object(cli, "letter", "first");
     let since = &mark_time();
-    put(cli, "letter", "second");
+    put_object(cli, "letter", "second");
     let until = &mark_time();
     let output =
         cli.run_ok(&["undo", BUCKET, "--since", since, "--until", until, "--overwrite", "--yes"]);
@@ -106,14 +106,14 @@ fn menu_undoes_one_burst_and_offers_the_later_ones() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut clock = Clock::build(folder.path());
     let cli = &CliRunner { daemon: Daemon::start_with(programs::mewsd(), &clock.list_env_vars()) };
-    put(cli, "doc/1", "draft");
-    put(cli, "doc/2", "draft");
+    put_object(cli, "doc/1", "draft");
+    put_object(cli, "doc/2", "draft");
     clock.set_lead_minutes(2);
     put_and_delete(cli, "tmp/earlier");
-    put(cli, "doc/1", "final");
+    put_object(cli, "doc/1", "final");
     clock.set_lead_minutes(4);
-    delete(cli, "doc/1");
-    delete(cli, "doc/2");
+    delete_object(cli, "doc/1");
+    delete_object(cli, "doc/2");
     clock.set_lead_minutes(6);
     put_and_delete(cli, "tmp/later");
 

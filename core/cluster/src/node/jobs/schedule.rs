@@ -38,7 +38,7 @@ const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-const fn timing(delay: Duration, interval: Duration, retry: Range<Duration>) -> JobTiming {
+const fn build_timing(delay: Duration, interval: Duration, retry: Range<Duration>) -> JobTiming {
     JobTiming { delay, interval, retry: retry.start, retry_max: retry.end }
 }
 
@@ -46,49 +46,49 @@ const fn timing(delay: Duration, interval: Duration, retry: Range<Duration>) -> 
 fn choose_timing(job: Job) -> JobTiming {
     match job {
         // Deleted data should be gone soon. An empty run costs microseconds.
-        Job::Queue => timing(Duration::ZERO, SECOND, SECOND..MINUTE),
+        Job::Queue => build_timing(Duration::ZERO, SECOND, SECOND..MINUTE),
         // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
         // missed writes since its stop.
-        Job::Sync => timing(seconds(5), seconds(600), seconds(10)..seconds(300)),
+        Job::Sync => build_timing(seconds(5), seconds(600), seconds(10)..seconds(300)),
         // Cleans up after the previous process. Later on, this process leaves nothing.
-        Job::Intents => timing(Duration::ZERO, DAY, MINUTE..HOUR),
-        Job::Uploads => timing(MINUTE, HOUR, MINUTE..HOUR),
+        Job::Intents => build_timing(Duration::ZERO, DAY, MINUTE..HOUR),
+        Job::Uploads => build_timing(MINUTE, HOUR, MINUTE..HOUR),
         // One run a day has work. The others cost a read.
-        Job::Lifecycle => timing(seconds(600), HOUR, MINUTE..HOUR),
+        Job::Lifecycle => build_timing(seconds(600), HOUR, MINUTE..HOUR),
         // Not in the first minutes, because the disk is busy after a crash.
-        Job::Orphans => timing(seconds(300), DAY, MINUTE..HOUR),
+        Job::Orphans => build_timing(seconds(300), DAY, MINUTE..HOUR),
         // One run a day has a batch. The others cost some reads.
-        Job::Scrub => timing(seconds(3), MINUTE, MINUTE..HOUR),
+        Job::Scrub => build_timing(seconds(3), MINUTE, MINUTE..HOUR),
         // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
-        Job::Fetch => timing(SECOND, SECOND, SECOND..MINUTE),
+        Job::Fetch => build_timing(SECOND, SECOND, SECOND..MINUTE),
         // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
         // little.
-        Job::Offload => timing(MINUTE, MINUTE, MINUTE..seconds(300)),
+        Job::Offload => build_timing(MINUTE, MINUTE, MINUTE..seconds(300)),
         // An operator may be waiting for it. An empty run costs two reads.
-        Job::Repair => timing(seconds(5), seconds(5), MINUTE..HOUR),
+        Job::Repair => build_timing(seconds(5), seconds(5), MINUTE..HOUR),
         // An empty run costs a read. The cluster is degraded until a retry succeeds.
-        Job::Snapshot => timing(MINUTE, MINUTE, MINUTE..seconds(600)),
+        Job::Snapshot => build_timing(MINUTE, MINUTE, MINUTE..seconds(600)),
         // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
         // that has just started is connected to the others.
-        Job::Certificates => timing(seconds(5), seconds(10), seconds(5)..MINUTE),
+        Job::Certificates => build_timing(seconds(5), seconds(10), seconds(5)..MINUTE),
         // Somebody waits for the events. An empty run costs a read.
-        Job::Events => timing(SECOND, SECOND, SECOND..MINUTE),
+        Job::Events => build_timing(SECOND, SECOND, SECOND..MINUTE),
         // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
-        Job::Reshard => timing(MINUTE, MINUTE, SECOND..MINUTE),
+        Job::Reshard => build_timing(MINUTE, MINUTE, SECOND..MINUTE),
         // A run costs some reads of single rows.
-        Job::Watch => timing(Duration::ZERO, seconds(5), SECOND..MINUTE),
+        Job::Watch => build_timing(Duration::ZERO, seconds(5), SECOND..MINUTE),
         // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once, and so
         // does the end of a recovery.
-        Job::Keep => timing(SECOND, seconds(30), seconds(2)..MINUTE),
+        Job::Keep => build_timing(SECOND, seconds(30), seconds(2)..MINUTE),
         // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
-        Job::Alerts => timing(seconds(10), seconds(10), seconds(5)..seconds(10)),
+        Job::Alerts => build_timing(seconds(10), seconds(10), seconds(5)..seconds(10)),
         // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
-        Job::Access => timing(DAY, DAY, SECOND..seconds(30)),
+        Job::Access => build_timing(DAY, DAY, SECOND..seconds(30)),
         // When a quota refuses a write, the status must report that within a minute. An empty run costs a read.
-        Job::Quotas => timing(seconds(10), seconds(10), seconds(10)..MINUTE),
+        Job::Quotas => build_timing(seconds(10), seconds(10), seconds(10)..MINUTE),
         // It follows the free space, which is measured as often. An empty run costs some reads. A new layout, level or lifetime
         // starts it at once.
-        Job::Trash => timing(Duration::ZERO, seconds(10), seconds(10)..MINUTE),
+        Job::Trash => build_timing(Duration::ZERO, seconds(10), seconds(10)..MINUTE),
     }
 }
 
