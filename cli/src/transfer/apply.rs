@@ -13,7 +13,10 @@
 
 use std::cell::Cell;
 
-use mews_admin_api::{api::UpdateBucketRequest, call};
+use mews_admin_api::{
+    api::{NewCreator, UpdateBucketRequest},
+    call,
+};
 
 use super::{
     copy::{
@@ -236,7 +239,9 @@ fn restore_creator(
     summary: &mut Summary,
 ) -> Result<(), Failure> {
     let Some(creator) = &session.source.buckets[bucket.position].creator else { return Ok(()) };
-    let request = UpdateBucketRequest { creator: Some(creator.clone()), ..Default::default() };
+    let wanted =
+        NewCreator { access_key_id: creator.access_key_id.clone(), name: creator.name.clone() };
+    let request = UpdateBucketRequest { creator: Some(wanted), ..Default::default() };
     let query = [("id", bucket.id.as_str())];
     let reason = match session.client.post_with_query(call::UpdateBucket, &query, &request) {
         Ok(_) => return Ok(()),

@@ -307,8 +307,8 @@ fn check_no_rules(rules: Option<Vec<Value>>, what: &str) -> Result<(), AdminErro
 
 /// A creator has no stamp, so replicas could not agree on a later one. Its access key need not exist, because a second
 /// restore may bring the keys.
-fn set_creator(bucket: &mut BucketRow, creator: &api::BucketCreator) -> Result<(), AdminError> {
-    let api::BucketCreator { access_key_id, name } = creator;
+fn set_creator(bucket: &mut BucketRow, creator: &api::NewCreator) -> Result<(), AdminError> {
+    let api::NewCreator { access_key_id, name } = creator;
     key::check_id(access_key_id).map_err(AdminError::invalid)?;
     row::check_name(Some(name.clone()))?;
     match &bucket.owner {

@@ -42,7 +42,7 @@ pub struct BucketRecord {
 /// The access key that has created a bucket. While it owns the bucket, its quota applies to everybody's writes there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 pub struct BucketCreator {
     pub access_key_id: String,
     /// The name that the key had at that time.
@@ -177,4 +177,18 @@ pub struct ListObjectPartsResponse {
     pub etag: String,
     /// The lengths of its parts, in order. Empty unless it was uploaded in parts.
     pub sizes: Vec<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn creator_in_a_backup_may_have_fields_of_a_later_release() {
+        let stored = json!({ "accessKeyId": "GK1", "name": "app", "later": true });
+        let creator: BucketCreator = serde_json::from_value(stored).unwrap();
+        assert_eq!(creator.name, "app");
+    }
 }

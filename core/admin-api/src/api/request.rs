@@ -12,7 +12,7 @@ use mews_store::table::access::Permissions;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{BucketCreator, KeyFlags, NewQuotas, PermissionFlags, ZoneRedundancy};
+use super::{KeyFlags, NewQuotas, PermissionFlags, ZoneRedundancy};
 
 /// Blocks per call of `PurgeBlocks`. For each block, all rows of the shards that refer to it are read.
 pub const PURGE_MAX: usize = 100;
@@ -210,7 +210,17 @@ pub struct UpdateBucketRequest {
     pub close_public_access: Option<bool>,
     /// For a restore. It is refused if the bucket has another creator.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub creator: Option<BucketCreator>,
+    pub creator: Option<NewCreator>,
+}
+
+// Backups store a `BucketCreator`, so that type must accept unknown fields. A request must not.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewCreator {
+    pub access_key_id: String,
+    /// The name that the key had when it created the bucket.
+    pub name: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
