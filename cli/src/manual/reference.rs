@@ -32,8 +32,22 @@ const TIMES: &str = "
 * At a terminal, a number needs its unit. In a script, a plain number counts as seconds. For `mews restore --at`, it selects a run of the backup.
 ";
 
+/// Returns a help without its list of commands, and the names in that list.
+fn split_off_commands(help: &str) -> (String, Vec<&str>) {
+    let Some((before, rest)) = help.split_once("Commands:\n") else {
+        return (help.to_owned(), Vec::new());
+    };
+    let (list, after) = rest.split_once("\n\n").unwrap_or((rest, ""));
+    // The further lines of a description are indented more deeply, so their first word is empty.
+    let first_words = list.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let names = first_words.filter(|name| !name.is_empty()).collect();
+    (format!("{before}{after}"), names)
+}
+
 /// A command's heading and help. The lines that all commands share stand only under the program.
+/// Links replace the list of subcommands, because the section of each has its description.
 fn format_section(program: &str, names: &[&str], help: &str) -> String {
+    let (help, subcommands) = split_off_commands(help);
     let is_shared =
         |line: &str| line.contains("--help, help") || line.starts_with("Global options");
     let lines = help.lines().filter(|line| names.is_empty() || !is_shared(line));
@@ -41,7 +55,17 @@ fn format_section(program: &str, names: &[&str], help: &str) -> String {
     let text = text.replace("Options:\n\n", "");
     let level = "#".repeat(names.len() + 2);
     let title = [&[program], names].concat().join(" ");
-    format!("\n{level} {title}\n\n```text\n{}\n```\n", text.trim_end())
+    let links = format_links(&title, &subcommands);
+    format!("\n{level} {title}\n\n{links}```text\n{}\n```\n", text.trim_end())
+}
+
+fn format_links(command: &str, subcommands: &[&str]) -> String {
+    if subcommands.is_empty() {
+        return String::new();
+    }
+    let anchor = command.replace(' ', "-");
+    let links = subcommands.iter().map(|name| format!("[{name}](#{anchor}-{name})"));
+    format!("Commands: {}.\n\n", links.collect::<Vec<_>>().join(", "))
 }
 
 /// The sections of a command of `mews` and of all commands below it.
@@ -63,14 +87,10 @@ fn read_daemon_help(names: &[&str]) -> String {
 
 fn format_daemon_sections() -> String {
     let help = read_daemon_help(&[]);
-    let (_, list) = help.split_once("Commands:\n").expect("a list of commands");
+    let (_, commands) = split_off_commands(&help);
     let mut text = format_section("mewsd", &[], &help);
-    for line in list.lines().take_while(|line| !line.is_empty()) {
-        // The further lines of a description are indented more deeply.
-        let name = line.strip_prefix("  ").and_then(|line| line.split(' ').next());
-        if let Some(name) = name.filter(|name| !name.is_empty()) {
-            text += &format_section("mewsd", &[name], &read_daemon_help(&[name]));
-        }
+    for name in commands {
+        text += &format_section("mewsd", &[name], &read_daemon_help(&[name]));
     }
     text
 }
@@ -78,10 +98,8 @@ fn format_daemon_sections() -> String {
 #[test]
 fn command_reference_matches_golden_file() {
     let top = TopLevel::get_args_info();
-    let links = top.commands.iter().map(|sub| format!("[{0}](#mews-{0})", sub.name));
     let page = format!(
-        "{INTRODUCTION}\nCommands of `mews`: {}.\n{TIMES}{}{}",
-        links.collect::<Vec<_>>().join(", "),
+        "{INTRODUCTION}{TIMES}{}{}",
         format_cli_sections(&[], &top),
         format_daemon_sections(),
     );
