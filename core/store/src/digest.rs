@@ -545,8 +545,13 @@ pub fn is_recent_tombstone(
         return Ok(false);
     }
     let deleted_at = table::decode::<ObjectRow>(table, value)?.changed_at().wall();
-    // An eighth less, because clocks differ.
-    Ok(deleted_at.after(delay - delay / 8) > now && deleted_at <= now.after(delay))
+    let lifetime = delay - compute_clock_tolerance(delay);
+    Ok(deleted_at.after(lifetime) > now && deleted_at <= now.after(delay))
+}
+
+/// How much earlier a holder gives up a tombstone if another node collects it, because clocks differ.
+pub fn compute_clock_tolerance(delay: Duration) -> Duration {
+    delay / 8
 }
 
 /// Whether this node has removed everything that a tombstone voids.

@@ -5,7 +5,7 @@
 //! no node can revive the deleted data. One node checks this and tells the others. They have queued the same job, and find
 //! it done. A node that is away delays the tombstones of its rows, and nothing else.
 
-use std::{collections::BTreeMap, iter::repeat};
+use std::{collections::BTreeMap, iter::repeat, time::Duration};
 
 use mews_base::{
     backoff::Backoff,
@@ -50,6 +50,16 @@ impl Tombstone {
 
     fn position(&self) -> Result<Position, PeerError> {
         parse_position(Table::Queue, &self.key)
+    }
+
+    /// Holders allow for differing clocks, but the collecting node waits for the whole delay. After the correction of its
+    /// clock, its jobs run early, and the next daily snapshot would lack the deletion.
+    fn is_recent(&self, now: Timestamp, delay: Duration) -> bool {
+        let Ok(table) = self.table() else { return false };
+        let times = [now, now.before(digest::compute_clock_tolerance(delay))];
+        times.into_iter().any(|time| {
+            digest::is_recent_tombstone(table, &self.value, time, delay).unwrap_or(false)
+        })
     }
 
     fn hash(&self) -> RowHash {
@@ -113,11 +123,7 @@ async fn collect_group(
         gone.into_iter().map(|gone| remove_op(Table::Queue, gone.queue_key)).collect();
     let now = cx.now().wall;
     let delay = view.config.tombstone_delay;
-    let is_recent = |each: &Tombstone| {
-        each.table().is_ok_and(|table| {
-            digest::is_recent_tombstone(table, &each.value, now, delay).unwrap_or(false)
-        })
-    };
+    let is_recent = |each: &Tombstone| each.is_recent(now, delay);
 
     let current = tombstones.len();
     // Holders keep what is recent by their own clocks.

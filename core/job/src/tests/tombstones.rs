@@ -167,6 +167,12 @@ fn fast_clock_collects_no_tombstone_in_the_last_hours_of_its_day() {
     cluster.elapse(Duration::from_secs(22 * 3600));
     assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
     cluster.assert_rows(Table::Object, 1);
+
+    // The postponed job now looks misdated, and runs at once.
+    cluster.skew[1] = 0;
+    cluster.elapse(Duration::from_secs(60));
+    assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
+    cluster.assert_rows(Table::Object, 1);
 }
 
 /// Such a tombstone deletes an object whose writer's clock was ahead.
