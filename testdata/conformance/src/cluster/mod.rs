@@ -36,7 +36,8 @@ pub use net::ProxyNet;
 use crate::{daemon::Daemon, programs};
 
 /// The maximum time until a cluster has settled. A sync begins within seconds, and there is hardly any data.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// A hand-over after a loss takes two runs of the job `offload`, which are a minute apart.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The maximum number of nodes in a cluster, including removed ones.
 const NODES_MAX: usize = 8;
