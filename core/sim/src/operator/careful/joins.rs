@@ -134,10 +134,13 @@ impl CarefulOperator<'_> {
         self.switch_on(host)?;
         self.operator.stress.cluster.hosts[host].install(Installation::Join(None));
         let mut answer = self.request_role(host, &progress);
+        // A split may end too late for the last attempt, and yet before that attempt gives up.
+        let mut began_in_split = false;
         for _ in 1..JOINS_MAX {
+            began_in_split = self.is_split(inviter);
             answer = answer.or_else(|_| self.request_role(host, &progress));
         }
-        if answer.is_err() && self.is_split(inviter) {
+        if answer.is_err() && (began_in_split || self.is_split(inviter)) {
             // A node that has not yet noticed a failure takes a minute to accept that the failed node is gone.
             self.operator.wait(MINUTE)?;
             answer = self.request_role(host, &progress);
