@@ -3,7 +3,7 @@
 //!
 //! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
 //! complete, and sets nothing aside if most blocks are orphans. Files that are set aside come back when their block is
-//! needed (`block::orphans`). No quarantine ends by itself: only the operator's repair calls [`delete_expired`].
+//! needed (`block::orphans`). No quarantine ends by itself: only the operator's repair calls `delete_expired`.
 
 mod search;
 

@@ -1,6 +1,6 @@
 //! The operator's order to free *unclaimed* data: data that no row names.
 //!
-//! **Invariant:** unclaimed data is freed only with a [`Consent`], which only the operator's launch of a repair gives. A missing row
+//! **Invariant:** unclaimed data is freed only with a `Consent`, which only the operator's launch of a repair gives. A missing row
 //! proves nothing, because a disk in a drawer may have the row. Without a consent, the repair only counts.
 
 use mews_base::{id::ClusterId, time::Timestamp};
