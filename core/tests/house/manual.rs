@@ -114,11 +114,8 @@ fn is_other_release(number: &str) -> bool {
         && number != env!("CARGO_PKG_VERSION")
 }
 
-/// The benchmarks name the release that they have measured, until they are repeated.
-const MEASURED_RELEASE: &str = "Mews 0.7.0";
-
 fn mentions_other_release(line: &str) -> bool {
-    let line = line.replace(MEASURED_RELEASE, "").to_lowercase();
+    let line = line.to_lowercase();
     let mut numbers = line.split(|it: char| !it.is_ascii_digit() && it != '.');
     numbers.any(|number| is_other_release(number.trim_matches('.')))
         || ["earlier release", "older release"].iter().any(|words| line.contains(words))
