@@ -160,6 +160,11 @@ impl RandomRun {
     /// Crashes the tasks, runs the jobs, and asserts that only the needed rows and blocks are left.
     fn finish(mut self) {
         self.crash();
+        // An interrupted pass may end with a pause, so that a whole pass follows. `Orphans` has two passes: unlinks and search.
+        for job in [Job::Intents, Job::Orphans, Job::Orphans] {
+            let outcome = self.host.run(job);
+            assert!(matches!(outcome, JobOutcome::Done | JobOutcome::Paused), "{outcome:?}");
+        }
         self.host.run_jobs_for_days();
         self.host.assert_blocks_sound();
         self.assert_acknowledged();
@@ -182,19 +187,42 @@ impl RandomRun {
     }
 }
 
+fn check_actions(moves: &[NodeAction], seed: u8) {
+    let mut play = RandomRun {
+        host: bare_host(seed),
+        tasks: Vec::new(),
+        acknowledged: Vec::new(),
+        interrupted: BTreeSet::new(),
+        last_id: 0,
+    };
+    moves.iter().for_each(|next| play.perform(next));
+    play.finish();
+}
+
+#[test]
+fn a_long_interruption_of_the_orphan_search_leaks_no_data() {
+    let moves = [
+        NodeAction::Job(Job::Orphans),
+        NodeAction::Write(vec![0]),
+        NodeAction::Steps { task: 1, steps: 100, choice: 0 },
+    ];
+    // One of these numbers of steps ends inside the search, whose time slice then runs out.
+    for steps in 1..12 {
+        let interruption = [
+            NodeAction::Steps { task: 0, steps, choice: 0 },
+            NodeAction::Pass(30),
+            NodeAction::Steps { task: 0, steps: 100, choice: 0 },
+            NodeAction::Pass(90),
+        ];
+        check_actions(&[&moves[..], &interruption].concat(), 0);
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(search::size(16, 128)))]
 
     #[test]
     fn random_writes_drops_and_crashes_lose_and_leak_no_data(moves in any_actions(), seed in any::<u8>()) {
-        let mut play = RandomRun {
-            host: bare_host(seed),
-            tasks: Vec::new(),
-            acknowledged: Vec::new(),
-            interrupted: BTreeSet::new(),
-            last_id: 0,
-        };
-        moves.iter().for_each(|next| play.perform(next));
-        play.finish();
+        check_actions(&moves, seed);
     }
 }
