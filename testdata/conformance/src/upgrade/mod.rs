@@ -109,5 +109,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("`c544e2f`", Format::CURRENT, Level::CURRENT);
+    check_row("`36616de`", Format::CURRENT, Level::CURRENT);
 }
