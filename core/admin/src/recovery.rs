@@ -8,7 +8,7 @@ use mews_cluster::{
     task::Cx,
     view::Consistency,
 };
-use mews_job::watch;
+use mews_job::{facts::loss, watch};
 
 use crate::{
     cluster::{self, parse_node_id},
@@ -64,7 +64,7 @@ pub(super) async fn recover_layout(
 
 /// Records that writes are lost, or may be. The next status shows it.
 pub(super) async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), AdminError> {
-    watch::record_given_up(cx, is_certain).await?;
+    loss::record_given_up(cx, is_certain).await?;
     watch::run(cx).await?;
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(super) async fn get_node_statistics(
     let measured = Box::pin(mews_job::usage::measure(cx)).await;
     let measured =
         measured.inspect_err(|error| log::warn!("cannot explain the used space: {error}"));
-    let quarantined = mews_job::gc::orphans::read_quarantined_bytes(cx).await?;
+    let quarantined = mews_job::gc::blocks::quarantine::read_quarantined_bytes(cx).await?;
     let usage = measured.ok().map(|it| api::SpaceUsage {
         current_objects: sum.bytes.saturating_sub(it.old_versions),
         old_versions: it.old_versions,

@@ -2,7 +2,11 @@
 
 use mews_admin_api::api::{self, Confirmation, HeldListRequest, Warning};
 use mews_cluster::task::Cx;
-use mews_job::{rebalance::offload, sync::doubtful_rows, watch};
+use mews_job::{
+    facts::{clock, offload_progress},
+    sync::doubtful_rows,
+    watch,
+};
 
 use crate::{error::AdminError, row, unclaimed::DISCARD_ADVICE};
 
@@ -12,7 +16,7 @@ pub(super) async fn confirm_warning(
 ) -> Result<api::LocalConfirmNodeWarningResponse, AdminError> {
     let message = match request.warning {
         Warning::Clock => {
-            watch::confirm_clock(cx).await?;
+            clock::confirm_clock(cx).await?;
             "The node trusts its clock.".to_owned()
         }
         Warning::Loss if watch::confirm_loss(cx).await? => {
@@ -20,7 +24,9 @@ pub(super) async fn confirm_warning(
         }
         Warning::Loss => "The node knows of no loss.".to_owned(),
         // The operator has not seen the rows that are yet to be held back.
-        Warning::Deletion if cx.view().recovering || offload::has_unjudged_rows(cx).await? => {
+        Warning::Deletion
+            if cx.view().recovering || offload_progress::has_unjudged_rows(cx).await? =>
+        {
             return Err(AdminError::invalid(
                 "this node is still comparing its rows, and may hold back more; retry when all \
                  nodes are up and the number in `mews status` stays the same",

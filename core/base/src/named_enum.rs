@@ -13,7 +13,7 @@ macro_rules! named_enum {
             /// In the order of their definition.
             pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
 
-            pub fn name(self) -> &'static str {
+            pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
                 }

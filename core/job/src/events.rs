@@ -37,8 +37,9 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, TimeSlice, commit_local, commit_quorum, merge_op, order_for_turn, parse_position,
-    remove_op, scan_from,
+    JobOutcome,
+    pacing::{TimeSlice, order_for_turn},
+    rows::{commit_local, commit_quorum, merge_op, parse_position, remove_op, scan_from},
 };
 
 /// How long it is a replica's turn to deliver an event.

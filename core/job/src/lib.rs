@@ -14,15 +14,22 @@
 pub mod block;
 pub mod certificates;
 pub mod events;
+pub mod facts;
+mod file_presence;
 pub mod gc;
+mod intents;
 pub mod keep;
 mod lifecycle;
+mod orphans;
+mod outcome;
 mod pacing;
 pub mod pass;
+mod queue;
 mod quotas;
 pub mod rebalance;
 pub mod repair;
 mod reshard;
+mod row_origin;
 mod rows;
 pub mod snapshot;
 pub mod sync;
@@ -32,30 +39,29 @@ mod trash;
 
 pub mod usage;
 pub mod variables;
+pub mod version_name;
 pub mod watch;
 
 use std::sync::Arc;
 
 use mews_base::seed::Seed;
-pub use mews_cluster::job::{
-    FetchProgress, Job, JobOutcome, JobResult, OffloadProgress, ResultSlot,
-};
 use mews_cluster::{
-    effect::{PeerError, choose_log_level},
-    node::control,
     task::{Cx, Task},
     view::View,
 };
-use mews_domain::pager::{PAGE_ROWS, page_limit};
+use mews_domain::pager::PAGE_ROWS;
 use mews_store::{
     Stored,
     table::names::{MetaKey, MetaPrefix},
 };
-use pacing::{TimeSlice, order_for_turn, rest_after_page, run_concurrently, yield_to_requests};
-use rows::{
-    commit_if, commit_local, commit_quorum, full_row_read, get_row, get_value, is_database_failure,
-    is_referenced, load_progress_row, malformed_key, merge_op, parse_block, parse_block_ref,
-    parse_position, remove_op, scan_from, scan_meta,
+
+use crate::{
+    outcome::{choose_level, judge_error},
+    rows::scan_meta,
+};
+
+pub use mews_cluster::job::{
+    FetchProgress, Job, JobOutcome, JobResult, OffloadProgress, ResultSlot,
 };
 
 /// The job as a task, and the slot for its result. If the slot is empty after the end of the task, the task has
@@ -68,11 +74,11 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
         let cx = &cx;
         let before = read_progress(cx, job).await;
         let outcome = match job {
-            Job::Queue => gc::queue::run(cx).await,
-            Job::Intents => gc::intents::run(cx).await,
+            Job::Queue => queue::run(cx).await,
+            Job::Intents => intents::run(cx).await,
             Job::Uploads => lifecycle::abort_uploads::run(cx).await,
             Job::Lifecycle => lifecycle::run(cx).await,
-            Job::Orphans => gc::orphans::run(cx).await,
+            Job::Orphans => orphans::run(cx).await,
             Job::Scrub => block::scrub::run(cx).await,
             Job::Fetch => block::fetch::run(cx).await,
             Job::Sync => sync::run(cx).await,
@@ -118,28 +124,8 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
     (task, result)
 }
 
-/// The outcome of a run that needs answers of more nodes. While a node is down, that is no failure.
-async fn wait_or_fail(cx: &Cx) -> JobOutcome {
-    // The node may have gone down during the run.
-    let view = cx.ask(control::ReadView).await;
-    let are_all_up = view.ring.members().iter().all(|node| view.is_up(*node));
-    if are_all_up { JobOutcome::Failed } else { JobOutcome::Waiting }
-}
-
-/// The outcome of a run that an error has left incomplete.
-async fn judge_error(cx: &Cx, error: &PeerError) -> JobOutcome {
-    if *error == PeerError::Unreachable { wait_or_fail(cx).await } else { JobOutcome::Failed }
-}
-
-/// A job may wait for weeks, and must not fill the log meanwhile.
-fn choose_level(outcome: JobOutcome, error: &PeerError) -> log::Level {
-    if outcome == JobOutcome::Waiting { log::Level::Debug } else { choose_log_level(error) }
-}
-
 /// Why a job makes no progress.
 const NO_PROGRESS: &str = "each run begins with the same step again; see the log";
-const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the storage nodes is \
-     up and its clock is confirmed";
 
 /// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
 /// fails: the job then reports that itself.

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use mews_base::{id::NodeId, time::Instant};
+use mews_base::{
+    backoff::Backoff,
+    id::NodeId,
+    time::{Instant, Timestamp},
+};
 use mews_cluster::{
     flow::Window,
     node::{
@@ -94,4 +98,13 @@ pub(crate) fn order_for_turn(mut nodes: Vec<NodeId>, turn: u128) -> Vec<NodeId> 
     let first = turn % nodes.len().max(1) as u128;
     nodes.rotate_left(usize::try_from(first).expect("less than their number"));
     nodes
+}
+
+/// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
+/// after a short outage, and a long outage costs few retries.
+pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, backoff: Backoff) -> Duration {
+    if since.is_ahead_of(now) {
+        return backoff.max;
+    }
+    backoff.delay_after_waiting(Duration::from_millis(now.0.saturating_sub(since.0)))
 }

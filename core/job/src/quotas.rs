@@ -34,7 +34,7 @@ use mews_store::{
     },
 };
 
-use crate::{JobOutcome, get_row};
+use crate::{JobOutcome, rows::get_row};
 
 /// Bounds the row of findings, and the reads of an idle run.
 const FINDINGS_MAX: usize = 100;

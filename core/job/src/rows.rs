@@ -7,7 +7,7 @@ use mews_domain::{
     pager::{Pager, RowPage},
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, StoreError, Stored, Table,
+    Batch, Guard, Op, Outcome, Read, Rows, StoreError, Stored, Table,
     table::{self, block::BlockCountRow, key},
 };
 
@@ -124,4 +124,20 @@ pub(crate) async fn commit_if(cx: &Cx, ops: Vec<Op>, guard: Guard) -> Result<boo
 /// Merges an encoded row without a payload.
 pub(crate) fn merge_op(table: Table, key: Vec<u8>, value: Vec<u8>) -> Op {
     Op::Merge { table, key, value, inline: None }
+}
+
+/// Commits `ops` on this node, unless one of these rows of [`Table::Meta`] has changed. Returns whether it did.
+pub(crate) async fn commit_if_unchanged(
+    cx: &Cx,
+    rows: Rows,
+    ops: Vec<Op>,
+) -> Result<bool, PeerError> {
+    if ops.is_empty() {
+        return Ok(true);
+    }
+    let guard = |(key, value)| Guard::Unchanged { table: Table::Meta, key, value };
+    let guards = rows.into_iter().map(guard).collect();
+    let outcome =
+        cx.commit(cx.view().node, Batch { guards, ..Batch::new(cx.now().wall, ops) }).await?;
+    Ok(matches!(outcome, Outcome::Applied(_)))
 }

@@ -7,7 +7,7 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::pager::Pager;
+use mews_domain::pager::{Pager, page_limit};
 use mews_store::{
     Stored, Table,
     table::{
@@ -21,7 +21,10 @@ use mews_store::{
     },
 };
 
-use crate::{get_row, malformed_key, page_limit, snapshot::blocks::SnapshotHold};
+use crate::{
+    gc::blocks::gate::SnapshotHold,
+    rows::{get_row, malformed_key},
+};
 
 /// The pages of versions, and those about deleted data, that a measurement reads. An operator waits for it.
 const PAGES_MAX: u32 = 1000;

@@ -15,8 +15,9 @@ use mews_cluster::{
 use mews_domain::meta::MetaRow;
 use mews_store::{Snapshot, StoreError, Table, table::names::MetaKey};
 
+use crate::{Job, block::scrub, rows::commit_if, snapshot};
+
 pub use self::shared::{adopt_shared_values, share_value};
-use crate::{Job, block::scrub, commit_if, snapshot};
 
 /// All changed settings: name → value.
 const VARIABLES_ROW: MetaRow<SavedVariables> = MetaRow::new(MetaKey::Variables);

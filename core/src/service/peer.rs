@@ -9,7 +9,7 @@ use crate::{
     block::{LoadForm, Payload, encoding},
     effect::PeerError,
     id::{Hash, NodeId},
-    job::repair::withheld,
+    job::facts::damage,
     quorum,
     rpc::{BlockHead, Reply, ReplySlot, Request, decode_request, encode_reply},
     seed::Seed,
@@ -182,7 +182,7 @@ async fn record_sent(
         let unsent = keys.into_iter().zip(rows).filter(|(_, row)| row.is_none());
         let unsent: Vec<RowKey> = unsent.map(|(key, _)| key).collect();
         // Boxed, so that the future of every other request stays small.
-        Box::pin(withheld::report_unsent_rows(cx, table, &unsent)).await?;
+        Box::pin(damage::report_unsent_rows(cx, table, &unsent)).await?;
     } else if let Answer::Compared(CompareResult::Objects(rows)) = answer {
         metrics.table(Table::Object).sent.add(rows.len() as u64);
     }

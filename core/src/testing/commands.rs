@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::Host;
 use crate::{
-    job::{keep::KeepMemory, rebalance::ResumePoint},
+    job::{facts::offload_progress::ResumePoint, keep::KeepMemory},
     node::{Node, Setup, control::*, uplink::Admission},
     rpc::Origin,
     service::Service,

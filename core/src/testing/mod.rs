@@ -105,7 +105,7 @@ pub struct Host {
     pacer: Pacer,
     load_scheduler: LoadScheduler,
     keep_memory: crate::job::keep::KeepMemory,
-    resume_point: crate::job::rebalance::ResumePoint,
+    resume_point: crate::job::facts::offload_progress::ResumePoint,
 }
 
 /// Injected faults. Numbers count down to the effect that fails; it fails once.
@@ -192,7 +192,7 @@ impl Host {
             load_scheduler: LoadScheduler::default(),
             status: None,
             keep_memory: crate::job::keep::KeepMemory::default(),
-            resume_point: crate::job::rebalance::ResumePoint::default(),
+            resume_point: crate::job::facts::offload_progress::ResumePoint::default(),
             pacer: Pacer::new(Instant(0)),
         };
         host.elapse(Duration::ZERO);

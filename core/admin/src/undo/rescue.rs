@@ -22,7 +22,7 @@ use mews_domain::{
         versions::{add_versions, needs_versions},
     },
 };
-use mews_job::{block::lost::find_files, repair::encryption_keys::VersionName};
+use mews_job::{block::lost::find_files, version_name::VersionName};
 use mews_store::table::object::{Content, ObjectRow};
 
 use super::{

@@ -10,7 +10,7 @@ use mews_base::{date, id::NodeId, level::Feature};
 use mews_cluster::task::Cx;
 use mews_daemon::snapshots::{format_name, parse_name};
 use mews_domain::undo::source::SnapshotSource;
-use mews_job::snapshot::{offer, trashed};
+use mews_job::{gc::blocks::trashed, snapshot::offer};
 use serde::de::DeserializeOwned;
 
 use super::gaps::TrashSource;

@@ -12,7 +12,6 @@ mod sources;
 use std::{sync::OnceLock, time::Duration};
 
 use failure::RetryTrigger;
-pub(crate) use failure::{FailureReason, is_given_up};
 use mews_base::{backoff::Backoff, id::Hash, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
@@ -36,12 +35,16 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 use sources::FetchError;
 
+use super::{inspect, presence};
 use crate::{
-    JobOutcome, TimeSlice,
-    block::{inspect, presence},
-    commit_local, get_value, is_referenced, load_progress_row, merge_op, parse_block, remove_op,
-    rest_after_page,
+    JobOutcome,
+    pacing::{TimeSlice, rest_after_page},
+    rows::{
+        commit_local, get_value, is_referenced, load_progress_row, merge_op, parse_block, remove_op,
+    },
 };
+
+pub(crate) use failure::{FailureReason, is_given_up};
 
 pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 3600);
 
@@ -275,7 +278,7 @@ impl FetchRun<'_> {
         };
         let len = payload.len();
         let received = payload.stored_len();
-        // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
+        // If the block is no longer needed by now, its file is an orphan, which `job::orphans` finds.
         let held = Guard::Held { block };
         let then = dequeue_batch(cx, block, value.clone()).with_guard(held);
         match cx.store_block(cx.view().node, compress_if_configured(cx.view(), payload), then).await

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use mews_base::id::{Hash, NodeId, Position, VersionId};
+use mews_base::id::{Hash, Position, VersionId};
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::View};
-use mews_domain::pager::Pager;
+use mews_domain::pager::{PAGE_ROWS, Pager};
 use mews_store::{
     Op, Read, Table,
     table::{
@@ -18,8 +18,10 @@ use mews_store::{
 
 use super::fetch::{self, FailureReason, FetchedRow};
 use crate::{
-    FetchProgress, commit_local, get_value, merge_op, parse_block, parse_block_ref,
-    rebalance::offload, remove_op, repair, run_concurrently,
+    FetchProgress,
+    facts::{damage, offload_progress::owes_references, released::list_released_ranges},
+    file_presence::ask_for_files,
+    rows::{commit_local, get_value, merge_op, parse_block, parse_block_ref, remove_op},
 };
 
 /// Referrers that [`read_info`] returns at most. A block of zeros may have millions.
@@ -55,31 +57,6 @@ pub struct Referrer {
 /// Whether a layout in force assigns the block to this node.
 pub fn is_held(view: &View, block: Hash) -> bool {
     view.ring.holds(view.node, Position::of_block(block))
-}
-
-/// Whether a node has a file of each block; `None` if only a disk that fails may have it.
-pub(crate) async fn ask_for_files(
-    cx: &Cx,
-    node: NodeId,
-    blocks: &[Hash],
-) -> Result<Vec<Option<bool>>, PeerError> {
-    const QUESTIONS_IN_FLIGHT: usize = 4;
-    let ask = |blocks: Vec<Hash>| async move {
-        match cx.has_blocks(node, blocks).await {
-            Err(PeerError::Disk(reason)) => {
-                log::debug!("node {node} cannot look for a block: {reason}");
-                Ok(None)
-            }
-            answer => answer.map(Some),
-        }
-    };
-    if let Some(held) = ask(blocks.to_vec()).await? {
-        return Ok(held.into_iter().map(Some).collect());
-    }
-    // One such block fails the whole question, although other disks may have the rest.
-    let questions = blocks.iter().map(|block| ask(vec![*block])).collect();
-    let answers = run_concurrently(QUESTIONS_IN_FLIGHT, questions).await?;
-    Ok(answers.into_iter().map(|held| held?.pop()).collect())
 }
 
 /// The state of a block on this node.
@@ -140,7 +117,7 @@ pub async fn list_errors(
 /// Queues these blocks to be checked at once, and fetched if necessary.
 pub async fn queue_retry(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
     let due = cx.now().wall;
-    for page in blocks.chunks(crate::PAGE_ROWS) {
+    for page in blocks.chunks(PAGE_ROWS) {
         let ops =
             page.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
         commit_local(cx, ops.collect()).await?;
@@ -209,8 +186,8 @@ pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
         bytes_left: saturated(bytes_left),
         time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
         check,
-        damaged_rows: repair::withheld::count_reported_rows(cx).await?,
-        owes_references: offload::owes_references(cx).await?,
+        damaged_rows: damage::count_reported_rows(cx).await?,
+        owes_references: owes_references(cx).await?,
     })
 }
 
@@ -238,7 +215,7 @@ async fn count_given_up(cx: &Cx) -> Result<u64, PeerError> {
 /// The rows of [`Table::BlockError`] in partitions that have moved to other nodes. This node does not lack their blocks.
 async fn count_moved(cx: &Cx) -> Result<u64, PeerError> {
     let mut count = 0;
-    for range in offload::list_released_ranges(cx.view()) {
+    for range in list_released_ranges(cx.view()) {
         let mut pager = Pager::local(cx, Table::BlockError, key::partition_range(range));
         while let Some(rows) = pager.next_page().await? {
             count += rows.len() as u64;

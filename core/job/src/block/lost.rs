@@ -23,8 +23,9 @@ use mews_store::{
 };
 
 use crate::{
-    parse_position,
-    repair::encryption_keys::{VersionName, name_version},
+    file_presence::ask_for_files,
+    rows::parse_position,
+    version_name::{VersionName, name_version},
 };
 
 /// A call begins no further page after this time, so that it delays no layout change.
@@ -216,7 +217,7 @@ pub async fn find_files(
         if asked.is_empty() {
             continue;
         }
-        match super::inspect::ask_for_files(cx, node, &asked).await {
+        match ask_for_files(cx, node, &asked).await {
             Ok(held) => {
                 failed_nodes.extend(held.contains(&None).then_some(node));
                 let held =

@@ -30,7 +30,9 @@ use mews_store::{
 
 use super::inspect;
 use crate::{
-    JobOutcome, commit_local, is_referenced, parse_block, scan_from, scan_meta, yield_to_requests,
+    JobOutcome,
+    pacing::yield_to_requests,
+    rows::{commit_local, is_referenced, parse_block, scan_from, scan_meta},
 };
 
 /// A full check pauses after this time, so that the missing blocks are fetched meanwhile.

@@ -7,7 +7,7 @@ use mews_cluster::{effect::PeerError, flow, quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
     object::lock,
-    pager::Pager,
+    pager::{Pager, page_limit},
     version,
 };
 use mews_store::{
@@ -23,8 +23,8 @@ use mews_store::{
 };
 
 use crate::{
-    malformed_key, page_limit, parse_block_ref,
-    repair::encryption_keys::{VersionName, name_version},
+    rows::{malformed_key, parse_block_ref},
+    version_name::{VersionName, name_version},
 };
 
 /// References per block and purge. More references take another purge.

@@ -29,10 +29,11 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, TimeSlice, commit_if, get_value, is_referenced, load_progress_row, parse_block,
+    JobOutcome,
+    facts::clock::{ClockState, assess_clock},
+    pacing::{TimeSlice, yield_to_requests},
     pass::FilePass,
-    watch::{ClockState, assess_clock},
-    yield_to_requests,
+    rows::{commit_if, get_value, is_referenced, load_progress_row, parse_block},
 };
 
 /// The default duration of a pass.

@@ -9,11 +9,11 @@ use mews_store::{
     table::{self, key},
 };
 
-use crate::{commit_local, get_value, parse_position, remove_op, scan_meta};
+use crate::rows::{commit_local, get_value, parse_position, remove_op, scan_meta};
 
 /// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
 /// promises of those that have ended.
-pub(super) async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
+pub(crate) async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.now().wall;
     let mut is_reachable = true;
     let mut pager = Pager::local(cx, Table::Claim, key::ALL);

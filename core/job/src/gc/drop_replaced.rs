@@ -24,19 +24,19 @@ use mews_store::{
 
 use super::{
     drop_replicated::DataRef,
-    queue::is_sole_holder,
+    drop_single::is_sole_holder,
     veto::{CleanupError, Deletion, Permit},
 };
-use crate::malformed_key;
+use crate::rows::malformed_key;
 
 /// The drops of one object that need the same proof. So a drop that needs every holder delays no other kind.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct DropGroup {
+pub(crate) struct DropGroup {
     position: Position,
     /// The key of the object's current row.
     current: Vec<u8>,
     replaced: RowKind,
-    pub(super) is_upload: bool,
+    pub(crate) is_upload: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,15 +48,15 @@ enum RowKind {
 
 /// The data or upload of one replaced row.
 #[derive(Clone, Copy)]
-pub(super) struct ReplacedData<'a> {
-    pub(super) data: DataRef<'a>,
+pub(crate) struct ReplacedData<'a> {
+    pub(crate) data: DataRef<'a>,
     row_key: &'a [u8],
     is_upload: bool,
 }
 
 impl<'a> ReplacedData<'a> {
     /// `None` for other jobs.
-    pub(super) fn from_job(cx: &'a Cx, job: &'a QueueItem) -> Option<Self> {
+    pub(crate) fn from_job(cx: &'a Cx, job: &'a QueueItem) -> Option<Self> {
         let (QueueItem::DropData { position, data: id, unless: Some(row_key) }
         | QueueItem::DropUpload { position, upload: id, unless: Some(row_key), .. }) = job
         else {
@@ -66,7 +66,7 @@ impl<'a> ReplacedData<'a> {
         Some(Self { data, row_key, is_upload: matches!(job, QueueItem::DropUpload { .. }) })
     }
 
-    pub(super) fn find_group(self) -> Result<DropGroup, PeerError> {
+    pub(crate) fn find_group(self) -> Result<DropGroup, PeerError> {
         let Self { data, row_key, is_upload } = self;
         let current = if key::is_version(row_key) {
             key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?
@@ -84,7 +84,7 @@ impl<'a> ReplacedData<'a> {
     }
 
     /// The step before the scan. `None` if the job is done: the data is dropped, or the current or the replaced row names it.
-    pub(super) async fn check_rows(
+    pub(crate) async fn check_rows(
         self,
         group: &DropGroup,
     ) -> Result<Option<Permit>, CleanupError> {
@@ -110,7 +110,7 @@ impl<'a> ReplacedData<'a> {
     }
 
     /// The step after the scan. Returns false if the drop has to wait.
-    pub(super) async fn drop_unless_named(
+    pub(crate) async fn drop_unless_named(
         self,
         permit: Permit,
         findings: &Findings,
@@ -133,7 +133,7 @@ impl<'a> ReplacedData<'a> {
 
 /// The result of [`DropGroup::scan_versions`].
 #[derive(Default)]
-pub(super) struct Findings {
+pub(crate) struct Findings {
     /// These rows keep their data.
     versions: NamingRows,
     /// These rows delay the drop of their upload.
@@ -168,7 +168,7 @@ impl NamingRows {
 
 impl DropGroup {
     /// Finds the rows of the object that name one of these IDs.
-    pub(super) async fn scan_versions(
+    pub(crate) async fn scan_versions(
         &self,
         cx: &Cx,
         ids: &BTreeSet<VersionId>,

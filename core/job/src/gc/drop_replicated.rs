@@ -30,10 +30,13 @@ use mews_store::{
 };
 
 use super::{
-    queue::is_sole_holder,
+    drop_single::is_sole_holder,
     veto::{self, CleanupError, Deletion, Doubt, Permit, Scope},
 };
-use crate::{commit_local, commit_quorum, get_row, remove_op, rest_after_page};
+use crate::{
+    pacing::rest_after_page,
+    rows::{commit_local, commit_quorum, get_row, remove_op},
+};
 
 /// Data or an upload: both have rows under an id at a position, and an intent there.
 #[derive(Clone, Copy)]

@@ -2,7 +2,7 @@
 //! deleted later. For data on several nodes see [`super::drop_replicated`].
 
 use mews_base::id::Position;
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, view::View};
 use mews_domain::{
     data::drop_reference_op,
     pager::{Pager, Paging},
@@ -13,7 +13,10 @@ use mews_store::{
 };
 
 use super::{drop_replicated::DataRef, veto::Permit};
-use crate::{commit_quorum, remove_op, rest_after_page, run_concurrently};
+use crate::{
+    pacing::{rest_after_page, run_concurrently},
+    rows::{commit_quorum, remove_op},
+};
 
 /// References that are dropped concurrently, if their replicas are not those of the list.
 const CONCURRENT_DROPS: usize = 16;
@@ -51,4 +54,9 @@ impl DataRef<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether this node is the only holder of the position, and always has been.
+pub(crate) fn is_sole_holder(view: &View, position: Position) -> bool {
+    quorum::has_single_source(view, position) && view.ring.holds(view.node, position)
 }

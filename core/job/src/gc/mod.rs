@@ -1,14 +1,13 @@
-//! Garbage collection: tombstones, orphaned blocks, and data that no object refers to.
+//! The rules for deleting: tombstones, data that no object refers to, and block files. The jobs apply them.
 
-mod claims;
-mod drop_replaced;
-pub(super) mod drop_replicated;
-pub(super) mod drop_single;
-pub(super) mod intents;
-pub mod orphans;
-pub(super) mod queue;
-pub(super) mod reference_check;
-pub(super) mod tombstones;
-pub(super) mod unlink;
-pub(super) mod upload_cleanup;
-pub(super) mod veto;
+pub mod blocks;
+pub(crate) mod claims;
+pub(crate) mod drop_replaced;
+pub(crate) mod drop_replicated;
+pub(crate) mod drop_single;
+pub(crate) mod reference_check;
+pub(crate) mod remains;
+pub(crate) mod stale_intent;
+pub(crate) mod tombstones;
+pub(crate) mod upload_cleanup;
+pub(crate) mod veto;

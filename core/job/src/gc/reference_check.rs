@@ -23,7 +23,8 @@ use mews_store::{
     },
 };
 
-use crate::{gc::drop_replicated::DataRef, malformed_key, yield_to_requests};
+use super::drop_replicated::DataRef;
+use crate::{pacing::yield_to_requests, rows::malformed_key};
 
 /// A longer list of IDs would be larger than the list of all IDs that a filtered page names.
 const ASKED_IDS_MAX: usize = 8192;

@@ -20,7 +20,10 @@ use mews_store::{
     table::{self, key, queue::QueueItem, upload::IntentRow},
 };
 
-use crate::{commit_local, gc::queue, malformed_key, parse_position, remove_op, run_concurrently};
+use crate::{
+    pacing::{backoff_since, run_concurrently},
+    rows::{commit_local, malformed_key, parse_position, remove_op},
+};
 
 /// Retry delays of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
 /// some ten rows a second.
@@ -168,7 +171,7 @@ async fn collect_group(
     let now = cx.now().wall;
     for mut tombstone in waiting {
         let since = *tombstone.waiting_since.get_or_insert(now);
-        let due = now.after(queue::backoff_since(now, since, BACKOFF));
+        let due = now.after(backoff_since(now, since, BACKOFF));
         ops.push(remove_op(Table::Queue, tombstone.queue_key.clone()));
         ops.push(Op::Enqueue { due, job: tombstone.into_queue_item() });
     }

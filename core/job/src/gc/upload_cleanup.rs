@@ -7,7 +7,7 @@ use mews_base::id::{NodeId, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
 use mews_domain::{
     data::intent_op,
-    pager::{Pager, Paging, ScanSource},
+    pager::{Pager, Paging, ScanSource, page_limit},
 };
 use mews_store::{
     Batch, Op, Read, Table,
@@ -24,7 +24,10 @@ use super::{
     reference_check::remove_referenced,
     veto::{CleanupError, Deletion, Permit},
 };
-use crate::{commit_local, commit_quorum, page_limit, remove_op, rest_after_page};
+use crate::{
+    pacing::rest_after_page,
+    rows::{commit_local, commit_quorum, remove_op},
+};
 
 impl DataRef<'_> {
     /// Drops an upload that one replica holds, unless its object exists: queues the data of every part to be dropped, and

@@ -21,7 +21,7 @@ use mews_store::{
     table::key::{self, RowRange},
 };
 
-use crate::rebalance::offload;
+use crate::facts::released::has_released_rows;
 
 /// A reason why rows may exist that no read finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -292,7 +292,7 @@ async fn has_stray_rows(cx: &Cx) -> Result<bool, PeerError> {
     let tables = Vec::from_iter(list_naming_tables());
     let mut reads = Vec::new();
     for node in cx.view().ring.list_storage_nodes() {
-        reads.push(offload::has_released_rows(cx, node, &tables));
+        reads.push(has_released_rows(cx, node, &tables));
     }
     Ok(flow::try_join_bounded(reads).await?.contains(&true))
 }

@@ -21,7 +21,7 @@ use mews_store::{
     },
 };
 
-use crate::{malformed_key, parse_position};
+use crate::rows::{malformed_key, parse_position};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Completeness {

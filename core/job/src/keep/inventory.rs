@@ -21,7 +21,7 @@ use mews_store::{
     table::key::{self, RowRange},
 };
 
-use crate::rest_after_page;
+use crate::pacing::rest_after_page;
 
 /// Kept versions per page: some 600 KiB with their payloads.
 const VERSIONS_PER_PAGE: usize = 64;

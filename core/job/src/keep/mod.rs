@@ -7,7 +7,6 @@
 //! The nodes of the site go through *rounds* together. In each, a node catches up (`catch_up`), and then
 //! releases old data (`release`). It begins the next round, and the next generation, once all have finished this one.
 
-pub(super) mod catch_up;
 mod contents;
 pub mod inventory;
 mod release;
@@ -30,7 +29,7 @@ use mews_cluster::{
 };
 use mews_domain::meta::{self, MetaRow};
 use mews_store::{
-    Batch, Guard, Op, Outcome, Rows, Stored, Table,
+    Op, Stored,
     kept::{self, KeepSwitch},
     key_use::KeyId,
     table::names::MetaKey,
@@ -38,7 +37,12 @@ use mews_store::{
 use restore::Restoration;
 use serde::{Deserialize, Serialize};
 
-use crate::{Job, JobOutcome, commit_if, commit_local, scan_meta};
+use crate::{
+    Job, JobOutcome,
+    block::inspect,
+    facts::catch_up::{self, CATCH_UP_ROW},
+    rows::{commit_if, commit_local, scan_meta},
+};
 
 const STATE_ROW: MetaRow<KeepState> = MetaRow::new(MetaKey::KeepState);
 
@@ -220,7 +224,7 @@ impl Keeper<'_> {
         }
         if self.state.is_in_round {
             // Once no zone is ahead, a block that cannot be fetched is lost, and not late.
-            if !catch_up::is_done(cx, self.site.may_lag).await? {
+            if !has_caught_up(cx, self.site.may_lag).await? {
                 return Ok(Progress::Waiting);
             }
             self.release_old(peers.iter().map(|(node, _)| *node).collect()).await?;
@@ -396,14 +400,10 @@ pub(super) async fn list_encryption_keys(cx: &Cx) -> Result<Vec<KeyId>, PeerErro
     Ok(state.map(|state| state.encryption_keys).unwrap_or_default())
 }
 
-/// Commits `ops` on this node, unless one of these rows of [`Table::Meta`] has changed. Returns whether it did.
-async fn commit_if_unchanged(cx: &Cx, rows: Rows, ops: Vec<Op>) -> Result<bool, PeerError> {
-    if ops.is_empty() {
-        return Ok(true);
+/// Whether the node has caught up. With `needs_all`, no block may have failed either.
+async fn has_caught_up(cx: &Cx, needs_all: bool) -> Result<bool, PeerError> {
+    if CATCH_UP_ROW.exists(cx).await? {
+        return Ok(false);
     }
-    let guard = |(key, value)| Guard::Unchanged { table: Table::Meta, key, value };
-    let guards = rows.into_iter().map(guard).collect();
-    let outcome =
-        cx.commit(cx.view().node, Batch { guards, ..Batch::new(cx.now().wall, ops) }).await?;
-    Ok(matches!(outcome, Outcome::Applied(_)))
+    Ok(!needs_all || !inspect::has_failed_blocks(cx).await?)
 }

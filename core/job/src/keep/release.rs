@@ -11,7 +11,7 @@ use mews_base::id::{Hash, NodeId, Position};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
 use mews_domain::{
     meta::{self, MetaRows},
-    pager::{PAGE_ROWS, Pager, ScanSource},
+    pager::{PAGE_ROWS, Pager, ScanSource, page_limit},
 };
 use mews_store::{
     Op, Rows, StoreError, Stored, Table,
@@ -26,11 +26,14 @@ use mews_store::{
 use serde_bytes::ByteBuf;
 
 use super::{
-    Keeper, commit_if_unchanged,
+    Keeper,
     contents::{Completeness, Reader},
     inventory::{KeptObjects, KeptSummary, KeptVersion, KeptVersions},
 };
-use crate::{commit_local, page_limit, parse_position, remove_op, rest_after_page};
+use crate::{
+    pacing::rest_after_page,
+    rows::{commit_if_unchanged, commit_local, parse_position, remove_op},
+};
 
 /// The keys of pins continue with the ID of a block or of data, and a hash of their value: the key of the kept version.
 const PIN_PREFIX: &[u8] = MetaPrefix::Pin.bytes();

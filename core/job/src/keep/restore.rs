@@ -21,7 +21,10 @@ use super::{
     inventory::{KeptObjects, KeptVersions},
     write_back::{self, Source},
 };
-use crate::{get_row, malformed_key, parse_position, scan_from, yield_to_requests};
+use crate::{
+    pacing::yield_to_requests,
+    rows::{get_row, malformed_key, parse_position, scan_from},
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Restoration {

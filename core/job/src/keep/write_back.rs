@@ -28,7 +28,10 @@ use mews_store::{
 };
 
 use super::contents::{ListCursor, Reader};
-use crate::{commit_quorum, merge_op, run_concurrently};
+use crate::{
+    pacing::run_concurrently,
+    rows::{commit_quorum, merge_op},
+};
 
 const CONCURRENT_BLOCKS: usize = 8;
 

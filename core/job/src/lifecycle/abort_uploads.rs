@@ -19,13 +19,14 @@ use mews_store::{
     table::{self, access::BucketRow, key, lifecycle::LifecycleRule, upload::UploadRow},
 };
 
+use super::confirm_rules;
 use crate::{
-    JobOutcome, choose_level,
+    JobOutcome,
     gc::veto::{self, CleanupError, Deletion, Scope},
-    is_database_failure, judge_error,
-    lifecycle::confirm_rules,
+    outcome::{choose_level, judge_error},
+    pacing::rest_after_page,
     pass::RowPass,
-    rest_after_page,
+    rows::is_database_failure,
 };
 
 /// Upload rows contain their object's headers: up to a few KiB each.

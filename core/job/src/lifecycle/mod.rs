@@ -34,7 +34,10 @@ use serde::{Deserialize, Serialize};
 use walk::VersionWalk;
 
 use crate::{
-    JobOutcome, NO_AGREED_TIME, TimeSlice, is_database_failure, order_for_turn, yield_to_requests,
+    JobOutcome,
+    outcome::{NO_AGREED_TIME, wait_or_fail},
+    pacing::{TimeSlice, order_for_turn, yield_to_requests},
+    rows::is_database_failure,
 };
 
 const PROGRESS_ROW: MetaRow<LifecycleProgress> = MetaRow::new(MetaKey::Lifecycle);
@@ -109,7 +112,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     if pass.skipped > 0 {
         let skipped = pass.skipped;
-        let outcome = crate::wait_or_fail(cx).await;
+        let outcome = wait_or_fail(cx).await;
         let level =
             if outcome == JobOutcome::Waiting { log::Level::Info } else { log::Level::Warn };
         log::log!(

@@ -28,7 +28,7 @@ use mews_store::{
 };
 
 use super::{Candidate, LifecycleBucket};
-use crate::malformed_key;
+use crate::rows::malformed_key;
 
 /// Longer than a write takes, and than clocks differ. Tombstones are dated back by this time.
 const TOMBSTONE_BACKDATING: Duration = Duration::from_secs(600);

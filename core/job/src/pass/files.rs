@@ -5,16 +5,17 @@
 
 use mews_base::{id::Hash, sort};
 use mews_cluster::{effect::PeerError, task::Cx};
+use mews_domain::pager::PAGE_ROWS;
 use mews_store::block::chore::{BlockChore, FileList, ListedFile};
 
 use super::PassMemory;
-use crate::{PAGE_ROWS, repair::Repair};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FilePass {
     Scrub,
     Orphans,
-    Repair(Repair),
+    /// A repair, by its name.
+    Repair(&'static str),
 }
 
 impl FilePass {

@@ -5,12 +5,13 @@ mod rows;
 
 use std::collections::BTreeMap;
 
-pub(crate) use files::FilePass;
 use mews_cluster::{node::control, task::Cx};
 use mews_store::block::chore::FileList;
-pub(crate) use rows::RowPass;
 
-use crate::{JobOutcome, repair::Repair};
+use crate::JobOutcome;
+
+pub(crate) use files::FilePass;
+pub(crate) use rows::RowPass;
 
 /// The state that passes keep between their slices. Their positions are in rows, so a restart only repeats some work.
 ///
@@ -20,8 +21,8 @@ pub struct PassMemory {
     lists: BTreeMap<FilePass, FileList>,
     /// The outcome so far of each paused [`RowPass`] that this process has begun.
     verdicts: BTreeMap<&'static str, JobOutcome>,
-    /// The repairs that have used up their last slice, in the order of these slices.
-    pub(crate) paused_repairs: Vec<Repair>,
+    /// The names of the repairs that have used up their last slice, in the order of these slices.
+    pub(crate) paused_repairs: Vec<&'static str>,
     /// While the search for orphans is paused: the view's `dir_changes` when it retried the pending unlinks.
     pub(crate) unlinked_at: Option<u64>,
 }
@@ -39,7 +40,7 @@ impl PassMemory {
     }
 
     /// Frees the state of the repairs that have ended, or were cancelled.
-    pub(crate) fn retain_repairs(&mut self, running: &[Repair]) {
+    pub(crate) fn retain_repairs(&mut self, running: &[&str]) {
         self.paused_repairs.retain(|repair| running.contains(repair));
         self.lists.retain(|pass, _| match pass {
             FilePass::Repair(repair) => running.contains(repair),

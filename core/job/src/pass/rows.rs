@@ -12,7 +12,7 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 
 use super::PassMemory;
-use crate::{JobOutcome, TimeSlice, commit_local};
+use crate::{JobOutcome, pacing::TimeSlice, rows::commit_local};
 
 #[derive(Serialize, Deserialize)]
 struct PassRow {

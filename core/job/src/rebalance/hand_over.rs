@@ -44,17 +44,20 @@ use mews_store::{
     },
 };
 
-use super::{
-    pending_row::{
-        HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row, mark_unreferenced,
-    },
-    progress::{HandOverProgress, ResumePoint},
-    row_origin::{RowOrigin, parse_origin},
+use super::pending_row::{
+    HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row, mark_unreferenced,
 };
 use crate::{
-    TimeSlice, commit_local,
-    repair::{self, refs, withheld},
-    rest_after_page,
+    facts::{
+        damage,
+        offload_progress::{HandOverProgress, ResumePoint},
+        references::request_restoration_op,
+    },
+    gc::remains::is_listed,
+    pacing::{TimeSlice, rest_after_page},
+    repair,
+    row_origin::{RowOrigin, parse_origin},
+    rows::commit_local,
     sync::{
         doubtful_rows,
         judge::{self, Judge, Testimony, Verdict},
@@ -314,7 +317,7 @@ impl HandOver<'_> {
                     let if_missing = self.judge_row(self.choose_judge(row), row, &answers);
                     row.judge(table, holders, if_missing)
                 }
-                None if withheld::is_damaged_here(self.cx, table, row_key).await => {
+                None if damage::is_damaged_here(self.cx, table, row_key).await => {
                     judge_damaged_row(holders)
                 }
                 // The row was removed meanwhile, or counts as waiting because it does not decode.
@@ -339,7 +342,7 @@ impl HandOver<'_> {
                          status` shows what to do",
                         repair::describe_row(table, row_key)
                     );
-                    withheld::record_withholding(self.cx).await?;
+                    damage::record_withholding(self.cx).await?;
                     progress.damaged += 1;
                 }
             }
@@ -385,7 +388,7 @@ impl HandOver<'_> {
                 && answers.values().all(is_missing)
                 && self.judge_row(self.judge, row, answers) == Verdict::InDoubt
             {
-                row.may_be_deleted = !refs::is_listed(self.cx, &row.key, &row.value).await?;
+                row.may_be_deleted = !is_listed(self.cx, &row.key, &row.value).await?;
             }
         }
         Ok(())
@@ -443,7 +446,7 @@ impl HandOver<'_> {
             if !sent.is_empty() {
                 if table == Table::BlockList {
                     // The references of a list that its holders lacked may be lost or dropped.
-                    batch.ops.push(repair::restoration::request_restoration_op());
+                    batch.ops.push(request_restoration_op());
                 }
                 calls.push((*node, sent, self.cx.commit(*node, batch)));
             }

@@ -10,7 +10,7 @@ use mews_store::{
     table::{self, block::BlockRefRow, upload::IntentRow},
 };
 
-use crate::commit_local;
+use crate::rows::commit_local;
 
 /// Forgets those of these local rows that say that data is dropped, if this node is left out. Returns the others.
 pub(super) async fn forget_drops(cx: &Cx, table: Table, rows: Rows) -> Result<Rows, PeerError> {

@@ -6,7 +6,3 @@ mod named_data;
 pub mod offload;
 mod open_uploads;
 mod pending_row;
-mod progress;
-pub(super) mod row_origin;
-
-pub use progress::ResumePoint;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use mews_base::id::{Position, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, view::Replicas};
-use mews_domain::pager::Pager;
+use mews_domain::pager::{PAGE_ROWS, Pager};
 use mews_store::{
     Read, Rows, Stored, Table,
     table::{
@@ -19,11 +19,10 @@ use mews_store::{
     },
 };
 
-use super::{
-    hand_over::{HandOver, ROWS_PER_BATCH},
-    progress::HandOverProgress,
+use super::hand_over::{HandOver, ROWS_PER_BATCH};
+use crate::{
+    facts::offload_progress::HandOverProgress, pacing::rest_after_page, rows::parse_position,
 };
-use crate::{PAGE_ROWS, parse_position, rest_after_page};
 
 /// The key of a page of a manifest, and the completion that an object expects there.
 type NamedPage = (Vec<u8>, Option<VersionId>);

@@ -19,8 +19,13 @@ use mews_store::{
     },
 };
 
-use super::{hand_over::HandOver, progress::HandOverProgress};
-use crate::{malformed_key, parse_position, rest_after_page, sync::doubtful_rows};
+use super::hand_over::HandOver;
+use crate::{
+    facts::offload_progress::HandOverProgress,
+    pacing::rest_after_page,
+    rows::{malformed_key, parse_position},
+    sync::doubtful_rows,
+};
 
 impl HandOver<'_> {
     /// `uploads` are rows of the holders.

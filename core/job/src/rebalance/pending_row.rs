@@ -11,8 +11,10 @@ use mews_store::{
     table::{key, merge},
 };
 
-use super::row_origin::parse_origin;
-use crate::sync::judge::{Testimony, Verdict};
+use crate::{
+    row_origin::parse_origin,
+    sync::judge::{Testimony, Verdict},
+};
 
 /// What the holders have at the key of a row, after the row was sent to those that may get it.
 #[derive(Clone, Copy, Debug)]

@@ -12,10 +12,9 @@ use mews_store::{
 
 use super::{Repair, RepairRow, RepairRun, is_running};
 use crate::{
-    commit_local,
     gc::veto::{self, Deletion, Scope},
-    malformed_key,
     pass::PassMemory,
+    rows::{commit_local, malformed_key},
 };
 
 const BLOCKS_PER_RECOUNT: usize = 64;
@@ -39,7 +38,7 @@ pub(super) async fn launch_due_recount(cx: &Cx) -> Result<(), PeerError> {
 async fn is_replacing_rows(cx: &Cx) -> Result<bool, PeerError> {
     let row = Repair::Tables.progress_row().read_sound(cx).await?;
     Ok(row.is_some_and(|row| row.repaired > 0)
-        && PassMemory::recall(cx).await.paused_repairs.contains(&Repair::Tables))
+        && PassMemory::recall(cx).await.paused_repairs.contains(&Repair::Tables.name()))
 }
 
 impl RepairRun<'_> {

@@ -34,7 +34,7 @@ impl RepairRun<'_> {
     pub(super) async fn rebalance_page(&mut self) -> Result<bool, PeerError> {
         let cx = self.cx;
         let after = Hash::from_slice(&self.row.after);
-        let pass = FilePass::Repair(Repair::Rebalance);
+        let pass = FilePass::Repair(Repair::Rebalance.name());
         let mut files = pass.read_page(cx, after, MOVES_PER_STEP).await?;
         let last = files.last().map(|last| last.block.0.to_vec());
         sort::by_key(&mut files, |file| file.position);

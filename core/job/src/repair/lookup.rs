@@ -6,7 +6,7 @@ use mews_base::{id::NodeId, sort};
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_store::{Read, Stored, Table};
 
-use crate::{is_database_failure, run_concurrently};
+use crate::{pacing::run_concurrently, rows::is_database_failure};
 
 const CONCURRENT_NODES: usize = 16;
 

@@ -11,11 +11,10 @@ mod lookup;
 mod objects;
 mod orphaned_data;
 mod quarantine;
-pub(super) mod refs;
-pub(super) mod restoration;
+mod refs;
+mod restoration;
 mod rows;
 pub mod unclaimed;
-pub mod withheld;
 
 use std::time::Duration;
 
@@ -25,79 +24,30 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
-use mews_domain::meta::{self, MetaRow, MetaRows};
+use mews_domain::meta;
 use mews_store::{
     Batch, Op, Outcome, Stored, Table,
-    table::{self, key, names::MetaPrefix},
+    table::{self, names::MetaPrefix},
 };
-#[cfg(test)]
-pub(super) use rows::list_verified_tables;
-pub(super) use rows::{describe_row, read_damage_count};
-use serde::{Deserialize, Serialize};
 use unclaimed::{SearchRow, StepError};
 
+pub use crate::facts::repairs::{Repair, RepairRow};
 use crate::{
-    JobOutcome, TimeSlice, commit_local, pass::PassMemory, remove_op, scan_meta, watch,
-    yield_to_requests,
+    JobOutcome,
+    facts::{
+        clock::{ClockState, assess_clock},
+        damage::read_damage_count,
+        repairs::PROGRESS_ROWS,
+    },
+    outcome::{choose_level, judge_error},
+    pacing::{TimeSlice, yield_to_requests},
+    pass::PassMemory,
+    rows::{commit_local, remove_op, scan_meta},
 };
 
-mews_base::named_enum! {
-    /// The names appear on the command line and in the keys of their rows.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum Repair {
-        /// Verifies the checksum of every row, and fetches damaged rows from other replicas. Then recomputes the
-        /// fingerprints, and compares every table with the other replicas.
-        Tables = "tables",
-        /// Looks for the file of every referenced block, and fetches missing blocks.
-        Blocks = "blocks",
-        /// Drops data that no object and no part refers to.
-        Versions = "versions",
-        /// Drops parts whose upload is gone.
-        Uploads = "uploads",
-        /// Restores missing references of listed blocks, drops references whose data is gone, and deletes quarantined files.
-        BlockRefs = "block-refs",
-        /// Only restores missing references. Nodes launch it by themselves.
-        References = "references",
-        /// Recounts the objects and bytes of buckets, and the references of blocks.
-        Counters = "counters",
-        /// Moves every block file to the data directory where it belongs.
-        Rebalance = "rebalance",
-        /// Lists objects and versions that cannot be read, finishes interrupted undeletes, and finds the encryption keys in use.
-        Objects = "objects",
-        /// Encrypts objects with the current key of the cluster that have an older one.
-        Encryption = "encryption",
-    }
-}
-
-impl Repair {
-    /// Whether the repair looks for [unclaimed] data. Only the operator launches such a repair.
-    pub fn searches_unclaimed_data(self) -> bool {
-        match self {
-            Self::Versions | Self::Uploads | Self::BlockRefs => true,
-            Self::Tables
-            | Self::References
-            | Self::Blocks
-            | Self::Counters
-            | Self::Rebalance
-            | Self::Objects
-            | Self::Encryption => false,
-        }
-    }
-
-    fn progress_row(self) -> MetaRow<RepairRow> {
-        PROGRESS_ROWS.named(self.name())
-    }
-
-    /// The fields of the [`Unrepaired`] of its last run.
-    pub(super) fn unrepaired_row(self) -> MetaRow<(u64, Vec<String>)> {
-        MetaRows::new(MetaPrefix::Unrepaired).named(self.name())
-    }
-
-    /// The time at which it last ended.
-    fn ended_row(self) -> MetaRow<Timestamp> {
-        MetaRows::new(MetaPrefix::Repaired).named(self.name())
-    }
-}
+pub(super) use rows::describe_row;
+#[cfg(test)]
+pub(super) use rows::list_verified_tables;
 
 /// Periodic repairs, with the interval between the end of one and the start of the next. A row that is never read may
 /// rot unnoticed.
@@ -118,9 +68,6 @@ const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 /// page pushes the changed ones out of the database's cache.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Unrepaired items whose names are kept. The log has all.
-const NAMES_MAX: usize = 100;
-
 /// The items that the last run of a repair could not repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unrepaired {
@@ -128,70 +75,6 @@ pub struct Unrepaired {
     pub count: u64,
     /// The names of the first items, if they are objects.
     pub names: Vec<String>,
-}
-
-const PROGRESS_ROWS: MetaRows<RepairRow> = MetaRows::new(MetaPrefix::Repair);
-
-/// The progress of a repair: the value of its row.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RepairRow {
-    #[serde(rename = "s")]
-    pub started: Timestamp,
-    /// The current pass. Some repairs have several.
-    #[serde(rename = "p")]
-    pub pass: u8,
-    /// The key up to which this pass has come.
-    #[serde(rename = "a", with = "serde_bytes")]
-    pub after: Vec<u8>,
-    #[serde(rename = "c")]
-    pub checked: u64,
-    #[serde(rename = "r")]
-    pub repaired: u64,
-    #[serde(rename = "f", default)]
-    pub failed: u64,
-    /// See [`Unrepaired::names`].
-    #[serde(rename = "n", default, skip_serializing_if = "Vec::is_empty")]
-    pub names: Vec<String>,
-}
-
-mews_store::impl_decode!(RepairRow);
-
-impl RepairRow {
-    pub fn new(started: Timestamp) -> Self {
-        Self { started, ..Self::default() }
-    }
-
-    /// Counts an object that stays unrepaired.
-    pub(super) fn record_unrepaired(&mut self, name: String) {
-        self.failed += 1;
-        if self.names.len() < NAMES_MAX {
-            self.names.push(name);
-        }
-    }
-
-    /// Stores the start of the next page. Returns false if there is none.
-    pub(super) fn advance_to(&mut self, next: Option<Vec<u8>>) -> bool {
-        let more = next.is_some();
-        self.after = next.unwrap_or_default();
-        more
-    }
-
-    /// Whether more has changed than the position within the pass.
-    fn has_news(&self, earlier: &Self) -> bool {
-        (self.pass, self.repaired, self.failed) != (earlier.pass, earlier.repaired, earlier.failed)
-    }
-
-    /// The progress of this pass in thousandths.
-    pub fn thousandths(&self) -> u16 {
-        key::thousandths_before(&self.after)
-    }
-
-    /// The remaining time of this pass, extrapolated; `None` while it cannot be estimated.
-    pub fn time_left(&self, now: Timestamp) -> Option<Duration> {
-        let done = u64::from(self.thousandths());
-        let taken = now.0.checked_sub(self.started.0)?;
-        (self.pass == 0 && done > 0).then(|| Duration::from_millis(taken * (1000 - done) / done))
-    }
 }
 
 /// Launches a repair on this node. Returns false if it is already running. Only [`unclaimed::launch_search`] lets it free data.
@@ -285,7 +168,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     launch_due(cx).await?;
     restoration::launch_requested_pass(cx).await?;
     counts::launch_due_recount(cx).await?;
-    if rows::read_damage_count(cx).await? == Some(0) {
+    if read_damage_count(cx).await? == Some(0) {
         launch(cx, Repair::Tables).await?;
     }
     let mut verdict = JobOutcome::Done;
@@ -298,8 +181,8 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
             Ok(outcome) => verdict = verdict.and(outcome),
             // A repair that fails does not block the others, and continues from the same position.
             Err(error) => {
-                let outcome = crate::judge_error(cx, &error).await;
-                let level = crate::choose_level(outcome, &error);
+                let outcome = judge_error(cx, &error).await;
+                let level = choose_level(outcome, &error);
                 log::log!(level, "repair {}: {error}", repair.name());
                 if verdict != JobOutcome::Failed {
                     verdict = outcome;
@@ -313,14 +196,14 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 /// The running repairs. Those that have used up a slice come last, in the order of these slices.
 async fn list_in_turn(cx: &Cx) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
     let mut repairs = list_running(cx).await?;
-    let running: Vec<Repair> = repairs.iter().map(|(repair, _)| *repair).collect();
+    let running: Vec<&str> = repairs.iter().map(|(repair, _)| repair.name()).collect();
     let tidy = |memory: &mut PassMemory| {
         memory.retain_repairs(&running);
         memory.paused_repairs.clone()
     };
     let paused = PassMemory::edit(cx, tidy).await;
     sort::by_key(&mut repairs, |(repair, _)| {
-        let turn = paused.iter().position(|other| other == repair);
+        let turn = paused.iter().position(|name| *name == repair.name());
         // The repair of tables takes longest. Missing copies and references are more urgent than unclaimed data.
         (turn, *repair == Repair::Tables, repair.searches_unclaimed_data())
     });
@@ -329,9 +212,9 @@ async fn list_in_turn(cx: &Cx) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
 
 async fn record_turn(cx: &Cx, repair: Repair, is_paused: bool) {
     let record = |memory: &mut PassMemory| {
-        memory.paused_repairs.retain(|other| *other != repair);
+        memory.paused_repairs.retain(|name| *name != repair.name());
         if is_paused {
-            memory.paused_repairs.push(repair);
+            memory.paused_repairs.push(repair.name());
         }
     };
     PassMemory::edit(cx, record).await;
@@ -464,7 +347,7 @@ impl RepairRun<'_> {
 async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_row().key().to_vec()));
     let ended = quorum::get_local(cx, keys.to_vec()).await?;
-    let is_trusted = watch::assess_clock(cx).await? == watch::ClockState::Trusted;
+    let is_trusted = assess_clock(cx).await? == ClockState::Trusted;
     let now = cx.now().wall;
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
         match value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)) {

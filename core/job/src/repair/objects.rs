@@ -12,6 +12,7 @@ use mews_domain::{
         manifest::Manifest,
         slices::{BlockSlices, DataSource},
     },
+    pager::PAGE_ROWS,
 };
 use mews_store::{
     Op, Read, StoreError, Stored, Table,
@@ -24,10 +25,12 @@ use mews_store::{
     },
 };
 
-use super::{RepairRun, is_first_holder, read_damage_count};
+use super::{RepairRun, is_first_holder};
 use crate::{
-    PAGE_ROWS, commit_if, commit_local, parse_position, repair::encryption_keys, scan_from,
-    scan_meta, sync::doubtful_rows,
+    facts::damage::read_damage_count,
+    rows::{commit_if, commit_local, parse_position, scan_from, scan_meta},
+    sync::doubtful_rows,
+    version_name::name_version,
 };
 
 impl RepairRun<'_> {
@@ -95,8 +98,7 @@ impl RepairRun<'_> {
             }
             if !has_local_lists(cx, position, row).await?
                 && !is_readable(cx, position, row_key, row.version).await?
-                && let Some(name) =
-                    encryption_keys::name_version(cx, Table::Object, row_key).await?
+                && let Some(name) = name_version(cx, Table::Object, row_key).await?
             {
                 log::error!("{name} cannot be read: the list of its blocks or parts is lost");
                 self.row.record_unrepaired(name.to_string());
@@ -126,8 +128,7 @@ async fn queue_promotions(cx: &Cx, row_keys: Vec<Vec<u8>>) -> Result<u64, PeerEr
     let lookups = row_keys.iter().map(|row_key| (Table::Object, row_key.clone())).collect();
     let mut ops = Vec::new();
     for (key, value) in row_keys.iter().zip(quorum::get_local(cx, lookups).await?) {
-        if value.is_none() && encryption_keys::name_version(cx, Table::Object, key).await?.is_some()
-        {
+        if value.is_none() && name_version(cx, Table::Object, key).await?.is_some() {
             let job = QueueItem::Promote { key: key.clone() };
             ops.push(Op::Enqueue { due: cx.now().wall, job });
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use mews_base::id::{NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx};
-use mews_domain::pager::{PAGE_ROWS, Pager};
+use mews_domain::pager::{PAGE_ROWS, Pager, page_limit};
 use mews_store::{
     Op, Read, Table,
     table::{self, key, queue::QueueItem, upload::IntentRow},
@@ -18,13 +18,14 @@ use mews_store::{
 
 use super::{RepairRun, is_first_holder, is_old, unclaimed::StepError};
 use crate::{
-    TimeSlice, commit_local,
     gc::{
         drop_replicated::DataRef,
-        queue, reference_check,
+        drop_single::is_sole_holder,
+        reference_check,
         veto::{Deletion, Permit},
     },
-    malformed_key, page_limit, parse_position, yield_to_requests,
+    pacing::{TimeSlice, yield_to_requests},
+    rows::{commit_local, malformed_key, parse_position},
 };
 
 /// Ids gathered at a time, which take about 25 MB at the peak. For each such group, all rows of the position are read once.
@@ -170,7 +171,7 @@ async fn remove_named(
     Ok(())
 }
 
-/// Returns the number of queued drops. `job::gc::intents` handles data with an open intent on any holder.
+/// Returns the number of queued drops. `job::intents` handles data with an open intent on any holder.
 async fn drop_data(
     cx: &Cx,
     permit: Permit,
@@ -210,7 +211,7 @@ async fn drop_uploads(
         log::info!("upload {id} is orphaned and has rows");
         let upload = DataRef { cx, position, id };
         // Not queued like an aborted upload, for which a manifest is a sign of use.
-        if queue::is_sole_holder(cx.view(), position) {
+        if is_sole_holder(cx.view(), position) {
             upload.drop_all_rows(permit, false).await?;
         } else {
             upload.mark_dropped(permit).await?;

@@ -1,4 +1,4 @@
-//! The last passes of the repair `block-refs`, which delete the files that the [daily search](orphans) has quarantined.
+//! The last passes of the repair `block-refs`, which delete the files that the [daily search](crate::orphans) has quarantined.
 //!
 //! A file looks orphaned if its reference is lost, although a list on any node may name it. So all storage nodes restore their
 //! references first. Then the holders of each block say whether they need the file.
@@ -6,14 +6,17 @@
 use mews_base::{id::Hash, level::Feature};
 use mews_store::Batch;
 
-use super::{Repair, RepairRun, restoration, unclaimed::StepError};
+use super::{Repair, RepairRun, unclaimed::StepError};
 use crate::{
-    gc::{orphans, veto::Deletion},
+    facts::references::request_restoration_op,
+    gc::{
+        blocks::quarantine::{delete_unneeded, exceeds_limit, scan_page},
+        veto::Deletion,
+    },
     pass::FilePass,
-    rebalance::offload,
 };
 
-const PASS: FilePass = FilePass::Repair(Repair::BlockRefs);
+const PASS: FilePass = FilePass::Repair(Repair::BlockRefs.name());
 
 const RESTORING: &str =
     "it deletes quarantined files only after all nodes have restored their references";
@@ -23,7 +26,7 @@ const EARLIER_RELEASE: &str = "it deletes quarantined files only after all nodes
 impl RepairRun<'_> {
     /// Counts the orphans on the next page of files.
     pub(super) async fn count_orphans(&mut self) -> Result<bool, StepError> {
-        let page = orphans::scan_page(self.cx, PASS, Hash::from_slice(&self.row.after)).await?;
+        let page = scan_page(self.cx, PASS, Hash::from_slice(&self.row.after)).await?;
         self.row.checked += page.blocks;
         let files = &mut self.search.files;
         files.all += page.blocks;
@@ -39,7 +42,7 @@ impl RepairRun<'_> {
         if files.expired == 0 || !self.search.may_free() {
             return Ok(false);
         }
-        if orphans::exceeds_limit(cx.view(), files.orphans, files.all) {
+        if exceeds_limit(cx.view(), files.orphans, files.all) {
             self.row.failed = files.expired;
             return Ok(false);
         }
@@ -48,7 +51,7 @@ impl RepairRun<'_> {
             self.request_restorations().await?;
             return Ok(true);
         }
-        let page = orphans::scan_page(cx, PASS, Hash::from_slice(&self.row.after)).await?;
+        let page = scan_page(cx, PASS, Hash::from_slice(&self.row.after)).await?;
         if !page.expired.is_empty() {
             self.delete_unneeded(page.expired).await?;
         }
@@ -63,7 +66,7 @@ impl RepairRun<'_> {
         // A pass during a doubt could miss a list.
         self.permit_freeing(Deletion::OrphanedFile).await?;
         for node in cx.view().ring.list_storage_nodes() {
-            let request = vec![restoration::request_restoration_op()];
+            let request = vec![request_restoration_op()];
             cx.commit(node, Batch::new(cx.now().wall, request)).await?;
         }
         self.search.restored_under = Some(cx.view().ring.oldest());
@@ -73,15 +76,11 @@ impl RepairRun<'_> {
     async fn delete_unneeded(&mut self, expired: Vec<Hash>) -> Result<(), StepError> {
         let Self { cx, .. } = *self;
         self.require_agreed_time()?;
-        // In this order: the publication or hand-over that ends a doubt requests another pass.
         let Some(permit) = self.permit_freeing(Deletion::OrphanedFile).await? else {
             return Ok(());
         };
-        if restoration::is_restoring_anywhere(cx).await? {
-            return Err(StepError::Wait(RESTORING));
-        }
-        let unneeded = offload::select_unneeded_blocks(cx, expired).await;
-        self.search.files.deleted += orphans::delete_expired(cx, permit, unneeded).await?;
+        let deleted = delete_unneeded(cx, permit, expired).await?;
+        self.search.files.deleted += deleted.ok_or(StepError::Wait(RESTORING))?;
         Ok(())
     }
 }

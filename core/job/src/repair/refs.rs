@@ -8,11 +8,11 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::id::{Hash, NodeId, Position, VersionId};
+use mews_base::id::{Hash, Position, VersionId};
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_domain::{data::drop_reference_op, pager::Pager};
+use mews_domain::data::drop_reference_op;
 use mews_store::{
-    Encoded, Rows, Stored, Table,
+    Rows, Stored, Table,
     table::{self, block::BlockRefRow, key, upload::IntentRow},
 };
 
@@ -23,13 +23,14 @@ use super::{
     unclaimed::StepError,
 };
 use crate::{
-    commit_quorum,
     gc::{
         drop_replicated::{DataKind, DataRef},
-        intents,
+        remains::{DataRemains, read_remains},
+        stale_intent::find_stale_referrer,
         veto::{CleanupError, Deletion, Permit},
     },
-    parse_block_ref, run_concurrently, scan_from,
+    pacing::run_concurrently,
+    rows::{commit_quorum, parse_block_ref, scan_from},
 };
 
 const CONCURRENT_READS: usize = 16;
@@ -164,55 +165,10 @@ async fn prove_dropped(data: DataRef<'_>) -> Result<bool, CleanupError> {
         DataRemains::Nothing => Ok(true),
         DataRemains::List => Ok(false),
         DataRemains::Unfinished(intent) => {
-            let referrer = intents::find_stale_referrer(cx.view(), cx.now(), id, intent);
+            let referrer = find_stale_referrer(cx.view(), cx.now(), id, intent);
             let Some(referrer) = referrer else { return Ok(false) };
             let kind = DataKind::Data(referrer.as_ref());
             data.drop_unless_in_doubt(Deletion::InterruptedWrite, kind).await
         }
     }
-}
-
-/// The rows of a piece of data, apart from references.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum DataRemains {
-    /// No rows, or rows that are void because the data is dropped.
-    Nothing,
-    /// An intent that is neither done nor dropped.
-    Unfinished(IntentRow),
-    List,
-}
-
-/// The rows of the data on these holders.
-pub(crate) async fn read_remains(
-    data: DataRef<'_>,
-    holders: &[NodeId],
-) -> Result<DataRemains, PeerError> {
-    let DataRef { cx, position, id } = data;
-    for holder in holders.iter().copied() {
-        match data.read_intent_at(holder).await? {
-            Some(intent @ (IntentRow::Writing { .. } | IntentRow::Abandoned)) => {
-                return Ok(DataRemains::Unfinished(intent));
-            }
-            Some(IntentRow::Dropped) => return Ok(DataRemains::Nothing),
-            Some(IntentRow::Done) | None => {}
-        }
-        let list = Pager::holder(cx, holder, Table::BlockList, key::data_range(position, id));
-        if list.has_rows().await? {
-            return Ok(DataRemains::List);
-        }
-    }
-    Ok(DataRemains::Nothing)
-}
-
-/// Whether the holders list the data of a live reference.
-pub(crate) async fn is_listed(
-    cx: &Cx,
-    row_key: &[u8],
-    value: impl Encoded,
-) -> Result<bool, PeerError> {
-    let BlockRefRow::Live { owner: Some(owner) } = table::decode(Table::BlockRef, value)? else {
-        return Ok(false);
-    };
-    let data = DataRef { cx, position: owner, id: parse_block_ref(row_key)?.1 };
-    Ok(read_remains(data, &cx.view().ring.holders(owner)).await? == DataRemains::List)
 }

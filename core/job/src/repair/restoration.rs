@@ -2,19 +2,15 @@
 
 use std::time::Duration;
 
-use mews_base::{id::Position, level::Feature, time::Timestamp};
-use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::{
-    meta::{MetaRow, MetaRows},
-    object::listed_block::{ListedBlock, Restoration},
-};
+use mews_base::id::Position;
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_domain::object::listed_block::{ListedBlock, Restoration};
 use mews_store::{
-    Op, Read, StoreError, Stored, Table,
+    StoreError, Stored, Table,
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
         key,
-        names::{MetaKey, MetaPrefix},
     },
 };
 
@@ -22,7 +18,11 @@ use super::{
     Repair, RepairRow, RepairRun, is_first_holder, is_old, is_running,
     lookup::{Lookup, confirm_items, order_by_reach},
 };
-use crate::{commit_if, commit_local, malformed_key, parse_position, run_concurrently, scan_from};
+use crate::{
+    facts::references::{AT_ONCE, DUE_ROW},
+    pacing::run_concurrently,
+    rows::{commit_if, commit_local, malformed_key, parse_position, scan_from},
+};
 
 const CONCURRENT_BLOCKS: usize = 16;
 
@@ -31,37 +31,6 @@ const MONTHLY_PASS: u8 = 0;
 
 /// In a requested pass, a node checks all its lists, because the other holders may not have them yet.
 pub(super) const REQUESTED_PASS: u8 = 1;
-
-/// The time at which a requested pass begins.
-const DUE_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::RestorationDue);
-
-const AT_ONCE: Timestamp = Timestamp(0);
-
-/// The time of the latest loss of rows, on any node, for which this node has requested a pass.
-pub(super) fn handled_loss_row() -> MetaRow<Timestamp> {
-    MetaRows::new(MetaPrefix::Repaired).named("block-refs/loss")
-}
-
-/// Makes the node that commits this change restore the references of all its lists.
-pub(crate) fn request_restoration_op() -> Op {
-    DUE_ROW.set_op(&AT_ONCE)
-}
-
-/// The changes that request one pass for each loss. A handled time after `now` is from a wrong clock.
-pub(crate) async fn follow_loss_ops(
-    cx: &Cx,
-    lost_at: Timestamp,
-    now: Timestamp,
-) -> Result<Vec<Op>, PeerError> {
-    if !lost_at.is_set() {
-        return Ok(Vec::new());
-    }
-    let handled = handled_loss_row().read_sound(cx).await?;
-    if handled.is_some_and(|handled| (lost_at..=now).contains(&handled)) {
-        return Ok(Vec::new());
-    }
-    Ok(vec![request_restoration_op(), handled_loss_row().set_op(&lost_at)])
-}
 
 /// A new request begins a running pass again, because the pass may be past the new lists. A retry waits for its end.
 pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {
@@ -76,26 +45,6 @@ pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {
     let row = RepairRow { pass: REQUESTED_PASS, ..RepairRow::new(now) };
     commit_local(cx, vec![Repair::References.progress_row().set_op(&row), DUE_ROW.remove_op()])
         .await
-}
-
-/// Whether a connected storage node has yet to end a pass, or has left a reference to a retry.
-pub(crate) async fn is_restoring_anywhere(cx: &Cx) -> Result<bool, PeerError> {
-    let view = cx.view();
-    // A node of an earlier release stores a request, and never ends it.
-    if !view.supports(Feature::RestorationRequests) {
-        return Ok(false);
-    }
-    let keys = vec![
-        (Table::Meta, DUE_ROW.key().to_vec()),
-        (Table::Meta, Repair::References.progress_row().key().to_vec()),
-    ];
-    for node in view.ring.list_storage_nodes().into_iter().filter(|node| view.is_up(*node)) {
-        let rows = quorum::read_holder(cx, node, Read::Get(keys.clone())).await?.into_values();
-        if rows != [None, None] {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// A dropped reference can be restored only after its tombstone is collected.

@@ -15,7 +15,11 @@ use mews_store::{
 };
 
 use super::RepairRun;
-use crate::{commit_local, full_row_read, parse_position, scan_from, snapshot::trashed, trash};
+use crate::{
+    gc::blocks::trashed,
+    rows::{commit_local, full_row_read, parse_position, scan_from},
+    trash,
+};
 
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
@@ -133,12 +137,6 @@ pub(crate) fn describe_row(table: Table, row_key: &[u8]) -> String {
         }
         _ => format!("{} in table {}", hex::encode(row_key), table.name()),
     }
-}
-
-/// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since, or if the
-/// count's own row is damaged: an error would keep the repair of tables from ever running.
-pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError> {
-    Ok(meta::DAMAGED_COUNT.read(cx).await?.map(Stored::sound_or_default))
 }
 
 /// The inline objects whose payload is damaged or gone. A page has at most 2 MiB of payloads.

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Repair, RepairRow, RepairRun, is_running, restoration};
 use crate::{
-    NO_AGREED_TIME, commit_local,
+    facts::references::{handled_loss_row, request_restoration_op},
     gc::veto::{self, CleanupError, Deletion, Doubt, Permit, Scope},
-    is_database_failure,
+    outcome::NO_AGREED_TIME,
+    rows::{commit_local, is_database_failure},
 };
 
 pub(crate) const ABSENT_NODES: &str = "it frees unclaimed data only while all storage nodes answer";
@@ -193,7 +194,7 @@ impl RepairRun<'_> {
                 self.search.is_partial = true;
                 if repair == Repair::BlockRefs {
                     // The restoring may be incomplete, too.
-                    commit_local(self.cx, vec![restoration::request_restoration_op()]).await?;
+                    commit_local(self.cx, vec![request_restoration_op()]).await?;
                 }
                 return Ok(false);
             }
@@ -225,7 +226,7 @@ impl RepairRun<'_> {
     async fn end_consent_after_loss(&mut self, repair: Repair) -> Result<(), PeerError> {
         let Some(consent) = self.search.consent else { return Ok(()) };
         let own_loss = meta::LOSS.read_sound(self.cx).await?.and_then(|loss| loss.at);
-        let any_loss = restoration::handled_loss_row().read_sound(self.cx).await?;
+        let any_loss = handled_loss_row().read_sound(self.cx).await?;
         let has_lost_rows = own_loss.max(any_loss) > Some(self.search.started);
         if has_lost_rows || consent != Consent::read_present(self.cx).await {
             log::warn!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mews_base::id::Position;
 use mews_cluster::effect::PeerError;
-use mews_domain::{index::ListKind, version};
+use mews_domain::{index::ListKind, pager::PAGE_ROWS, version};
 use mews_store::{
     Op, Table,
     table::{
@@ -16,7 +16,7 @@ use mews_store::{
 };
 
 use super::{BucketMove, KeySlice, source::ShardReader};
-use crate::{PAGE_ROWS, commit_quorum};
+use crate::rows::commit_quorum;
 
 /// A round deletes what it finds, and the next one finds nothing. More are needed only if a job has made a version
 /// current meanwhile.

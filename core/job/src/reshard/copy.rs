@@ -15,7 +15,7 @@ use mews_domain::{
     data::{Target, intent_op},
     index::{self, ListKind},
     object::block_writer,
-    pager::Pager,
+    pager::{PAGE_ROWS, Pager},
     upload::Upload,
     version::object_row_ops,
 };
@@ -35,7 +35,7 @@ use super::{
     BucketMove, KeySlice, STALL_TIMEOUT, is_cluster_stable, run_concurrently, s3_key,
     source::{KeyedRow, ShardReader},
 };
-use crate::{PAGE_ROWS, commit_quorum, malformed_key};
+use crate::rows::{commit_quorum, malformed_key};
 
 /// Rows of a shard that are copied at a time. One with 10,000 parts needs 3 MiB.
 const CONCURRENT_ROWS: usize = 8;

@@ -29,7 +29,7 @@ use mews_domain::{
     bucket::seal::{self, LiftError},
     data::intent_op,
     index::{self, ListKind},
-    pager::Pager,
+    pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
     Batch, Guard, Op, Table,
@@ -43,8 +43,9 @@ use mews_store::{
 };
 
 use crate::{
-    JobOutcome, PAGE_ROWS, TimeSlice, order_for_turn, run_concurrently, scan_meta,
-    yield_to_requests,
+    JobOutcome,
+    pacing::{TimeSlice, order_for_turn, run_concurrently, yield_to_requests},
+    rows::{malformed_key, scan_meta},
 };
 
 /// Old shards that are read or copied at a time.
@@ -413,8 +414,8 @@ impl BucketMove<'_> {
 
 /// The S3 key in the key of a row of an object, a version or an upload.
 fn s3_key(table: Table, row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
-    let located = key::parse_shard_and_key(table, row_key)
-        .ok_or_else(|| crate::malformed_key(table, row_key))?;
+    let located =
+        key::parse_shard_and_key(table, row_key).ok_or_else(|| malformed_key(table, row_key))?;
     Ok(located.1)
 }
 

@@ -11,7 +11,7 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::pager::RowPage;
+use mews_domain::pager::{PAGE_ROWS, RowPage};
 use mews_store::{
     Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Stored, Table,
     apply::{DeletionDelays, apply_batch},
@@ -24,7 +24,7 @@ use mews_store::{
 };
 
 use super::{BucketMove, ShardRange, run_concurrently};
-use crate::{PAGE_ROWS, malformed_key};
+use crate::rows::malformed_key;
 
 /// Each payload has at most 8 KiB.
 const PAYLOADS_PER_READ: usize = 64;

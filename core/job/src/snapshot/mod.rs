@@ -9,25 +9,15 @@
 //! | `renewal` | whether yesterday's snapshot can stand for today |
 //! | `unreadable` | whether a snapshot's file is lost, and needs an early replacement |
 //! | `own`, `rotation` | which snapshots this database may remove, and when |
-//! | `hold`, `expiry` | when a hold begins, and when it ends |
-//! | `blocks` | whether a hold keeps an unreferenced block |
-//! | `entries`, `parked` | where held blocks wait in the queue, and which of them a tight disk deletes |
-//! | [`trashed`] | how long the trash keeps the blocks that no hold covers, and how many |
-//! | `earlier` | how the holds of release 0.5.0 continue |
 //! | [`offer`] | which snapshots an undo may read |
+//!
+//! The holds themselves are in [`crate::gc::blocks`].
 
-pub(crate) mod blocks;
-pub(crate) mod earlier;
-mod entries;
-pub(crate) mod expiry;
-mod hold;
 pub mod offer;
-mod own;
-pub(crate) mod parked;
+pub(crate) mod own;
 mod renewal;
 mod rotation;
 mod take;
-pub mod trashed;
 pub(crate) mod unreadable;
 
 use std::time::Duration;
@@ -42,19 +32,20 @@ use mews_cluster::{
 };
 use mews_domain::meta;
 use mews_store::snapshots::OwnSnapshot;
+
+use crate::{
+    Job, JobOutcome,
+    facts::clock::{ClockState, assess_clock},
+    gc::blocks::{DAY, expiry, hold, trashed},
+    rows::commit_if,
+};
+
 pub use rotation::apply_settings;
 pub use take::take;
 
-use crate::{
-    Job, JobOutcome, commit_if,
-    watch::{ClockState, assess_clock},
-};
-
-const DAY: Duration = Duration::from_secs(24 * 3600);
-
 /// Each kind has its own directory, schedule and rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SnapshotKind {
+pub(crate) enum SnapshotKind {
     /// The operator has asked for the snapshot, by a command or in the configuration. Its blocks never yield to a tight disk.
     Explicit,
     /// The node makes the snapshot by default. Nobody has planned room for its blocks, so they yield to a tight disk.
@@ -95,7 +86,7 @@ impl SnapshotKind {
 }
 
 /// Whether the settings ask for daily snapshots that hold their blocks.
-fn wants_daily_holds(tuning: Tuning) -> bool {
+pub(crate) fn wants_daily_holds(tuning: Tuning) -> bool {
     SnapshotKind::Daily.count_kept(tuning) > 0 && !tuning.snapshot_hold.is_zero()
 }
 

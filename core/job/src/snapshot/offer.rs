@@ -13,12 +13,13 @@ use mews_domain::meta;
 use mews_store::table::key;
 
 use super::{
-    can_serve_request,
-    hold::{self, StoredHold},
-    own,
+    can_serve_request, own,
     unreadable::{find_gap_end, list_unreadable},
 };
-use crate::Job;
+use crate::{
+    Job,
+    gc::blocks::hold::{self, StoredHold},
+};
 
 /// A complete snapshot of this database whose hold lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use mews_cluster::{
 use mews_domain::meta;
 use mews_store::{Stored, snapshots::OwnSnapshot};
 
-use super::{SnapshotKind, hold};
-use crate::commit_if;
+use super::SnapshotKind;
+use crate::{gc::blocks::hold, rows::commit_if};
 
 pub(super) fn to_id(own: &OwnSnapshot) -> SnapshotId {
     SnapshotId { at: own.at, is_daily: own.is_daily }
@@ -35,7 +35,7 @@ pub(super) async fn load_own(cx: &Cx) -> Result<(Vec<OwnSnapshot>, Option<Stored
 }
 
 /// The snapshots of one kind that this database has made, oldest first.
-pub(super) async fn list_own(cx: &Cx, kind: SnapshotKind) -> Result<Vec<OwnSnapshot>, PeerError> {
+pub(crate) async fn list_own(cx: &Cx, kind: SnapshotKind) -> Result<Vec<OwnSnapshot>, PeerError> {
     let (mut own, _) = load_own(cx).await?;
     own.retain(|own| own.is_daily == kind.is_daily());
     Ok(own)

@@ -23,10 +23,8 @@ use mews_store::{
     table::key,
 };
 
-use super::{
-    hold,
-    own::{edit_own, to_id},
-};
+use super::own::{edit_own, to_id};
+use crate::gc::blocks::hold;
 
 /// After a longer gap, the snapshot's name may be from a clock that was behind. Exports choose by that name.
 const GAP_MAX: Duration = Duration::from_secs(7 * 24 * 3600);

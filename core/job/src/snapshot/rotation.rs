@@ -13,10 +13,14 @@ use mews_cluster::{
 use mews_store::{StoreError, snapshots::OwnSnapshot};
 
 use super::{
-    SnapshotKind, entries, hold,
+    SnapshotKind,
     own::{forget_snapshot, list_own, to_id},
 };
-use crate::{Job, repair, watch::salvage::read_salvage};
+use crate::{
+    Job,
+    facts::{damage::read_damage_count, loss::read_salvage},
+    gc::blocks::{entries, hold},
+};
 
 /// The daily snapshots that stay for damage: those that a node has by default when it finds the damage, and two of undos. The
 /// bound keeps lasting damage from filling the disk.
@@ -40,7 +44,7 @@ impl Retention {
     async fn load(cx: &Cx, tuning: Tuning, kind: SnapshotKind) -> Result<Self, PeerError> {
         let holding = hold::list_daily_holds(cx).await?.iter().map(|hold| hold.at).collect();
         let before_salvage = read_salvage(cx).await?.unwrap_or_default().snapshots;
-        let has_damage = match repair::read_damage_count(cx).await {
+        let has_damage = match read_damage_count(cx).await {
             Ok(count) => count.is_some(),
             Err(PeerError::Store(StoreError::Damaged { .. })) => true,
             Err(error) => return Err(error),

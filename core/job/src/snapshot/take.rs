@@ -15,11 +15,13 @@ use mews_store::snapshots::OwnSnapshot;
 
 use super::{
     SnapshotKind,
-    hold::{self, Reach},
     own::{edit_own, forget_snapshot, list_own, to_id},
     renewal, rotation, unreadable,
 };
-use crate::repair;
+use crate::{
+    facts::damage::read_damage_count,
+    gc::blocks::hold::{self, Reach},
+};
 
 /// Bounds the list of snapshots if a script moves each one out of a directory whose listing proves nothing.
 const MISSING_SNAPSHOTS_MAX: usize = 1000;
@@ -69,7 +71,7 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
         }
     };
     hold::finish(cx, id, reach).await?;
-    if repair::read_damage_count(cx).await != Ok(None) {
+    if read_damage_count(cx).await != Ok(None) {
         // A snapshot without a state is never renewed. So a copy of damaged rows does not outlast their repair.
         state = None;
     }

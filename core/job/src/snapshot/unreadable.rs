@@ -16,12 +16,14 @@ use mews_cluster::{
 };
 use mews_store::{Read, Table, block::status::DiskState, snapshots::EPOCH_KEY};
 
-use super::{
-    DAY, SnapshotKind,
-    hold::{self, StoredHold},
-    own, take,
+use super::{SnapshotKind, own, take};
+use crate::{
+    Job,
+    gc::blocks::{
+        DAY,
+        hold::{self, StoredHold},
+    },
 };
-use crate::Job;
 
 /// Longer than a disk takes to spin up.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,7 +72,7 @@ async fn recall_check(cx: &Cx) -> LastCheck {
 }
 
 /// The times in the names of the daily snapshots that the last check could not read.
-pub(super) async fn list_unreadable(cx: &Cx) -> Vec<Timestamp> {
+pub(crate) async fn list_unreadable(cx: &Cx) -> Vec<Timestamp> {
     let Findings { missing, damaged } = recall_check(cx).await.findings;
     missing.into_iter().chain(damaged).collect()
 }

@@ -21,7 +21,10 @@ use mews_store::{
 };
 
 use super::{SyncError, SyncRun};
-use crate::{commit_if, run_concurrently, yield_to_requests};
+use crate::{
+    pacing::{run_concurrently, yield_to_requests},
+    rows::commit_if,
+};
 
 /// A range of positions that differs is split into this many parts. A partition of 256 positions takes two rounds.
 const FAN_OUT: u32 = 16;

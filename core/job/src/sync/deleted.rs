@@ -33,7 +33,7 @@ use mews_cluster::{
     task::Reason,
     view::{Consistency, View},
 };
-use mews_domain::pager::Pager;
+use mews_domain::pager::{PAGE_ROWS, Pager};
 use mews_store::{
     Batch, Guard, Op, Outcome, Rows, Stored, Table,
     digest::{CompareQuery, RowHash, RowKey, SHARDED_TABLES},
@@ -54,12 +54,13 @@ use super::{
     judge::{self, Judge, Testimony, Verdict},
 };
 use crate::{
-    PAGE_ROWS,
-    gc::drop_replicated::DataRef,
-    rebalance::row_origin,
-    remove_op,
-    repair::refs::{self, DataRemains},
-    rest_after_page, run_concurrently,
+    gc::{
+        drop_replicated::DataRef,
+        remains::{DataRemains, read_remains},
+    },
+    pacing::{rest_after_page, run_concurrently},
+    row_origin,
+    rows::remove_op,
 };
 
 /// Rows that objects and uploads refer to at their own position are removed with them. References to blocks are at
@@ -367,7 +368,7 @@ impl SyncRun<'_> {
         let mut holders = view.ring.possible_holders(owner);
         holders.retain(|node| *node != view.node);
         let data = DataRef { cx, position: owner, id: data };
-        Ok(refs::read_remains(data, &holders).await? == DataRemains::Nothing)
+        Ok(read_remains(data, &holders).await? == DataRemains::Nothing)
     }
 
     /// Removes rows, unless they were written again.

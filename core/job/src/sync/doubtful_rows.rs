@@ -18,12 +18,10 @@ use serde_bytes::ByteBuf;
 
 use super::origin;
 use crate::{
-    commit_local, malformed_key, parse_position, remove_op,
-    repair::{
-        encryption_keys::{VersionName, name_version},
-        refs,
-        restoration::request_restoration_op,
-    },
+    facts::references::request_restoration_op,
+    gc::remains::is_listed,
+    rows::{commit_local, malformed_key, parse_position, remove_op},
+    version_name::{VersionName, name_version},
 };
 
 /// Exists from the operator's request to publish the rows until the last one is back in its table.
@@ -187,7 +185,7 @@ async fn plan_release(
     }
     // If another node has published its object meanwhile, the next hand-over sends it.
     let (reference, _) = meta::HELD_ROWS.decode(held_value)?;
-    let is_needed = refs::is_listed(cx, row_key, &reference).await?;
+    let is_needed = is_listed(cx, row_key, &reference).await?;
     Ok((!is_needed).then_some(Op::Forget { table, key }))
 }
 

@@ -24,7 +24,7 @@ use mews_domain::loss::{WITNESS_KEY, Witness};
 use mews_store::{Answer, Read, Stored, Table};
 
 use super::{origin, witness};
-use crate::rebalance::offload;
+use crate::facts::offload_progress::read_clean_version;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -67,7 +67,7 @@ pub(crate) struct Judge {
 
 impl Judge {
     pub async fn load(cx: &Cx) -> Result<Self, PeerError> {
-        let clean_version = offload::read_clean_version(cx).await?;
+        let clean_version = read_clean_version(cx).await?;
         Ok(Self {
             has_foreign_rows: origin::has_foreign_rows(cx).await?,
             has_skipped_quorum: cx.view().ring.forced_version() > clean_version,

@@ -47,7 +47,7 @@ use mews_store::{
 };
 use positions::FIRST_WINDOW;
 
-use crate::{Job, JobOutcome, keep::catch_up, yield_to_requests};
+use crate::{Job, JobOutcome, facts::catch_up, outcome::wait_or_fail, pacing::yield_to_requests};
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
 /// 12 KiB.
@@ -66,7 +66,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if view.recovering && view.lacks_clocks() {
         // Rows that are old by the other clocks might look new by this node's.
         log::info!("sync: waiting for the clocks of other nodes");
-        return Ok(crate::wait_or_fail(cx).await);
+        return Ok(wait_or_fail(cx).await);
     }
     origin::record_cluster(cx).await?;
     let round = catch_up::Step::begin_sync(cx).await?;
@@ -110,7 +110,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 }
 
 async fn judge_incomplete_run(cx: &Cx, has_reachable_peer_failed: bool) -> JobOutcome {
-    if has_reachable_peer_failed { JobOutcome::Failed } else { crate::wait_or_fail(cx).await }
+    if has_reachable_peer_failed { JobOutcome::Failed } else { wait_or_fail(cx).await }
 }
 
 /// That peer salvages its database at once when it sees this problem.

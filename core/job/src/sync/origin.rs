@@ -10,7 +10,8 @@ use mews_domain::meta;
 use mews_store::{Op, Stored, table::origin::OriginRow};
 
 use crate::{
-    commit_if, commit_local, rebalance::offload, repair::restoration::request_restoration_op,
+    facts::{offload_progress::forget_progress_op, references::request_restoration_op},
+    rows::{commit_if, commit_local},
 };
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
@@ -34,7 +35,7 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
              the other nodes lack are held back"
         );
         // The progress of the offload counts the layouts of that cluster.
-        vec![mark_foreign_op(cx), offload::forget_progress_op(), request_restoration_op()]
+        vec![mark_foreign_op(cx), forget_progress_op(), request_restoration_op()]
     } else {
         vec![meta::ORIGIN.set_op(&OriginRow { cluster: view.cluster, foreign_since: None })]
     };

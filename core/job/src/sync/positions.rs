@@ -15,7 +15,7 @@ use super::{
         unexpected_response,
     },
 };
-use crate::run_concurrently;
+use crate::pacing::run_concurrently;
 
 const PIECES_PER_SPLIT: usize = 64;
 

@@ -9,7 +9,10 @@ use mews_domain::{
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
 use super::{Coverage, SyncRun, doubtful_rows, origin};
-use crate::{commit_local, merge_op, rebalance::offload, repair::restoration, watch};
+use crate::{
+    facts::{loss::record_loss, offload_progress::read_clean_version, references::follow_loss_ops},
+    rows::{commit_local, merge_op},
+};
 
 /// See [`Witness::compared`].
 pub(super) async fn read_compared_time(cx: &Cx) -> Result<Timestamp, PeerError> {
@@ -62,8 +65,8 @@ impl SyncRun<'_> {
         // Without other members, all writers have ended with the last process.
         let has_writers = self.cx.view().ring.members().len() > 1;
         let suspension = (lost && has_writers).then(|| claim::suspend_claims(self.cx.now().wall));
-        let loss = (lost && coverage < Coverage::Quorum)
-            .then(|| watch::record_loss(self.now(), LOSS_CAUSE));
+        let loss =
+            (lost && coverage < Coverage::Quorum).then(|| record_loss(self.now(), LOSS_CAUSE));
         let mut ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
         ops.extend(self.request_restoration_after_loss(witness).await?);
         commit_local(self.cx, ops).await
@@ -74,7 +77,7 @@ impl SyncRun<'_> {
         let now = self.now();
         let losses = self.list_witnesses().map(|other| other.since).chain([own.since]);
         let latest = losses.filter(|since| *since <= now).max().unwrap_or(NEVER_LOST);
-        restoration::follow_loss_ops(self.cx, latest, now).await
+        follow_loss_ops(self.cx, latest, now).await
     }
 
     /// See [`View::median_time`](mews_cluster::view::View::median_time).
@@ -104,7 +107,7 @@ impl SyncRun<'_> {
     async fn is_settled(&self) -> Result<bool, PeerError> {
         Ok(self.is_complete()
             && self.has_pulled_from_all()
-            && offload::read_clean_version(self.cx).await? >= self.cx.view().ring.version()
+            && read_clean_version(self.cx).await? >= self.cx.view().ring.version()
             && doubtful_rows::count_rows(self.cx).await? == 0)
     }
 

@@ -35,7 +35,7 @@ fn run_until_pass(cluster: &mut Cluster, pass: usize) {
 }
 
 fn read_damage_count(cluster: &mut Cluster) -> Option<u64> {
-    let count = |cx| async move { crate::repair::read_damage_count(&cx).await };
+    let count = |cx| async move { crate::facts::damage::read_damage_count(&cx).await };
     cluster.run_flow(0, count).unwrap()
 }
 
@@ -351,7 +351,8 @@ fn damage_that_a_local_scan_meets_is_repaired_or_reported() {
             finish_repairs(&mut cluster, 0);
             let right = cluster.hosts[0].store.clone();
             damage_table(&mut cluster.hosts[0], table);
-            let scan = move |cx| async move { crate::scan_from(&cx, table, &[]).await.map(drop) };
+            let scan =
+                move |cx| async move { crate::rows::scan_from(&cx, table, &[]).await.map(drop) };
             cluster.run_flow(0, scan).unwrap();
             // One run repairs the rows, and the next one the counts.
             (0..2).for_each(|_| finish_repairs(&mut cluster, 0));

@@ -2,8 +2,7 @@
 //! while the third hands everything to others. What the two have written must not be lost when they are back.
 
 use mews_base::id::BucketId;
-use mews_cluster::node::gossip::DoubtState;
-use mews_cluster::placement::layout::Layout;
+use mews_cluster::{node::gossip::DoubtState, placement::layout::Layout};
 use mews_store::table::{
     access::{AliasRow, Lww},
     object::{BlockListRef, Content, Meta, ObjectRow},
@@ -361,7 +360,8 @@ fn an_old_reference_of_a_listed_object_is_handed_over() {
     cluster.elapse(DAY);
     cluster.apply_forced_layout();
     let has_unjudged = |cluster: &mut Cluster| {
-        cluster.run_flow(0, |cx| async move { rebalance::offload::has_unjudged_rows(&cx).await })
+        cluster
+            .run_flow(0, |cx| async move { facts::offload_progress::has_unjudged_rows(&cx).await })
     };
     assert_eq!(has_unjudged(&mut cluster), Ok(true));
     cluster.run_jobs_for_hours(3);

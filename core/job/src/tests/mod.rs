@@ -88,7 +88,11 @@ use mews_store::{
 };
 
 use super::*;
-use crate::sync::doubtful_rows;
+use crate::{
+    outcome::NO_AGREED_TIME,
+    rows::{commit_quorum, merge_op, parse_position, remove_op},
+    sync::doubtful_rows,
+};
 
 const DELAYS: DeletionDelays =
     DeletionDelays { block: Duration::from_secs(600), tombstone: Duration::from_secs(24 * 3600) };

@@ -12,7 +12,7 @@ use super::*;
 use crate::{
     block::scrub::{ScrubRequest, store_command},
     pacing::SLICE_LENGTH,
-    repair::{Repair, cancel, launch, list_running},
+    repair::{Repair, RepairRow, cancel, launch, list_running},
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -248,7 +248,7 @@ fn recount_waits_for_the_end_of_a_repair_that_replaces_rows() {
     let mut host = bare_host(9);
     add_counted_files(&mut host, 7, 600);
     host.run(Job::Repair);
-    let row = crate::repair::RepairRow { repaired: 1, ..Default::default() };
+    let row = RepairRow { repaired: 1, ..Default::default() };
     host.store.put(Table::Meta, mews_store::TABLE_REPAIR_KEY, &table::encode(&row)).unwrap();
     for _ in 0..3 {
         assert_eq!(run_slowly(&mut host, Job::Repair), JobOutcome::Paused);

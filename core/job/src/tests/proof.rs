@@ -174,7 +174,7 @@ fn abandoned_data_waits_for_the_end_of_a_salvage() {
     cluster.hosts[2].apply_ops(vec![meta::SALVAGED.set_op(&SalvageRow::default())]);
     assert!(matches!(cluster.run(0, Job::Intents), JobOutcome::Stalled(_)));
     cluster.assert_rows(Table::BlockList, 2);
-    cluster.hosts[2].apply_ops(vec![crate::remove_op(Table::Meta, SALVAGED_KEY.to_vec())]);
+    cluster.hosts[2].apply_ops(vec![crate::rows::remove_op(Table::Meta, SALVAGED_KEY.to_vec())]);
     assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Done);
     cluster.run_jobs_for_days();
     cluster.assert_empty();

@@ -8,6 +8,7 @@ use mews_store::{
 };
 
 use super::*;
+use crate::watch::holds::review_holds;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -62,7 +63,7 @@ fn run_job_after(host: &mut Host, time: Duration) -> Vec<SnapshotId> {
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);
     // Ends the holds that are over, and removes their snapshots.
     host.run_flow(|cx| async move {
-        let review = crate::snapshot::expiry::review_holds(&cx).await.unwrap();
+        let review = review_holds(&cx).await.unwrap();
         review.end_withdrawn(&cx).await.unwrap();
     });
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);
@@ -293,7 +294,7 @@ fn a_salvage_keeps_blocks_and_earlier_snapshots_until_its_loss_is_confirmed() {
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
     let earlier = run_job_after(&mut host, Duration::ZERO)[0];
     let salvage = snapshots::SalvageRow { snapshots: vec![earlier.at], is_checked: false };
-    let loss = watch::record_loss(host.now.wall, "a part of the database was unreadable");
+    let loss = facts::loss::record_loss(host.now.wall, "a part of the database was unreadable");
     host.apply_ops(vec![meta::SALVAGED.set_op(&salvage), loss]);
     drop_data(&mut host, test_id(1));
     for _ in 0..3 {

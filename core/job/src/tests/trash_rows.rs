@@ -11,7 +11,7 @@ use super::{
     repair::{finish_repairs, run_repair},
     *,
 };
-use crate::repair::{Repair, read_damage_count};
+use crate::{facts::damage::read_damage_count, repair::Repair};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);

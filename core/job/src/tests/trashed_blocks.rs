@@ -11,11 +11,10 @@ use super::{
     *,
 };
 use crate::{
-    repair::{Repair, read_damage_count},
-    snapshot::{
-        offer::read_removed_until,
-        trashed::{LEDGER_ROW, read_evicted_until},
-    },
+    facts::damage::read_damage_count,
+    gc::blocks::trashed::{LEDGER_ROW, read_evicted_until},
+    repair::Repair,
+    snapshot::offer::read_removed_until,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -10,10 +10,10 @@ use super::{
     *,
 };
 use crate::{
-    gc::{orphans::read_quarantined_bytes, veto::Doubt},
+    facts::references::request_restoration_op,
+    gc::{blocks::quarantine::read_quarantined_bytes, veto::Doubt},
     repair::{
         Repair, RepairRow, list_failures, list_running,
-        restoration::request_restoration_op,
         unclaimed::{ABSENT_NODES, Freeing, SearchRow, launch_search, list_searches},
     },
 };

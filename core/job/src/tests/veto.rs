@@ -50,7 +50,7 @@ pub(super) fn run_in_doubt(
         Doubt::HeldRows => meta::HELD_ROWS.at(held_key).set_op(&Default::default()),
         Doubt::Damage => meta::DAMAGED_COUNT.set_op(&1),
         Doubt::Salvage => meta::SALVAGED.set_op(&SalvageRow::default()),
-        Doubt::Loss => watch::record_loss(cluster.now.wall, "a snapshot was restored"),
+        Doubt::Loss => facts::loss::record_loss(cluster.now.wall, "a snapshot was restored"),
         Doubt::HandOver => {
             let status = build_status_with_leaving_node(cluster);
             cluster.hosts.iter_mut().for_each(|host| host.status = Some(status.clone()));

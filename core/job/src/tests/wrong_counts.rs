@@ -94,7 +94,7 @@ fn recount_frees_no_block_while_damage_may_hide_a_reference() {
     store.delete(Table::BlockRef, &key::block_ref(block, test_id(1))).unwrap();
     store.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&1_u64)).unwrap();
     run_repair(&mut cluster, 0, Repair::Counters);
-    let is_referenced = move |cx| async move { crate::is_referenced(&cx, block).await };
+    let is_referenced = move |cx| async move { crate::rows::is_referenced(&cx, block).await };
     assert_eq!(cluster.run_flow(0, is_referenced), Ok(true));
     run_repair(&mut cluster, 0, Repair::Tables);
     assert_recounted(&mut cluster, bucket);

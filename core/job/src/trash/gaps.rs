@@ -13,7 +13,7 @@ use mews_store::{
 };
 
 use super::Times;
-use crate::{commit_if, commit_local, get_value, merge_op, remove_op};
+use crate::rows::{commit_if, commit_local, get_value, merge_op, remove_op};
 
 /// The latest date of all sound records.
 pub(super) async fn find_latest(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {

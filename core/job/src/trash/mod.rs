@@ -7,7 +7,6 @@ mod sweep;
 
 use std::time::Duration;
 
-pub(crate) use gaps::remove_damaged_row;
 use mews_base::{id::Position, level::Feature, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
@@ -26,12 +25,17 @@ use mews_store::{
 };
 
 use crate::{
-    JobOutcome, commit_local,
-    rebalance::offload::list_released_ranges,
-    remove_op, rest_after_page,
+    JobOutcome,
+    facts::{
+        clock::{ClockState, assess_clock},
+        released::list_released_ranges,
+    },
+    pacing::rest_after_page,
+    rows::{commit_local, remove_op},
     snapshot::{offer, unreadable},
-    watch::{ClockState, assess_clock},
 };
+
+pub(crate) use gaps::remove_damaged_row;
 
 const STATE_ROW: MetaRow<TrashState> = MetaRow::new(MetaKey::TrashState);
 const ADDED_ROW: MetaRow<u64> = MetaRow::new(MetaKey::TrashAdded);

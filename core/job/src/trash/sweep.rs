@@ -9,7 +9,10 @@ use mews_store::{
 };
 
 use super::{PAGE_ENTRIES, Times, gaps, survey::Survey};
-use crate::{commit_local, merge_op, remove_op, rest_after_page};
+use crate::{
+    pacing::rest_after_page,
+    rows::{commit_local, merge_op, remove_op},
+};
 
 /// The rows that a sweep has left.
 pub(super) struct Remains {

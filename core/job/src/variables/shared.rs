@@ -10,7 +10,7 @@ use mews_store::{
 };
 
 use super::{Variable, store_value};
-use crate::commit_local;
+use crate::rows::commit_local;
 
 const SHARED_VALUES: ClusterSetting<str> =
     ClusterSetting::new(SettingPrefix::Variable, "variables");

@@ -2,16 +2,13 @@
 //! encryption keys in use, and a jump of its clock. Also stores the errors of its disks and the mark of a ban, and adopts the values of
 //! variables that were set for all nodes. It ends the holds of daily snapshots, because the job `snapshot` may be copying.
 
-mod clock;
 mod disks;
-pub(crate) mod salvage;
+pub(crate) mod holds;
+mod salvage;
 
 use std::collections::BTreeSet;
 
-pub use clock::confirm_clock;
-pub(crate) use clock::{ClockState, assess_clock};
-pub use disks::clear_disk_errors;
-use mews_base::time::Timestamp;
+use holds::review_holds;
 use mews_cluster::{
     effect::PeerError,
     node::{WatchReport, control, gossip::Notices},
@@ -21,36 +18,26 @@ use mews_cluster::{
 use mews_domain::{
     loss::Loss,
     meta::{self, MetaRow},
+    pager::PAGE_ROWS,
 };
 use mews_store::{Op, Table, claim, key_use, table::names::MetaKey};
 
 use crate::{
-    JobOutcome, PAGE_ROWS, commit_local, keep, repair, scan_meta, snapshot::expiry,
-    sync::doubtful_rows, variables,
+    JobOutcome,
+    facts::{clock, loss::GIVEN_UP_ROW, offload_progress::assess_doubt},
+    keep,
+    repair::{self, Repair},
+    rows::{commit_local, scan_meta},
+    sync::doubtful_rows,
+    variables,
 };
 
-/// When this node gave up nodes that may have had the only copies of recent writes. It stays until the operator
-/// confirms it.
-const GIVEN_UP_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::GivenUp);
+pub use disks::clear_disk_errors;
 
 const BAN_MARK_ROW: MetaRow<meta::Raw> = MetaRow::new(MetaKey::BanMark);
 
 /// Unreadable versions that the status names.
 const NAMES_SHOWN: usize = 3;
-
-pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
-    meta::LOSS.set_op(&Loss::new(at, cause))
-}
-
-/// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
-pub async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), PeerError> {
-    let now = cx.now().wall;
-    let op = match is_certain {
-        true => record_loss(now, "`mews layout recover` gave up the only copies of some data"),
-        false => GIVEN_UP_ROW.set_op(&now),
-    };
-    commit_local(cx, vec![op]).await
-}
 
 /// Forgets the known loss and the unreadable versions. Returns false if there are none.
 pub async fn confirm_loss(cx: &Cx) -> Result<bool, PeerError> {
@@ -58,7 +45,7 @@ pub async fn confirm_loss(cx: &Cx) -> Result<bool, PeerError> {
         || GIVEN_UP_ROW.exists(cx).await?
         || find_unreadable(cx).await?.is_some();
     if is_known {
-        let unrepaired = repair::Repair::Objects.unrepaired_row();
+        let unrepaired = Repair::Objects.unrepaired_row();
         let ops = vec![meta::LOSS.remove_op(), GIVEN_UP_ROW.remove_op(), unrepaired.remove_op()];
         commit_local(cx, ops).await?;
     }
@@ -102,15 +89,15 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         problems.push(code::CLOCK_JUMP.report(Subject::Node, jump));
     }
     // Read the end of the repair first: it is written after all the key records that it covers.
-    notices.are_keys_counted = repair::has_ended(cx, repair::Repair::Objects).await?;
+    notices.are_keys_counted = repair::has_ended(cx, Repair::Objects).await?;
     let keys = scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows;
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
     let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx).await?).collect();
     notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
     let held_rows = doubtful_rows::count_rows(cx).await?;
-    notices.doubt = crate::rebalance::offload::assess_doubt(cx, held_rows).await?;
+    notices.doubt = assess_doubt(cx, held_rows).await?;
     // A failure must not hide the other findings.
-    let holds = expiry::review_holds(cx).await;
+    let holds = review_holds(cx).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();
     cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
     // A failure must not keep the other steps from running.
@@ -134,6 +121,6 @@ async fn store_ban_mark(cx: &Cx) -> Result<(), PeerError> {
 }
 
 async fn find_unreadable(cx: &Cx) -> Result<Option<repair::Unrepaired>, PeerError> {
-    let leftovers = repair::read_unrepaired(cx, repair::Repair::Objects).await?;
+    let leftovers = repair::read_unrepaired(cx, Repair::Objects).await?;
     Ok(leftovers.filter(|leftovers| leftovers.count > 0))
 }

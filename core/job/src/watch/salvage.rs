@@ -2,17 +2,13 @@
 
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::meta;
-use mews_store::{Stored, snapshots::SalvageRow};
+use mews_store::snapshots::SalvageRow;
 
 use crate::{
-    commit_local,
+    facts::loss::read_salvage,
     repair::{self, Repair},
+    rows::commit_local,
 };
-
-/// `None` unless the node still keeps its blocks and snapshots because of a salvage.
-pub(crate) async fn read_salvage(cx: &Cx) -> Result<Option<SalvageRow>, PeerError> {
-    Ok(meta::SALVAGED.read(cx).await?.map(Stored::sound_or_default))
-}
 
 /// Ends the salvage once the recovery has ended and no loss is on record. Returns whether it lasts.
 pub(super) async fn follow_salvage(cx: &Cx, has_loss: bool) -> Result<bool, PeerError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_core::{job::watch, task::Task, view::CLOCK_JUMP_MAX};
+use mews_core::{job::facts::clock, task::Task, view::CLOCK_JUMP_MAX};
 
 use super::Stress;
 use crate::{
@@ -66,7 +66,7 @@ impl Stress {
         for host in hosts {
             let view = self.cluster.hosts[host].view().ok_or("it is down")?;
             let confirm =
-                |cx| async move { watch::confirm_clock(&cx).await.expect("its database works") };
+                |cx| async move { clock::confirm_clock(&cx).await.expect("its database works") };
             self.cluster.start_task(host, Task::new("confirm", self.rng.seed(), view, confirm));
         }
         Ok(())

@@ -22,7 +22,12 @@ use mews_domain::pager::Pager;
 use mews_store::{Table, table::key};
 
 use super::{FetchOutcome, FetchRun, FetchedRow, PROGRESS_ROW, load_progress};
-use crate::{block::presence, commit_local, keep::catch_up, parse_block, rest_after_page};
+use crate::{
+    block::presence,
+    facts::catch_up,
+    pacing::rest_after_page,
+    rows::{commit_local, parse_block},
+};
 
 /// Blocks between two rests.
 const PAGE_BLOCKS: usize = 64;

@@ -22,7 +22,7 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 
 use super::{ScrubRow, list_next_blocks, load_control, load_progress};
-use crate::commit_local;
+use crate::rows::commit_local;
 
 /// A block waits up to a day for its batch, which may take another day.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 24 * 3600);

@@ -18,14 +18,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     DAY,
-    blocks::measure_or_assume,
     entries::{WaitingRange, parse_trashed_epoch, reschedule_ops},
+    gate::measure_or_assume,
     hold::list_daily_holds,
+    unlink::ReapEntry,
 };
 use crate::{
-    commit_if,
-    gc::unlink::ReapEntry,
-    watch::{ClockState, assess_clock},
+    facts::clock::{ClockState, assess_clock},
+    rows::commit_if,
 };
 
 /// Only the job `queue` changes a sound ledger, so it needs no guard.
@@ -93,7 +93,7 @@ pub(crate) struct TrashLedger {
 mews_store::impl_decode!(TrashLedger);
 
 impl TrashLedger {
-    pub(super) async fn load(cx: &Cx) -> Result<Self, PeerError> {
+    pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
         Ok(match LEDGER_ROW.read(cx).await? {
             Some(Stored::Sound(ledger)) => ledger,
             // Any earlier deletion may have been evicted.
@@ -102,7 +102,7 @@ impl TrashLedger {
         })
     }
 
-    pub(super) fn count_bytes(&self) -> u64 {
+    pub(crate) fn count_bytes(&self) -> u64 {
         self.bytes.values().copied().fold(0, u64::saturating_add)
     }
 
@@ -187,7 +187,7 @@ pub(super) async fn correct_gap(cx: &Cx) -> Result<(), PeerError> {
 }
 
 /// Whether the trash keeps nothing, because the metadata disk is close to its reserve.
-pub(super) async fn is_metadata_disk_full(cx: &Cx) -> Result<bool, PeerError> {
+pub(crate) async fn is_metadata_disk_full(cx: &Cx) -> Result<bool, PeerError> {
     Ok(meta::TRASH_SWITCH.read_sound(cx).await?.is_some_and(|switch| switch.budget == 0))
 }
 

@@ -23,14 +23,17 @@ use mews_store::{
 };
 
 use super::{
-    blocks::{Cover, SnapshotHold, measure_or_assume},
     entries::{WaitingRange, is_due_at, read_counts, reschedule_ops},
     expiry::{count_extended, end_extended_hold},
+    gate::{Cover, SnapshotHold, measure_or_assume},
     hold::{edit_daily, list_daily_holds},
     trashed::{self, TrashLedger},
+    unlink::ReapEntry,
 };
 use crate::{
-    JobOutcome, TimeSlice, commit_local, gc::unlink::ReapEntry, remove_op, rest_after_page,
+    JobOutcome,
+    pacing::{TimeSlice, rest_after_page},
+    rows::{commit_local, remove_op},
 };
 
 /// The blocks that are measured together. A yield exceeds the shortage by less than one such group.

@@ -94,7 +94,7 @@ pub(crate) async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
 }
 
 /// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.
-pub(super) async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), PeerError> {
+pub(crate) async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), PeerError> {
     let view = cx.view();
     let stored = CLOCK_ROW.read_sound(cx).await?;
     let now = cx.now();

@@ -9,13 +9,18 @@ use mews_domain::meta::MetaRow;
 use mews_store::table::names::MetaKey;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    QUARANTINED_BYTES, exceeds_limit, measure_quarantined, read_quarantined_bytes,
-    run_orphan_chore, scan_page,
-};
 use crate::{
-    JobOutcome, TimeSlice, commit_local, gc::veto::Permit, load_progress_row, pass::FilePass,
-    yield_to_requests,
+    JobOutcome,
+    gc::{
+        blocks::quarantine::{
+            QUARANTINED_BYTES, exceeds_limit, measure_quarantined, read_quarantined_bytes,
+            run_orphan_chore, scan_page,
+        },
+        veto::Permit,
+    },
+    pacing::{TimeSlice, yield_to_requests},
+    pass::FilePass,
+    rows::{commit_local, load_progress_row},
 };
 
 /// Up to this many orphans may be most of the blocks: a small store was emptied, and crashed after the removal of some

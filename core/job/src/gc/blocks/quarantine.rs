@@ -1,42 +1,30 @@
-//! Quarantines orphaned blocks: files that no row counts. A crash leaves them behind, between writing a file and its row.
-//! So do writes that are refused at the last moment.
+//! Decides which files are orphans, sets them aside, and deletes them for the operator.
 //!
-//! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
-//! complete, and sets nothing aside if most blocks are orphans. Files that are set aside come back when their block is
-//! needed (`block::orphans`). No quarantine ends by itself: only the operator's repair calls `delete_expired`.
-
-mod search;
-
+//! Files that are set aside come back when their block is needed (`block::orphans` in the store). No quarantine ends by itself:
+//! only the operator's repair deletes these files.
 use std::time::Duration;
 
 use mews_base::id::Hash;
-use mews_cluster::{
-    effect::PeerError,
-    quorum,
-    task::Cx,
-    view::{CLOCK_JUMP_MAX, View},
-};
-use mews_domain::meta::MetaRow;
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_domain::{meta::MetaRow, pager::PAGE_ROWS};
 use mews_store::{
     Table,
     block::chore::{BlockChore, ChoreReport, OrphanState},
     table::{key, names::MetaKey},
 };
 
-use super::{
-    unlink,
-    veto::{self, CleanupError, Deletion, Permit, Scope},
-};
+use super::holders::select_unneeded_blocks;
 use crate::{
-    JobOutcome, PAGE_ROWS,
-    pass::{FilePass, PassMemory},
+    facts::references::is_restoring_anywhere,
+    gc::veto::{Deletion, Permit},
+    pass::FilePass,
 };
 
 /// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
 const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The size of the quarantined files, as of the last search or deletion.
-const QUARANTINED_BYTES: MetaRow<u64> = MetaRow::new(MetaKey::QuarantinedBytes);
+pub(crate) const QUARANTINED_BYTES: MetaRow<u64> = MetaRow::new(MetaKey::QuarantinedBytes);
 
 /// The orphans among some block files.
 #[derive(Default)]
@@ -45,9 +33,9 @@ pub(crate) struct OrphanPage {
     pub(crate) last: Option<Hash>,
     pub(crate) blocks: u64,
     /// Not set aside yet.
-    found: Vec<Hash>,
+    pub(crate) found: Vec<Hash>,
     /// In quarantine for less than its minimum.
-    kept: Vec<Hash>,
+    pub(crate) kept: Vec<Hash>,
     pub(crate) expired: Vec<Hash>,
 }
 
@@ -55,44 +43,6 @@ impl OrphanPage {
     pub(crate) fn count_orphans(&self) -> u64 {
         (self.found.len() + self.kept.len() + self.expired.len()) as u64
     }
-}
-
-/// Retries the pending unlinks, and then searches for orphans, each for one time slice.
-pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
-    let dir_changes = Some(cx.view().dir_changes);
-    let unlinked_at = PassMemory::edit(cx, |memory| memory.unlinked_at.take()).await;
-    if unlinked_at != dir_changes && unlink::retry_pending(cx).await? == JobOutcome::Paused {
-        return Ok(JobOutcome::Paused);
-    }
-    let outcome = search_if_allowed(cx).await;
-    if outcome == Ok(JobOutcome::Paused) {
-        PassMemory::edit(cx, |memory| memory.unlinked_at = dir_changes).await;
-    } else {
-        FilePass::Orphans.forget_list(cx).await;
-    }
-    outcome
-}
-
-async fn search_if_allowed(cx: &Cx) -> Result<JobOutcome, PeerError> {
-    let view = cx.view();
-    if !view.vouches_for(view.ring.version()) {
-        log::info!("orphans: skipped, because this node may still lack rows");
-        return Ok(JobOutcome::Done);
-    }
-    let quarantine = match veto::request_permit(cx, Deletion::Quarantine, Scope::Node).await {
-        Ok(permit) => permit,
-        Err(CleanupError::Vetoed(doubt)) => {
-            log::warn!("orphans: skipped, because {}", doubt.describe_wait());
-            return Ok(JobOutcome::Done);
-        }
-        Err(CleanupError::Failed(error)) => return Err(error),
-    };
-    if view.corrected_time(cx.now()) > cx.now().wall.after(CLOCK_JUMP_MAX) {
-        // The date of a file begins its quarantine, which would end with the correction of the clock.
-        log::warn!("orphans: skipped, because the clock of this node is behind");
-        return Ok(JobOutcome::Done);
-    }
-    search::run_slice(cx, quarantine).await
 }
 
 /// A damaged number reads as 0 until the next search.
@@ -126,12 +76,24 @@ pub(crate) async fn scan_page(
     Ok(page)
 }
 
-/// Deletes those of the files that are still expired orphans. Returns their number.
-pub(crate) async fn delete_expired(
+/// Deletes those of the expired orphans that no holder needs, and returns their number. Returns `None` while a node is still
+/// restoring references, because a list on that node may name one of the blocks.
+///
+/// Get the permit first: the publication or hand-over that ends a doubt requests another restoration.
+pub(crate) async fn delete_unneeded(
     cx: &Cx,
     permit: Permit,
-    blocks: Vec<Hash>,
-) -> Result<u64, PeerError> {
+    expired: Vec<Hash>,
+) -> Result<Option<u64>, PeerError> {
+    if is_restoring_anywhere(cx).await? {
+        return Ok(None);
+    }
+    let unneeded = select_unneeded_blocks(cx, expired).await;
+    delete_expired(cx, permit, unneeded).await.map(Some)
+}
+
+/// Deletes those of the files that are still expired orphans. Returns their number.
+async fn delete_expired(cx: &Cx, permit: Permit, blocks: Vec<Hash>) -> Result<u64, PeerError> {
     debug_assert!(permit.is_for(Deletion::OrphanedFile));
     let bytes = measure_quarantined(cx, blocks.clone()).await?;
     let mut deleted = 0;
@@ -145,7 +107,7 @@ pub(crate) async fn delete_expired(
     Ok(deleted)
 }
 
-async fn measure_quarantined(cx: &Cx, blocks: Vec<Hash>) -> Result<u64, PeerError> {
+pub(crate) async fn measure_quarantined(cx: &Cx, blocks: Vec<Hash>) -> Result<u64, PeerError> {
     if blocks.is_empty() {
         return Ok(0);
     }
@@ -171,7 +133,7 @@ async fn find_unreferenced(cx: &Cx, page: &[Hash]) -> Result<Vec<Hash>, PeerErro
 }
 
 /// Without a permit, the chore only looks at the file.
-async fn run_orphan_chore(
+pub(crate) async fn run_orphan_chore(
     cx: &Cx,
     block: Hash,
     permit: Option<Permit>,

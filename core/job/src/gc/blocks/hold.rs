@@ -18,17 +18,20 @@ use mews_store::{
 };
 
 use super::entries::advance_blocks;
-use crate::{commit_if, commit_local, rebalance::offload::list_released_ranges, scan_meta};
+use crate::{
+    facts::released::list_released_ranges,
+    rows::{commit_if, commit_local, scan_meta},
+};
 
 /// The limit of a scan: more snapshots than are ever kept.
 const SNAPSHOTS_MAX: usize = 2000;
 
 /// A hold as it is stored.
 #[derive(Clone)]
-pub(super) struct StoredHold {
+pub(crate) struct StoredHold {
     /// The time in the name of its snapshot.
-    pub(super) at: Timestamp,
-    pub(super) row: HoldRow,
+    pub(crate) at: Timestamp,
+    pub(crate) row: HoldRow,
     key: Vec<u8>,
     value: Stored,
 }
@@ -48,42 +51,42 @@ impl StoredHold {
     }
 
     /// The daily part of the row. For a hold of another kind, that part is empty.
-    pub(super) fn daily(&self) -> DailyHold {
+    pub(crate) fn daily(&self) -> DailyHold {
         self.row.daily.unwrap_or_default()
     }
 
     /// Whether release 0.5.0 has ended the hold, but has not removed its row. Such a row holds nothing.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.daily().ended_at.is_some()
     }
 
     /// Whether the row still has state of release 0.5.0, which the module `earlier` converts.
-    pub(super) fn needs_adoption(&self) -> bool {
+    pub(crate) fn needs_adoption(&self) -> bool {
         self.has_ended() || self.daily().due != Timestamp(0)
     }
 
-    pub(super) fn set_op(&self, row: &HoldRow) -> Op {
+    pub(crate) fn set_op(&self, row: &HoldRow) -> Op {
         meta::SNAPSHOT_HOLDS.at(self.key.clone()).set_op(row)
     }
 
-    pub(super) fn guard_unchanged(&self) -> Guard {
+    pub(crate) fn guard_unchanged(&self) -> Guard {
         Guard::Unchanged { table: Table::Meta, key: self.key.clone(), value: self.value.clone() }
     }
 }
 
 /// The holds of all kinds, with those that have ended.
-pub(super) async fn list_holds(cx: &Cx) -> Result<Vec<StoredHold>, PeerError> {
+pub(crate) async fn list_holds(cx: &Cx) -> Result<Vec<StoredHold>, PeerError> {
     let rows = scan_meta(cx, key::SNAPSHOT_PREFIX, SNAPSHOTS_MAX).await?.rows;
     Ok(rows.into_iter().filter_map(StoredHold::parse).collect())
 }
 
 /// The holds of daily snapshots that have not ended, oldest first.
-pub(super) async fn list_daily_holds(cx: &Cx) -> Result<Vec<StoredHold>, PeerError> {
+pub(crate) async fn list_daily_holds(cx: &Cx) -> Result<Vec<StoredHold>, PeerError> {
     Ok(select_daily_holds(list_holds(cx).await?))
 }
 
 /// Those of these holds that belong to daily snapshots and have not ended, oldest first.
-pub(super) fn select_daily_holds(mut holds: Vec<StoredHold>) -> Vec<StoredHold> {
+pub(crate) fn select_daily_holds(mut holds: Vec<StoredHold>) -> Vec<StoredHold> {
     holds.retain(|hold| hold.row.daily.is_some() && !hold.has_ended());
     // By epoch, because the time in a name may be from a wrong clock.
     sort::by_key(&mut holds, |hold| hold.row.first_epoch);
@@ -91,14 +94,14 @@ pub(super) fn select_daily_holds(mut holds: Vec<StoredHold>) -> Vec<StoredHold> 
 }
 
 /// The times of the explicit snapshots that have a hold. The snapshot before an upgrade is not among them.
-pub(super) async fn list_explicit_times(cx: &Cx) -> Result<Vec<Timestamp>, PeerError> {
+pub(crate) async fn list_explicit_times(cx: &Cx) -> Result<Vec<Timestamp>, PeerError> {
     let holds = list_holds(cx).await?.into_iter();
     Ok(holds.filter(|hold| hold.key == key::snapshot(hold.at)).map(|hold| hold.at).collect())
 }
 
 /// Changes a hold, if it still exists, and commits `ops` in any case. Several jobs change the hold of a daily snapshot, so
 /// `change` may run more than once.
-pub(super) async fn edit_hold(
+pub(crate) async fn edit_hold(
     cx: &Cx,
     row_key: Vec<u8>,
     ops: Vec<Op>,
@@ -118,7 +121,7 @@ pub(super) async fn edit_hold(
 }
 
 /// Changes the daily part of the hold of the daily snapshot named `at`, if that hold still exists.
-pub(super) async fn edit_daily(
+pub(crate) async fn edit_daily(
     cx: &Cx,
     at: Timestamp,
     change: impl Fn(&mut DailyHold),
@@ -131,7 +134,7 @@ fn to_row_key(id: SnapshotId) -> Vec<u8> {
     if id.is_daily { key::daily_snapshot(id.at) } else { key::snapshot(id.at) }
 }
 
-pub(super) async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
+pub(crate) async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
     if let Some(epoch) = meta::SNAPSHOT_EPOCH.read_sound(cx).await? {
         return Ok(epoch);
     }
@@ -141,7 +144,7 @@ pub(super) async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
 }
 
 /// The daily part of the hold of a snapshot that begins now.
-pub(super) fn create_daily_hold(view: &View) -> DailyHold {
+pub(crate) fn create_daily_hold(view: &View) -> DailyHold {
     let version = view.ring.version();
     let is_settled = view.ring.oldest() == version && !view.recovering;
     DailyHold {
@@ -152,7 +155,7 @@ pub(super) fn create_daily_hold(view: &View) -> DailyHold {
 }
 
 /// Begins the epoch and the hold of a snapshot. Call before the copy begins.
-pub(super) async fn begin(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
+pub(crate) async fn begin(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
     let epoch = read_epoch(cx).await? + 1;
     let mut hold = HoldRow::new(epoch, cx.view().corrected_time(cx.now()));
     if id.is_daily {
@@ -167,7 +170,7 @@ pub(super) async fn begin(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
 
 /// The last moment at which a new block still falls under a hold.
 #[derive(Clone, Copy)]
-pub(super) enum Reach {
+pub(crate) enum Reach {
     /// The snapshot cannot refer to a block that arrives after the copy.
     EndOfCopy,
     /// For an undo, all nodes take a snapshot, and they finish at different times. A row in the last of those snapshots can
@@ -176,7 +179,7 @@ pub(super) enum Reach {
 }
 
 /// Ends the epoch of a complete snapshot.
-pub(super) async fn finish(cx: &Cx, id: SnapshotId, reach: Reach) -> Result<(), PeerError> {
+pub(crate) async fn finish(cx: &Cx, id: SnapshotId, reach: Reach) -> Result<(), PeerError> {
     let epoch = read_epoch(cx).await?;
     let next_epoch = epoch + 1;
     let last_epoch = match reach {
@@ -188,12 +191,12 @@ pub(super) async fn finish(cx: &Cx, id: SnapshotId, reach: Reach) -> Result<(), 
 }
 
 /// Ends the hold of the daily snapshot named `at`. The queue then finds that no hold covers its parked blocks.
-pub(super) async fn remove_daily(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
+pub(crate) async fn remove_daily(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
     commit_local(cx, vec![meta::SNAPSHOT_HOLDS.at(key::daily_snapshot(at)).remove_op()]).await
 }
 
 /// Ends the hold of the explicit snapshot named `at`, and makes its blocks due.
-pub(super) async fn release_explicit(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
+pub(crate) async fn release_explicit(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
     let row = meta::SNAPSHOT_HOLDS.at(key::snapshot(at));
     let hold = row.read_sound(cx).await?;
     commit_local(cx, vec![row.remove_op()]).await?;
@@ -202,7 +205,7 @@ pub(super) async fn release_explicit(cx: &Cx, at: Timestamp) -> Result<(), PeerE
 
 /// Makes the blocks of all holds due, except for the parked blocks of daily snapshots. Call after the operator has shortened
 /// the duration of holds, while the task's view still has the old duration.
-pub(super) async fn recheck_explicit_holds(cx: &Cx) -> Result<(), PeerError> {
+pub(crate) async fn recheck_explicit_holds(cx: &Cx) -> Result<(), PeerError> {
     for hold in list_holds(cx).await? {
         if hold.row.daily.is_none() {
             recheck_blocks(cx, hold.row.since).await?;

@@ -1,4 +1,4 @@
-//! The stored progress of an [offload](super::offload), and the phases that follow from it.
+//! The stored progress of an [offload](crate::rebalance::offload), and the phases that follow from it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,12 +6,20 @@ use mews_base::{
     id::NodeId,
     time::{Instant, Timestamp},
 };
-use mews_cluster::view::View;
-use mews_store::digest::{FULL_COPY_TABLES, SHARDED_TABLES};
+use mews_cluster::{effect::PeerError, node::gossip::DoubtState, task::Cx, view::View};
+use mews_domain::meta::MetaRow;
+use mews_store::{
+    Op, Stored,
+    digest::{FULL_COPY_TABLES, SHARDED_TABLES},
+    table::names::MetaKey,
+};
 use serde::{Deserialize, Serialize};
 
+use super::{damage, released::has_released_rows};
+use crate::rows::load_progress_row;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// A pass compares the rows with their holders, and sends the missing ones.
     Comparing,
     /// The pass has left rows that too few holders have. They are compared again.
@@ -26,7 +34,7 @@ pub(super) enum Phase {
 
 impl Phase {
     /// Whether each row is on its holders, deleted, or held back.
-    pub(super) fn has_judged_all(self) -> bool {
+    pub(crate) fn has_judged_all(self) -> bool {
         match self {
             Self::Comparing | Self::AwaitingHolders => false,
             Self::AwaitingOperator | Self::Removing | Self::Ended => true,
@@ -36,7 +44,7 @@ impl Phase {
 
 /// The progress of offloading, as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OffloadRow {
+pub(crate) struct OffloadRow {
     /// The layout version that this progress belongs to.
     #[serde(rename = "v")]
     pub version: u64,
@@ -75,22 +83,22 @@ mews_store::impl_decode!(OffloadRow);
 
 impl OffloadRow {
     /// Whether this progress belongs to the layouts in force.
-    pub(super) fn is_current(&self, view: &View) -> bool {
+    pub(crate) fn is_current(&self, view: &View) -> bool {
         (self.version, self.oldest) == (view.ring.version(), view.ring.oldest())
     }
 
     /// Whether this node may have copies that no new holder replaces.
-    pub(super) fn needs_verification(&self, view: &View) -> bool {
+    pub(crate) fn needs_verification(&self, view: &View) -> bool {
         view.ring.has_fewer_copies_since(self.clean_version, view.node)
     }
 
     /// Whether the holders may have dropped references of the objects that this node has handed over. Until those are restored,
     /// no holder knows that it needs the files of this node.
-    pub(super) fn awaits_references(&self, view: &View) -> bool {
+    pub(crate) fn awaits_references(&self, view: &View) -> bool {
         self.restore || view.is_left_out
     }
 
-    pub(super) fn phase(&self) -> Phase {
+    pub(crate) fn phase(&self) -> Phase {
         let pass = &self.hand_over;
         if self.ended.is_some() {
             Phase::Ended
@@ -106,7 +114,7 @@ impl OffloadRow {
     }
 
     /// Begins again if other layouts are in force.
-    pub(super) fn follow_layouts(&mut self, view: &View) {
+    pub(crate) fn follow_layouts(&mut self, view: &View) {
         if self.is_current(view) {
             return;
         }
@@ -125,7 +133,7 @@ impl OffloadRow {
     }
 
     /// Whether a run has nothing to do. `is_clean` says that the node has no rows at the positions of others.
-    pub(super) fn stays_ended(&self, view: &View, is_clean: bool) -> bool {
+    pub(crate) fn stays_ended(&self, view: &View, is_clean: bool) -> bool {
         if self.phase() != Phase::Ended {
             return false;
         }
@@ -138,7 +146,7 @@ impl OffloadRow {
     }
 
     /// Takes note of the rows that are `held` or withheld now. Once the operator has dealt with them, a new pass begins.
-    pub(super) fn begin_run(&mut self, held: u64, is_withholding: bool, is_clean: bool) {
+    pub(crate) fn begin_run(&mut self, held: u64, is_withholding: bool, is_clean: bool) {
         self.ended = None;
         let are_discarded = held == 0 && self.hand_over.held > 0;
         let is_salvaged = !is_withholding && self.hand_over.damaged > 0;
@@ -159,7 +167,7 @@ impl OffloadRow {
         debug_assert!(held == 0 || self.phase() != Phase::Removing, "held rows keep their data");
     }
 
-    pub(super) fn record_end(&mut self, view: &View, now: Timestamp, is_clean: bool) {
+    pub(crate) fn record_end(&mut self, view: &View, now: Timestamp, is_clean: bool) {
         debug_assert_eq!(self.phase(), Phase::Removing);
         self.judged_since = if view.is_left_out { self.hand_over.began } else { None };
         self.hand_over = HandOverProgress::default();
@@ -190,7 +198,7 @@ pub(crate) struct HandOverProgress {
     /// Whether any row was in doubt, including rows that belong to an object or upload.
     #[serde(rename = "p")]
     pub has_kept_rows: bool,
-    /// Not zero while the node [withholds](crate::repair::withheld) damaged rows. The pass then proves nothing.
+    /// Not zero while the node [withholds](crate::facts::damage) damaged rows. The pass then proves nothing.
     #[serde(rename = "d", default)]
     pub damaged: u64,
     /// The beginning of the pass, if the clocks of a majority were known.
@@ -216,7 +224,7 @@ pub struct ResumePoint {
 }
 
 impl ResumePoint {
-    pub(super) fn record_wait(&mut self, view: &View, before: HandOverProgress) {
+    pub(crate) fn record_wait(&mut self, view: &View, before: HandOverProgress) {
         debug_assert_eq!(before.waiting, 0, "each earlier row is judged");
         if (before.tables_done, &before.after) != (self.before.tables_done, &self.before.after) {
             self.stuck_since = None;
@@ -227,13 +235,13 @@ impl ResumePoint {
         }
     }
 
-    pub(super) fn record_end_of_attempt(&mut self, now: Instant) {
+    pub(crate) fn record_end_of_attempt(&mut self, now: Instant) {
         self.stuck_since.get_or_insert(now);
     }
 
     /// The progress from which the next attempt goes on. `None` if the pass has to begin again, because a holder may have
     /// lost the earlier rows meanwhile.
-    pub(super) fn resume(self, view: &View, now: Instant) -> Option<HandOverProgress> {
+    pub(crate) fn resume(self, view: &View, now: Instant) -> Option<HandOverProgress> {
         let has_restarted = |(node, boot): (&NodeId, &u64)| {
             view.peers.get(node).is_some_and(|peer| peer.up && peer.boot != *boot)
         };
@@ -242,4 +250,51 @@ impl ResumePoint {
         }
         Some(self.before)
     }
+}
+
+pub(crate) const PROGRESS_ROW: MetaRow<OffloadRow> = MetaRow::new(MetaKey::Offload);
+
+pub(crate) async fn load_progress(cx: &Cx) -> Result<OffloadRow, PeerError> {
+    let warning = "offload: cannot read the saved progress, starting over";
+    Ok(load_progress_row(cx, &PROGRESS_ROW, warning).await?.unwrap_or_default())
+}
+
+/// The newest layout version for which this node had nothing to offload while no other version was in force.
+pub(crate) async fn read_clean_version(cx: &Cx) -> Result<u64, PeerError> {
+    Ok(load_progress(cx).await?.clean_version)
+}
+
+/// Whether a hand-over has yet to judge some rows, and so may hold back more.
+pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
+    let view = cx.view();
+    let row = load_progress(cx).await?;
+    let has_ended = row.is_current(view) && row.phase().has_judged_all();
+    Ok(!has_ended && has_released_rows(cx, view.node, &SHARDED_TABLES).await?)
+}
+
+/// Whether a salvage may have restored withheld references that their holders still lack.
+pub(crate) async fn owes_references(cx: &Cx) -> Result<bool, PeerError> {
+    let row = PROGRESS_ROW.read(cx).await?.map(Stored::sound_or_default).unwrap_or_default();
+    if row.hand_over.damaged > 0 {
+        return Ok(!damage::is_withholding(cx).await?);
+    }
+    Ok(row.follows_withholding && !row.phase().has_judged_all())
+}
+
+/// What the operator can decide about the `held` rows of this node.
+pub(crate) async fn assess_doubt(cx: &Cx, held: u64) -> Result<DoubtState, PeerError> {
+    // After an ordinary change of the layout, the holders have each acknowledged row, and no search is worth a report.
+    let forced = cx.view().ring.forced_version();
+    let expects_held_rows = held > 0 || (forced > 0 && forced > read_clean_version(cx).await?);
+    if expects_held_rows && has_unjudged_rows(cx).await? {
+        Ok(DoubtState::Growing)
+    } else if held > 0 && load_progress(cx).await?.unrestorable == held {
+        Ok(DoubtState::Unrestorable)
+    } else {
+        Ok(DoubtState::Open)
+    }
+}
+
+pub(crate) fn forget_progress_op() -> Op {
+    PROGRESS_ROW.remove_op()
 }

@@ -12,10 +12,10 @@ use mews_store::{
     },
 };
 
-use crate::malformed_key;
+use crate::rows::malformed_key;
 
 /// When a row was written, and the data that it names.
-pub(super) struct RowOrigin {
+pub(crate) struct RowOrigin {
     /// `None` for rows whose tombstones are never collected.
     pub written: Option<Timestamp>,
     /// The data of an object or a part, or the upload with its parts.
@@ -30,7 +30,7 @@ pub(crate) fn find_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Opt
 }
 
 #[allow(clippy::wildcard_enum_match_arm)]
-pub(super) fn parse_origin(
+pub(crate) fn parse_origin(
     table: Table,
     row_key: &[u8],
     value: &[u8],

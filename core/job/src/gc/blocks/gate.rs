@@ -17,14 +17,11 @@ use super::{
     entries::{WaitingRange, read_counts, reschedule_ops},
     hold::{StoredHold, list_holds, select_daily_holds},
     trashed::{TrashLedger, TrashWindow, prepare_admission},
+    unlink::{ReapEntry, Reaped, reap_entries},
 };
 use crate::{
-    commit_local,
-    gc::{
-        unlink::{ReapEntry, Reaped, reap_entries},
-        veto::{self, Deletion, Permit, Scope},
-    },
-    remove_op,
+    gc::veto::{self, Deletion, Permit, Scope},
+    rows::{commit_local, remove_op},
 };
 
 /// The wait of a block whose hold has no known end, or has ended by this node's clock but not by the agreed time.

@@ -1,16 +1,8 @@
-//! Decides when the hold of a daily snapshot ends, and how far back the status promises an undo.
-//!
-//! A hold lasts until four days (the setting, less a day) after the next snapshot. So the newest snapshot always holds its
-//! blocks, however late the next one is. A tight disk deletes single blocks, in the module `parked`.
-//!
-//! A hold is *extended* once it has outlasted the duration of the holds that never yield. Only such a hold ends for room.
+//! Ends the holds of daily snapshots, and decides how far back the status promises an undo.
 //!
 //! **Invariant:** the status stops offering a snapshot before its hold expires. So the job `watch` first reports the summary
 //! of a [`HoldReview`], and then removes the rows of the ended holds. After a crash in between, the review is repeated.
-
-use std::time::Duration;
-
-use mews_base::{date::to_iso8601, time::Timestamp};
+use mews_base::time::Timestamp;
 use mews_cluster::{
     effect::PeerError,
     node::{control, gossip::HoldSummary},
@@ -18,108 +10,21 @@ use mews_cluster::{
 };
 use mews_store::snapshots::{DailyHold, OwnSnapshot};
 
-use super::{
-    DAY, SnapshotKind,
-    entries::has_waiting_blocks,
-    hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
-    own::list_own,
-    trashed::{TrashLedger, is_metadata_disk_full, read_evicted_until},
-    unreadable::list_unreadable,
-    wants_daily_holds,
-};
 use crate::{
-    Job, trash,
-    watch::{ClockState, assess_clock},
+    Job,
+    facts::clock::assess_clock,
+    gc::blocks::{
+        entries::has_waiting_blocks,
+        expiry::{HoldFacts, HoldVerdict, judge_hold},
+        hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
+        trashed::{TrashLedger, is_metadata_disk_full, read_evicted_until},
+    },
+    snapshot::{SnapshotKind, own::list_own, unreadable::list_unreadable, wants_daily_holds},
+    trash,
 };
 
 /// The status rounds the moving start of the trash's window to this, because each change causes gossip.
 const WINDOW_STEP_MILLIS: u64 = 3_600_000;
-
-/// The facts that decide whether the hold of a daily snapshot has ended.
-#[derive(Clone, Copy, Debug)]
-struct HoldFacts {
-    /// A later daily snapshot is complete.
-    is_replaced: bool,
-    /// When a review has first seen the later snapshot.
-    replaced_at: Option<Timestamp>,
-    /// When the hold has begun, or was last renewed.
-    since: Timestamp,
-    /// The setting `metadata-snapshot-hold`.
-    duration: Duration,
-    clock: ClockState,
-    /// The present time, corrected if this node's clock is behind.
-    corrected_time: Timestamp,
-    /// The time that the clocks of a majority have reached, if enough nodes are up.
-    agreed_time: Option<Timestamp>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HoldVerdict {
-    Lasts,
-    /// The hold lasts, and the present time must be stored as the time of its replacement.
-    NeedsDate,
-    Ended,
-}
-
-fn judge_hold(facts: HoldFacts) -> HoldVerdict {
-    // A clock that is behind must not date the replacement: the hold would end as soon as the clock is corrected.
-    if !facts.is_replaced || matches!(facts.clock, ClockState::Behind(_)) {
-        return HoldVerdict::Lasts;
-    }
-    let Some(replaced_at) = facts.replaced_at else { return HoldVerdict::NeedsDate };
-    if replaced_at.is_ahead_of(facts.corrected_time) {
-        // The stored date is from a clock that was ahead.
-        return HoldVerdict::NeedsDate;
-    }
-    let end_after_replacement = replaced_at.after(facts.duration.saturating_sub(DAY));
-    // A snapshot that was replaced within a day, as by an undo, still holds for the whole duration.
-    let end_after_start = facts.since.min(replaced_at).after(facts.duration);
-    let end = end_after_replacement.max(end_after_start);
-    let is_over = facts.agreed_time.is_some_and(|agreed| end <= agreed);
-    if is_over && facts.clock == ClockState::Trusted {
-        HoldVerdict::Ended
-    } else {
-        HoldVerdict::Lasts
-    }
-}
-
-/// The number of extended holds at the front of these daily holds.
-pub(super) async fn count_extended(cx: &Cx, holds: &[StoredHold]) -> Result<usize, PeerError> {
-    let view = cx.view();
-    let clock = assess_clock(cx).await?;
-    let is_extended = |hold: &&StoredHold| {
-        let facts = HoldFacts {
-            is_replaced: hold.daily().replaced_at.is_some(),
-            replaced_at: hold.daily().replaced_at,
-            since: hold.row.since,
-            duration: view.config.tuning.firm_hold(),
-            clock,
-            corrected_time: view.corrected_time(cx.now()),
-            agreed_time: view.agreed_time(cx.now()),
-        };
-        judge_hold(facts) == HoldVerdict::Ended && !hold.needs_adoption()
-    };
-    Ok(holds.iter().take_while(is_extended).count())
-}
-
-/// Ends the oldest hold if it is extended, so that the job `snapshot` removes its file. Returns whether a hold has ended.
-pub(super) async fn end_extended_hold(cx: &Cx) -> Result<bool, PeerError> {
-    let holds = list_daily_holds(cx).await?;
-    let [oldest, next, ..] = &holds[..] else { return Ok(false) };
-    if count_extended(cx, &holds).await? == 0 {
-        return Ok(false);
-    }
-    log::warn!("giving up the daily snapshot of {}: a disk is nearly full", to_iso8601(oldest.at));
-    let until = oldest.daily().shortened_until.max(Some(next.at));
-    edit_daily(cx, next.at, |daily| {
-        daily.shortened_until = daily.shortened_until.max(until);
-        daily.removed_until = daily.removed_until.max(oldest.daily().replaced_at);
-    })
-    .await?;
-    remove_daily(cx, oldest.at).await?;
-    cx.ask(control::StartJob(Job::Snapshot)).detach();
-    Ok(true)
-}
 
 /// A hold that lasts, as the status sees it.
 #[derive(Clone, Copy, Debug)]
@@ -271,37 +176,10 @@ fn is_complete(own: &[OwnSnapshot], at: Timestamp) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gc::blocks::DAY;
 
     fn day(number: u32) -> Timestamp {
         Timestamp(1_700_000_000_000).after(DAY * number)
-    }
-
-    #[test]
-    fn hold_of_three_days_ends_two_days_after_its_replacement_by_a_trusted_clock() {
-        let on_day = |number| HoldFacts {
-            is_replaced: true,
-            replaced_at: Some(day(5)),
-            since: day(0),
-            duration: 3 * DAY,
-            clock: ClockState::Trusted,
-            corrected_time: day(number),
-            agreed_time: Some(day(number)),
-        };
-        let behind = ClockState::Behind(day(7));
-        for (facts, verdict) in [
-            (on_day(6), HoldVerdict::Lasts),
-            (on_day(7), HoldVerdict::Ended),
-            (HoldFacts { is_replaced: false, ..on_day(7) }, HoldVerdict::Lasts),
-            (HoldFacts { since: day(5), ..on_day(7) }, HoldVerdict::Lasts),
-            (HoldFacts { since: day(400), ..on_day(8) }, HoldVerdict::Ended),
-            (HoldFacts { agreed_time: None, ..on_day(7) }, HoldVerdict::Lasts),
-            (HoldFacts { clock: ClockState::Ahead, ..on_day(7) }, HoldVerdict::Lasts),
-            (HoldFacts { replaced_at: None, ..on_day(7) }, HoldVerdict::NeedsDate),
-            (HoldFacts { replaced_at: None, clock: behind, ..on_day(7) }, HoldVerdict::Lasts),
-            (on_day(4), HoldVerdict::NeedsDate),
-        ] {
-            assert_eq!(judge_hold(facts), verdict, "{facts:?}");
-        }
     }
 
     #[test]

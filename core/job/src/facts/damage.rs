@@ -8,13 +8,12 @@
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::View};
 use mews_domain::meta;
 use mews_store::{
-    Batch, StoreError, Table,
+    Batch, StoreError, Stored, Table,
     digest::{FULL_COPY_TABLES, RowKey},
     table::key,
 };
 
-use super::read_damage_count;
-use crate::full_row_read;
+use crate::rows::full_row_read;
 
 /// Reports the damaged rows among those that a peer's sync has asked for in vain. The others were deleted meanwhile.
 ///
@@ -69,4 +68,10 @@ pub(crate) async fn count_reported_rows(cx: &Cx) -> Result<u64, PeerError> {
         Some(0) => meta::WITHHELD.exists(cx).await.map(u64::from),
         Some(count) => Ok(count),
     }
+}
+
+/// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since, or if the
+/// count's own row is damaged: an error would keep the repair of tables from ever running.
+pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError> {
+    Ok(meta::DAMAGED_COUNT.read(cx).await?.map(Stored::sound_or_default))
 }

@@ -20,7 +20,8 @@ use mews_store::{
     },
 };
 
-use crate::{commit_local, gc::unlink::ReapEntry, remove_op};
+use super::unlink::ReapEntry;
+use crate::rows::{commit_local, remove_op};
 
 /// The low bits of a parked due time, which have the time of the deletion. They wrap every 17 years, and the deletions of
 /// that one day are then out of order.
@@ -72,7 +73,7 @@ pub(super) fn is_due_at(row_key: &[u8], due: Timestamp) -> bool {
 }
 
 /// Whether any block is trashed or parked.
-pub(super) async fn has_waiting_blocks(cx: &Cx) -> Result<bool, PeerError> {
+pub(crate) async fn has_waiting_blocks(cx: &Cx) -> Result<bool, PeerError> {
     Pager::local(cx, Table::Queue, (key::queue_from(key::TRASHED_FROM), None)).has_rows().await
 }
 

@@ -1,7 +1,7 @@
 //! Drops data whose writer is gone, because its process has ended.
 
 use mews_base::{
-    id::{NodeId, Position, VersionId},
+    id::{Position, VersionId},
     time::Now,
 };
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
@@ -14,13 +14,17 @@ use mews_store::{
     },
 };
 
-use super::{
-    drop_replicated::{self, DataKind, DataRef},
-    veto::{CleanupError, Deletion},
-};
 use crate::{
-    JobOutcome, choose_level, is_database_failure, judge_error, malformed_key, pass::RowPass,
-    rest_after_page,
+    JobOutcome,
+    gc::{
+        drop_replicated::{DataKind, DataRef},
+        stale_intent::{find_stale_referrer, is_own_intent},
+        veto::{CleanupError, Deletion},
+    },
+    outcome::{choose_level, judge_error},
+    pacing::rest_after_page,
+    pass::RowPass,
+    rows::{is_database_failure, malformed_key},
 };
 
 /// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
@@ -90,11 +94,6 @@ fn waits_for_agreed_time(view: &View, now: Now, value: &Stored) -> bool {
     !is_own_intent(view, node) && view.agreed_time(now).is_none()
 }
 
-/// Releases for a single node have recorded no writer.
-fn is_own_intent(view: &View, writer: NodeId) -> bool {
-    writer == view.node || writer == NodeId::default()
-}
-
 /// The intent of data whose writer is gone.
 struct StaleIntent {
     position: Position,
@@ -117,26 +116,4 @@ fn find_stale(
     let referrer =
         find_stale_referrer(view, now, id, intent).filter(|_| view.ring.holds(view.node, position));
     Ok(referrer.map(|referrer| StaleIntent { position, id, referrer }))
-}
-
-/// The row that was to refer to the data, if known. The outer `None` means that the writer may be alive, or has ended
-/// the intent.
-pub(crate) fn find_stale_referrer(
-    view: &View,
-    now: Now,
-    id: VersionId,
-    intent: IntentRow,
-) -> Option<Option<RowRef>> {
-    match intent {
-        IntentRow::Writing { boot, node, referrer, abandoned } => {
-            let own = is_own_intent(view, node);
-            let min_age = drop_replicated::peer_intent_min_age(view);
-            let is_old = view.has_reached(id.stamp().wall().after(min_age), now);
-            // An abandoned intent is left from an interrupted search for rows that refer to the data.
-            let gone = abandoned || if own { boot != view.boot } else { is_old };
-            gone.then_some(referrer)
-        }
-        IntentRow::Abandoned => Some(None),
-        IntentRow::Done | IntentRow::Dropped => None,
-    }
 }

@@ -11,12 +11,12 @@ use mews_store::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{block::inspect, keep::commit_if_unchanged};
+use crate::rows::commit_if_unchanged;
 
-pub(super) const CATCH_UP_ROW: MetaRow<CatchUp> = MetaRow::new(MetaKey::KeepCatchUp);
+pub(crate) const CATCH_UP_ROW: MetaRow<CatchUp> = MetaRow::new(MetaKey::KeepCatchUp);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CatchUp {
+pub(crate) struct CatchUp {
     /// Tells the row from that of an earlier round, which a running job may have read.
     #[serde(rename = "r")]
     round: u64,
@@ -27,16 +27,8 @@ pub(super) struct CatchUp {
 
 mews_store::impl_decode!(CatchUp);
 
-pub(super) fn begin_op(round: u64) -> Op {
+pub(crate) fn begin_op(round: u64) -> Op {
     CATCH_UP_ROW.set_op(&CatchUp { round, next: None })
-}
-
-/// Whether the node has caught up. With `needs_all`, no block may have failed either.
-pub(super) async fn is_done(cx: &Cx, needs_all: bool) -> Result<bool, PeerError> {
-    if CATCH_UP_ROW.exists(cx).await? {
-        return Ok(false);
-    }
-    Ok(!needs_all || !inspect::has_failed_blocks(cx).await?)
 }
 
 /// The row as a job has read it, if a round waits for that job.

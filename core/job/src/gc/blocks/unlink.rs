@@ -10,9 +10,12 @@ use mews_store::{
     table::key::{self, UNLINK_PREFIX},
 };
 
-use super::veto::{Deletion, Permit};
 use crate::{
-    JobOutcome, commit_local, is_database_failure, pass::RowPass, remove_op, rest_after_page,
+    JobOutcome,
+    gc::veto::{Deletion, Permit},
+    pacing::rest_after_page,
+    pass::RowPass,
+    rows::{commit_local, is_database_failure, remove_op},
 };
 
 /// The entry of a block in the queue: the key of its row, and the block.
@@ -73,7 +76,7 @@ async fn commit_reaps(cx: &Cx, entries: &[ReapEntry]) -> Result<Vec<Hash>, PeerE
 }
 
 /// Repeats the unlinks that have failed, unless a directory is still out of reach.
-pub(super) async fn retry_pending(cx: &Cx) -> Result<JobOutcome, PeerError> {
+pub(crate) async fn retry_pending(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if cx
         .view()
         .faulty_dirs

@@ -12,8 +12,7 @@ use mews_base::{
     time::{Instant, Timestamp},
 };
 use mews_cluster::{
-    effect::PeerError, flow::Window, node::pace::WorkKind, problem::format_duration, quorum,
-    task::Cx, view::View,
+    effect::PeerError, flow::Window, node::pace::WorkKind, problem::format_duration, task::Cx,
 };
 use mews_domain::{
     pager::{PAGE_ROWS, Pager},
@@ -28,18 +27,22 @@ use mews_store::{
     },
 };
 
-use super::{
-    claims::resolve_claims,
-    drop_replaced::{DropGroup, ReplacedData},
-    drop_replicated::DataRef,
-    tombstones::{self, Tombstone},
-    unlink::ReapEntry,
-    veto::{CleanupError, Deletion},
-};
 use crate::{
-    JobOutcome, commit_local, parse_position, remove_op, rest_after_page, run_concurrently,
-    snapshot::{blocks::reap_unheld_blocks, earlier::adopt_earlier_holds, parked},
-    watch, yield_to_requests,
+    JobOutcome,
+    facts::clock::{ClockState, assess_clock},
+    gc::{
+        blocks::{
+            earlier::adopt_earlier_holds, gate::reap_unheld_blocks, parked, unlink::ReapEntry,
+        },
+        claims::resolve_claims,
+        drop_replaced::{DropGroup, ReplacedData},
+        drop_replicated::DataRef,
+        drop_single::is_sole_holder,
+        tombstones::{self, Tombstone},
+        veto::{CleanupError, Deletion},
+    },
+    pacing::{backoff_since, rest_after_page, run_concurrently, yield_to_requests},
+    rows::{commit_local, parse_position, remove_op},
 };
 
 /// Concurrent jobs: enough to share commits, few enough that their pages (256 rows of some 100 bytes each) stay small.
@@ -86,7 +89,7 @@ async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let now = cx.now().wall;
     let until = key::queue_from(now.after(Duration::from_millis(1)));
     let due = process_range(cx, (Vec::new(), Some(until))).await?;
-    if matches!(watch::assess_clock(cx).await?, watch::ClockState::Behind(_)) {
+    if matches!(assess_clock(cx).await?, ClockState::Behind(_)) {
         // All jobs would look misdated, and get new dates that have passed once the clock is corrected.
         return Ok(due);
     }
@@ -99,15 +102,6 @@ async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // The due times of trashed and parked blocks are no dates.
     let misdated = (key::queue_from(beyond), Some(key::queue_from(key::TRASHED_FROM)));
     Ok(due.and(process_range(cx, misdated).await?))
-}
-
-/// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
-/// after a short outage, and a long outage costs few retries.
-pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, backoff: Backoff) -> Duration {
-    if since.is_ahead_of(now) {
-        return backoff.max;
-    }
-    backoff.delay_after_waiting(Duration::from_millis(now.0.saturating_sub(since.0)))
 }
 
 async fn process_range(cx: &Cx, range: RowRange) -> Result<JobOutcome, PeerError> {
@@ -342,11 +336,6 @@ async fn process_single_entries(cx: &Cx, entries: &[&QueueEntry]) -> Result<(), 
         removals.extend(removal?);
     }
     commit_local(cx, removals).await
-}
-
-/// Whether this node is the only holder of the position, and always has been.
-pub(crate) fn is_sole_holder(view: &View, position: Position) -> bool {
-    quorum::has_single_source(view, position) && view.ring.holds(view.node, position)
 }
 
 /// Returns the removal of the entry if its job is done. Postpones any other job.

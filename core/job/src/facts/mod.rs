@@ -1,0 +1,12 @@
+//! The facts that a node records about itself: its clock, lost and damaged rows, and the progress of its work.
+//!
+//! One job writes each fact, but other jobs and the rules for deleting depend on it. This layer therefore imports neither.
+
+pub(crate) mod catch_up;
+pub mod clock;
+pub mod damage;
+pub mod loss;
+pub mod offload_progress;
+pub(crate) mod references;
+pub(crate) mod released;
+pub(crate) mod repairs;

@@ -1,0 +1,61 @@
+//! The requests for a pass of the repair `references`, which restores the references that listed blocks lack.
+use mews_base::{level::Feature, time::Timestamp};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_domain::meta::{MetaRow, MetaRows};
+use mews_store::{
+    Op, Read, Table,
+    table::names::{MetaKey, MetaPrefix},
+};
+
+use super::repairs::Repair;
+
+/// The time at which a requested pass begins.
+pub(crate) const DUE_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::RestorationDue);
+
+pub(crate) const AT_ONCE: Timestamp = Timestamp(0);
+
+/// The time of the latest loss of rows, on any node, for which this node has requested a pass.
+pub(crate) fn handled_loss_row() -> MetaRow<Timestamp> {
+    MetaRows::new(MetaPrefix::Repaired).named("block-refs/loss")
+}
+
+/// Makes the node that commits this change restore the references of all its lists.
+pub(crate) fn request_restoration_op() -> Op {
+    DUE_ROW.set_op(&AT_ONCE)
+}
+
+/// The changes that request one pass for each loss. A handled time after `now` is from a wrong clock.
+pub(crate) async fn follow_loss_ops(
+    cx: &Cx,
+    lost_at: Timestamp,
+    now: Timestamp,
+) -> Result<Vec<Op>, PeerError> {
+    if !lost_at.is_set() {
+        return Ok(Vec::new());
+    }
+    let handled = handled_loss_row().read_sound(cx).await?;
+    if handled.is_some_and(|handled| (lost_at..=now).contains(&handled)) {
+        return Ok(Vec::new());
+    }
+    Ok(vec![request_restoration_op(), handled_loss_row().set_op(&lost_at)])
+}
+
+/// Whether a connected storage node has yet to end a pass, or has left a reference to a retry.
+pub(crate) async fn is_restoring_anywhere(cx: &Cx) -> Result<bool, PeerError> {
+    let view = cx.view();
+    // A node of an earlier release stores a request, and never ends it.
+    if !view.supports(Feature::RestorationRequests) {
+        return Ok(false);
+    }
+    let keys = vec![
+        (Table::Meta, DUE_ROW.key().to_vec()),
+        (Table::Meta, Repair::References.progress_row().key().to_vec()),
+    ];
+    for node in view.ring.list_storage_nodes().into_iter().filter(|node| view.is_up(*node)) {
+        let rows = quorum::read_holder(cx, node, Read::Get(keys.clone())).await?.into_values();
+        if rows != [None, None] {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

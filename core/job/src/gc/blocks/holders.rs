@@ -1,0 +1,174 @@
+//! Asks the holders of a block whether they still need this node's file of it.
+//!
+//! The file may be the last sound copy. It therefore stays unless each holder has answered, and has either no reference or a file.
+use std::collections::BTreeMap;
+
+use mews_base::id::{Hash, NodeId, Position};
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_store::{
+    Batch, Op, Outcome, Read, Rows, Table,
+    table::{self, block::BlockCountRow, key, queue::QueueItem},
+};
+
+use crate::{
+    file_presence::ask_for_files,
+    rows::{commit_local, malformed_key},
+};
+
+/// Blocks that a holder reads for one question. A slow disk must answer before the timeout.
+const VERIFIED_PER_QUESTION: usize = 8;
+
+/// A block of a page, with the answers of its holders.
+#[derive(Default)]
+struct ReleasedBlock {
+    /// The keys of its references.
+    reference_keys: Vec<Vec<u8>>,
+    /// Holders that need the block.
+    needed_by: Vec<NodeId>,
+    /// Whether a holder has not answered, or needs the block and lacks a sound file.
+    must_stay: bool,
+}
+
+/// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
+/// stay. By now, the holders have the references: if none needs a block, its references have been dropped.
+pub(crate) async fn release_page(cx: &Cx, rows: Rows, verifies: bool) -> Result<u64, PeerError> {
+    let mut blocks: BTreeMap<Hash, ReleasedBlock> = BTreeMap::new();
+    for (row_key, _) in rows {
+        let hash =
+            key::block_of(&row_key).ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
+        blocks.entry(hash).or_default().reference_keys.push(row_key);
+    }
+    ask_holders(cx, &mut blocks).await;
+    if verifies {
+        verify_at_holders(cx, &mut blocks).await;
+    }
+    release_absent_blocks(cx, &mut blocks).await?;
+    let (kept, gone): (Vec<_>, Vec<_>) = blocks.into_values().partition(|block| block.must_stay);
+    let keys = gone.into_iter().flat_map(|block| block.reference_keys);
+    let ops: Vec<Op> = keys.map(|key| Op::Forget { table: Table::BlockRef, key }).collect();
+    commit_local(cx, ops).await?;
+    Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
+}
+
+/// Lets the references go whose blocks this node lacks, too. If such a block is lost everywhere, its holders never get it.
+async fn release_absent_blocks(
+    cx: &Cx,
+    blocks: &mut BTreeMap<Hash, ReleasedBlock>,
+) -> Result<(), PeerError> {
+    let me = cx.view().node;
+    let staying: Vec<Hash> =
+        blocks.iter().filter(|(_, block)| block.must_stay).map(|(hash, _)| *hash).collect();
+    if staying.is_empty() {
+        return Ok(());
+    }
+    let has_files = ask_for_files(cx, me, &staying).await?;
+    for (hash, has_file) in staying.into_iter().zip(has_files) {
+        // The file of a queued block is reported only after its verification, so a read has the last word.
+        if has_file == Some(false)
+            && matches!(cx.load_block(me, hash).await, Err(PeerError::Missing))
+        {
+            blocks.get_mut(&hash).expect("made from the same blocks").must_stay = false;
+        }
+    }
+    Ok(())
+}
+
+/// The blocks of which no holder needs this node's file: each has answered, and has no reference or a verified file.
+pub(super) async fn select_unneeded_blocks(cx: &Cx, hashes: Vec<Hash>) -> Vec<Hash> {
+    let mut blocks = hashes.into_iter().map(|hash| (hash, ReleasedBlock::default())).collect();
+    ask_holders(cx, &mut blocks).await;
+    verify_at_holders(cx, &mut blocks).await;
+    blocks.retain(|_, block| !block.must_stay);
+    blocks.into_keys().collect()
+}
+
+/// Asks each holder once about all its blocks.
+async fn ask_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+    let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
+    for hash in blocks.keys() {
+        for holder in cx.view().ring.holders(Position::of_block(*hash)) {
+            by_holder.entry(holder).or_default().push(*hash);
+        }
+    }
+    for (holder, hashes) in by_holder {
+        if let Err(error) = ask_holder(cx, holder, &hashes, blocks).await {
+            log::debug!("offload: cannot compare blocks with {holder:?}: {error}");
+            for hash in &hashes {
+                blocks.get_mut(hash).expect("made from the same blocks").must_stay = true;
+            }
+        }
+    }
+}
+
+/// Asks a holder which of the blocks it needs, and which of these it stores.
+async fn ask_holder(
+    cx: &Cx,
+    node: NodeId,
+    hashes: &[Hash],
+    blocks: &mut BTreeMap<Hash, ReleasedBlock>,
+) -> Result<(), PeerError> {
+    let counts = hashes.iter().map(|hash| (Table::BlockCount, key::block_count(*hash)));
+    let rows = cx.read(node, Read::Get(counts.collect())).await?.into_values();
+    if rows.len() != hashes.len() {
+        return Err(PeerError::Malformed);
+    }
+    // The holder would read its files of the others, and a bad sector in such garbage would fail the whole question.
+    let mut needed = Vec::new();
+    for (hash, count) in hashes.iter().zip(rows) {
+        let count: Option<BlockCountRow> = table::decode_optional(Table::BlockCount, count)?;
+        needed.extend(count.is_some_and(|row| row.refs > 0).then_some(*hash));
+    }
+    if needed.is_empty() {
+        return Ok(());
+    }
+    let held = cx.has_blocks(node, needed.clone()).await?;
+    if held.len() != needed.len() {
+        return Err(PeerError::Malformed);
+    }
+    for (hash, held) in needed.iter().zip(held) {
+        let block = blocks.get_mut(hash).expect("made from the same blocks");
+        block.needed_by.push(node);
+        block.must_stay |= !held;
+    }
+    Ok(())
+}
+
+/// Keeps each block unless all holders that need it have verified their files.
+async fn verify_at_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+    let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
+    for (hash, block) in blocks.iter().filter(|(_, block)| !block.must_stay) {
+        for holder in &block.needed_by {
+            by_holder.entry(*holder).or_default().push(*hash);
+        }
+    }
+    for (holder, hashes) in by_holder {
+        let unproven = list_unsound(cx, holder, &hashes).await.unwrap_or_else(|error| {
+            log::debug!("offload: {holder:?} cannot verify its blocks: {error}");
+            hashes
+        });
+        for hash in unproven {
+            blocks.get_mut(&hash).expect("made from the same blocks").must_stay = true;
+        }
+    }
+}
+
+/// The blocks of which a holder has no sound file. It fetches them.
+///
+/// A node of any release reports the file of a queued block only after it has verified it.
+async fn list_unsound(cx: &Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>, PeerError> {
+    let due = cx.now().wall;
+    let ops =
+        hashes.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
+    if let Outcome::Refused { .. } = cx.commit(node, Batch::new(due, ops.collect())).await? {
+        return Err(PeerError::Malformed);
+    }
+    let mut unsound = Vec::new();
+    for asked in hashes.chunks(VERIFIED_PER_QUESTION) {
+        let held = cx.has_blocks(node, asked.to_vec()).await?;
+        if held.len() != asked.len() {
+            return Err(PeerError::Malformed);
+        }
+        unsound.extend(asked.iter().zip(held).filter(|(_, held)| !held).map(|(hash, _)| *hash));
+    }
+    Ok(unsound)
+}
