@@ -118,10 +118,10 @@ impl NodeNames {
 }
 
 fn find_stage(status: &Status, node: &NodeStatus) -> Stage {
-    let history = &status.history;
-    if history.role(node.id).is_some() {
+    let lineage = &status.lineage;
+    if lineage.role(node.id).is_some() {
         Stage::InUse
-    } else if history.find_last_role(node.id).is_some() || history.is_gone(node.id) {
+    } else if lineage.find_last_role(node.id).is_some() || lineage.is_gone(node.id) {
         Stage::Leaving
     } else {
         Stage::Joining

@@ -47,7 +47,7 @@ pub(super) fn find_time_left(status: &Status, node: NodeId) -> Option<Duration> 
     let has_fault = status.find_node(node).is_some_and(|it| {
         status.is_kept_apart(it) || it.refusal.is_some() || it.find_faulty_metadata_disk().is_some()
     });
-    let is_member = status.history.members().contains(&node);
+    let is_member = status.lineage.members().contains(&node);
     if status.is_up(node) || status.is_locked_out(node) || has_fault || !is_member {
         return None;
     }

@@ -95,25 +95,25 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         Consistency::Degraded => "degraded",
         Consistency::Dangerous => "dangerous",
     };
-    let staged = status.history.staged();
-    let availability = status.history.current().map(|_| status.assess());
+    let staged = status.lineage.staged();
+    let availability = status.lineage.current().map(|_| status.assess());
     let (accepted, open) =
         status.list_all_problems().into_iter().partition(|it| status.is_accepted(it));
     let mut answer = api::GetClusterStatusResponse {
-        layout_version: status.history.version(),
-        cluster_id: status.history.cluster().map(|id| id.to_string()),
+        layout_version: status.lineage.version(),
+        cluster_id: status.lineage.cluster().map(|id| id.to_string()),
         node: status.node.to_string(),
-        waiting_for: status.history.waiting_for().iter().map(describe_wait).collect(),
+        waiting_for: status.lineage.waiting_for().iter().map(describe_wait).collect(),
         consistency_mode: api::ConsistencyMode(mode.to_owned()),
         copying: describe_copying(&status.copy_progress()),
         level: api::ClusterLevel {
-            current: status.history.level().0.into(),
+            current: status.lineage.level().0.into(),
             supported: Level::CURRENT.0.into(),
-            release: status.history.level().release().to_owned(),
+            release: status.lineage.level().release().to_owned(),
             waiting_for: obstacles.collect(),
         },
-        copies: status.history.current().map(|layout| layout.parameters.replication.into()),
-        wanted_copies: status.history.current().map(|_| status.history.wanted_copies().into()),
+        copies: status.lineage.current().map(|layout| layout.parameters.replication.into()),
+        wanted_copies: status.lineage.current().map(|_| status.lineage.wanted_copies().into()),
         gone_nodes: status.gone_nodes.iter().map(|it| describe_gone_node(&names, it)).collect(),
         complete_copies: availability.map(|it| it.complete_copies.0 as u64),
         copies_being_checked: availability.map(|it| it.count_copies_being_checked() as u64),
@@ -186,8 +186,8 @@ fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::
     let may_be_switched_off = status.may_be_switched_off(node);
     let last_keys =
         may_be_switched_off.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
-    let history = &status.history;
-    let role = history.role(node.id);
+    let lineage = &status.lineage;
+    let role = lineage.role(node.id);
     let space =
         |space: Space| api::FreeSpaceResp { available: space.available, total: space.total };
     let seen = node.last_seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000);
@@ -214,7 +214,7 @@ fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::
         is_up: node.up,
         last_seen_secs_ago: seen,
         role: role.map(describe_role),
-        draining: role.is_none() && history.members().contains(&node.id),
+        draining: role.is_none() && lineage.members().contains(&node.id),
         data_partition: node.disk.map(space),
         metadata_partition: node.condition.metadata.map(space),
         disks: node.disks.iter().map(|it| disk::describe_disk(it, node.up)).collect(),

@@ -42,7 +42,7 @@ pub(super) async fn check_same_key(cx: &Cx) -> Result<(), AdminError> {
         return Err(AdminError::invalid("this node has no encryption_key"));
     };
     let status = cluster::read_status(cx).await;
-    let mut members = status.nodes.iter().filter(|node| status.history.role(node.id).is_some());
+    let mut members = status.nodes.iter().filter(|node| status.lineage.role(node.id).is_some());
     match members.find(|node| !node.up || node.encryption_keys.first() != Some(&ours)) {
         None => Ok(()),
         Some(node) => Err(AdminError::invalid(format!(

@@ -31,7 +31,7 @@ pub(super) async fn continue_layout(
     let node = parse_node_id(&request.node)?;
     let status = cluster::read_status(cx).await;
     let (fork, resolution) = resolve_fork(&status, node)?;
-    let version = resolution.history.version();
+    let version = resolution.lineage.version();
     if request.version.is_some_and(|wanted| wanted != version) {
         return Err(AdminError::invalid(format!(
             "a layout has changed, and the next version is {version}; run `mews layout continue` \
@@ -41,7 +41,7 @@ pub(super) async fn continue_layout(
     let answer = api::ContinueClusterLayoutResponse {
         message: describe_resolution(&status, fork, &resolution),
         version,
-        continuing_nodes: resolution.history.members().iter().map(ToString::to_string).collect(),
+        continuing_nodes: resolution.lineage.members().iter().map(ToString::to_string).collect(),
         yielding_nodes: resolution.yielding.iter().map(ToString::to_string).collect(),
         applied: request.version.is_some(),
     };
@@ -76,11 +76,11 @@ pub(super) fn plan_continuation(
     status: &Status,
     node: NodeId,
 ) -> Result<(Vec<String>, u64), AdminError> {
-    let (fork, Resolution { history, yielding }) = resolve_fork(status, node)?;
-    let mut down = history.members();
+    let (fork, Resolution { lineage, yielding }) = resolve_fork(status, node)?;
+    let mut down = lineage.members();
     down.retain(|node| fork.sides.iter().all(|side| !side.nodes.contains(node)));
     let mut lines = vec![
-        format!("These nodes go on: {}.", format_ids(&Vec::from_iter(history.members()))),
+        format!("These nodes go on: {}.", format_ids(&Vec::from_iter(lineage.members()))),
         format!(
             "These stop serving clients, and hand over their writes: {}. Until that is done, those \
              writes are not readable.",
@@ -93,12 +93,12 @@ pub(super) fn plan_continuation(
         lines
             .push(format!("That group also needs {down}. Requests may fail until these are back."));
     }
-    Ok((lines, history.version()))
+    Ok((lines, lineage.version()))
 }
 
 /// A node of an earlier release would merge the layouts of both sides, and so begin another fork.
 fn check_releases(status: &Status, fork: &Fork, resolution: &Resolution) -> Result<(), AdminError> {
-    let diverged = fork.sides.iter().filter(|it| it.history.has_diverged_from(&resolution.history));
+    let diverged = fork.sides.iter().filter(|it| it.lineage.has_diverged_from(&resolution.lineage));
     let nodes: Vec<&NodeId> = diverged.flat_map(|side| &side.nodes).collect();
     let mut nodes = status.nodes.iter().filter(|node| nodes.contains(&&node.id));
     match nodes.find(|node| node.level.is_some_and(|level| level < YIELDING_LEVEL)) {
@@ -113,18 +113,18 @@ fn check_releases(status: &Status, fork: &Fork, resolution: &Resolution) -> Resu
 
 /// Describes what happens to each side.
 fn describe_resolution(status: &Status, fork: &Fork, resolution: &Resolution) -> Vec<String> {
-    let Resolution { history, yielding } = resolution;
+    let Resolution { lineage, yielding } = resolution;
     let names = NodeNames::from_status(status);
     let join = |nodes: Vec<&NodeId>| {
         nodes.iter().map(|node| names.get(&node.to_string())).collect::<Vec<_>>().join(", ")
     };
-    let members = history.members();
-    let copies = history.current().map_or(0, |layout| layout.parameters.replication);
+    let members = lineage.members();
+    let copies = lineage.current().map_or(0, |layout| layout.parameters.replication);
     let mut lines = vec![
         format!(
             "Nodes that continue: {}. Layout version {} has a replication factor of {copies}.",
             join(members.iter().collect()),
-            history.version()
+            lineage.version()
         ),
         format!(
             "Nodes that lose their roles: {}. They stop serving clients, and hand over their \

@@ -50,7 +50,7 @@ fn judge_health(
         problems.iter().any(|it| it.node == Some(node.id) && is_unreadable(it))
     };
     // Until a node has counted its blocks under a later layout, it does not know what it lacks.
-    let has_moved = storage.len() > 1 && status.history.version() > 1;
+    let has_moved = storage.len() > 1 && status.lineage.version() > 1;
     let is_lagging = |node: &&NodeStatus| {
         node.notices.may_lack_writes || (has_moved && copying.unknown.contains(&node.id))
     };
@@ -130,7 +130,7 @@ fn describe_survival(
     let survives_each = survival.needed_for_objects.is_empty() && survival.cut_off_nodes.is_empty();
     api::SurvivalResp {
         is_safe: survives_each && !has_problems,
-        zones: status.history.current().map_or(0, |layout| layout.count_zones_of_copies()),
+        zones: status.lineage.current().map_or(0, |layout| layout.count_zones_of_copies()),
         cut_off_nodes: format_nodes(&survival.cut_off_nodes),
         needed_for_objects: describe(&survival.needed_for_objects),
         needed_for_buckets: describe(&survival.needed_for_buckets),

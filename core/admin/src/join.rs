@@ -42,7 +42,7 @@ pub(super) async fn assign_role(
     };
     wait_until(cx, |status, _| is_ready(status)).await?;
     let status = cluster::read_status(cx).await;
-    if status.history.role(id).is_some() {
+    if status.lineage.role(id).is_some() {
         return Ok(vec!["It keeps its zone and capacity; see `mews node set`.".to_owned()]);
     }
     let stored_bytes = usage::estimate_cluster_bytes(cx, &status).await?;
@@ -70,7 +70,7 @@ pub(super) async fn assign_role(
     let mut lines =
         vec![format!("Name: {name}. Zone: {}. Capacity: {capacity}.", role.zone), String::new()];
     let predecessor = predecessor.map(|it| it.node);
-    let leaving = predecessor.filter(|node| status.history.role(*node).is_some());
+    let leaving = predecessor.filter(|node| status.lineage.role(*node).is_some());
     let roles = [(id, Some(role))].into_iter().chain(leaving.map(|node| (node, None))).collect();
     cx.ask(control::Stage { roles, parameters: None, force: false }).await?;
     let newcomer = Newcomer { id, predecessor, has_blocks: request.has_blocks };
@@ -120,7 +120,7 @@ async fn apply_join(
     let ask_operator = |reason: &str| vec![format!("{reason} Run `mews fix` at a running node.")];
     for _ in 0..ATTEMPTS_MAX {
         let status = cluster::read_status(cx).await;
-        if status.history.role(newcomer.id).is_some() {
+        if status.lineage.role(newcomer.id).is_some() {
             let line = "Another node has joined at the same time. See `mews status`.";
             return Ok(vec![line.to_owned()]);
         }
@@ -156,7 +156,7 @@ async fn apply_join(
         };
         let heading = match plan.replication {
             _ if is_gateway => "It serves all requests, and stores no copies.",
-            3 if status.history.copies() < 3 => "The store now makes three copies of each object.",
+            3 if status.lineage.copies() < 3 => "The store now makes three copies of each object.",
             _ => "It now fetches its copies.",
         };
         let names = NodeNames::from_status(&status);
@@ -168,7 +168,7 @@ async fn apply_join(
 }
 
 fn describe_missing_node(status: &Status) -> Vec<String> {
-    let two_copies = match status.history.supports_gone_nodes() {
+    let two_copies = match status.lineage.supports_gone_nodes() {
         true => "`mews settings copies 2`",
         false => "`mews layout config --replication-factor 2` and `mews layout apply`",
     };

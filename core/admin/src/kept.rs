@@ -182,7 +182,7 @@ pub(super) fn list_offering_nodes(status: &Status) -> impl Iterator<Item = NodeI
 /// Refuses a layout that takes the storage role of such a node.
 pub(super) fn check_offers_stay(status: &Status, layout: &Layout) -> Result<(), AdminError> {
     let stores =
-        |node: &NodeId| status.history.current().is_some_and(|it| it.storage.contains(node));
+        |node: &NodeId| status.lineage.current().is_some_and(|it| it.storage.contains(node));
     match list_offering_nodes(status).find(|node| stores(node) && !layout.storage.contains(node)) {
         None => Ok(()),
         Some(node) => Err(AdminError::invalid(format!(

@@ -85,7 +85,7 @@ pub(super) async fn ban_nodes(
     } else {
         spread_ban(cx, banned, members.clone()).await?;
         status = cluster::read_status(cx).await;
-        let holds = status.ban.as_ref().is_some_and(|ban| ban.holds(&status.history.members()));
+        let holds = status.ban.as_ref().is_some_and(|ban| ban.holds(&status.lineage.members()));
         (holds, problem::ban::find_problems(&status).iter().map(Problem::text).collect())
     };
     let names = NodeNames::from_status(&status);
@@ -98,7 +98,7 @@ pub(super) async fn ban_nodes(
 
 /// The nodes that stay after a ban, unless the operator names more.
 pub(super) fn propose_members(status: &Status, banned: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let with_role = status.history.members().into_iter().chain([status.node]);
+    let with_role = status.lineage.members().into_iter().chain([status.node]);
     with_role.filter(|it| !banned.contains(it) && !status.is_locked_out(*it)).collect()
 }
 
@@ -156,7 +156,7 @@ pub(super) async fn rotate_encryption_key(
     cx: &Cx,
 ) -> Result<api::RotateEncryptionKeyResponse, AdminError> {
     let status = cluster::read_status(cx).await;
-    let mut members = status.history.members();
+    let mut members = status.lineage.members();
     members.retain(|node| !status.is_locked_out(*node));
     if members.iter().filter(|it| status.is_up(**it)).count() * 2 <= members.len() {
         return Err(AdminError::unavailable(

@@ -66,16 +66,16 @@ fn parse_parameters(change: ParametersChange) -> Result<layout::ParametersChange
 
 /// The layout in force, and the staged changes.
 pub(super) fn get(status: &Status) -> api::GetClusterLayoutResponse {
-    let layout = status.history.current().map(AsRef::as_ref);
-    describe_layout(&status.history, &status.parameters, layout)
+    let layout = status.lineage.current().map(AsRef::as_ref);
+    describe_layout(&status.lineage, &status.parameters, layout)
 }
 
 fn describe_layout(
-    history: &Lineage,
+    lineage: &Lineage,
     parameters: &Parameters,
     layout: Option<&Layout>,
 ) -> api::GetClusterLayoutResponse {
-    let staged = history.staged();
+    let staged = lineage.staged();
     let staged_roles = staged.roles().map(|(node, role)| api::StagedRole {
         id: node.to_string(),
         remove: role.is_none(),
@@ -162,7 +162,7 @@ pub(super) async fn preview(
 ) -> Result<api::PreviewClusterLayoutChangesResponse, AdminError> {
     // Computed here and not under the node's lock, because it takes a while with a hundred nodes.
     let status = cluster::read_status(cx).await;
-    match status.history.draft() {
+    match status.lineage.draft() {
         Ok(mut draft) => {
             status.review_draft(&mut draft);
             let Draft { layout, mut plan, .. } = draft;
@@ -318,8 +318,8 @@ pub(super) async fn apply(
 ) -> Result<api::ApplyClusterLayoutResponse, AdminError> {
     let status = cluster::read_status(cx).await;
     let stored = usage::estimate_cluster_bytes(cx, &status).await?;
-    let history = &status.history;
-    let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
+    let lineage = &status.lineage;
+    let draft = lineage.check_can_apply(request.version).and_then(|()| lineage.draft());
     let mut draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
     // Scripts rely on this call to apply whatever is staged, so an interruption is only a warning of the plan.
     status.review_draft(&mut draft);
@@ -350,15 +350,15 @@ pub(super) async fn skip_dead(
 
 /// The layout versions, newest first, and the progress of each node.
 pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryResponse {
-    let history = &status.history;
-    let current = history.version();
+    let lineage = &status.lineage;
+    let current = lineage.version();
     let version = |layout: &Layout, status| api::ClusterLayoutVersion {
         version: layout.version,
         status,
         storage_nodes: layout.storage.len(),
         gateway_nodes: layout.roles.len() - layout.storage.len(),
     };
-    let active = history.active().rev().map(|layout| {
+    let active = lineage.active().rev().map(|layout| {
         version(
             layout,
             if layout.version == current {
@@ -368,11 +368,11 @@ pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryRespon
             },
         )
     });
-    let retired = history
+    let retired = lineage
         .retired()
         .map(|layout| version(layout, api::ClusterLayoutVersionStatus::Historical));
-    let trackers = history.members().into_iter().map(|node| {
-        let at = |step| history.trackers().get(step, node);
+    let trackers = lineage.members().into_iter().map(|node| {
+        let at = |step| lineage.trackers().get(step, node);
         let ack = at(Step::Ack);
         let sync = at(Step::Sync);
         let sync_ack = at(Step::Read);
@@ -380,13 +380,13 @@ pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryRespon
     });
     api::GetClusterLayoutHistoryResponse {
         current_version: current,
-        min_ack: history.min_version(Step::Ack),
-        read_version: history.read_version(),
+        min_ack: lineage.min_version(Step::Ack),
+        read_version: lineage.read_version(),
         versions: active.chain(retired).collect(),
         update_trackers: trackers.collect(),
-        waiting_for: history.waiting_for().iter().map(describe_wait).collect(),
+        waiting_for: lineage.waiting_for().iter().map(describe_wait).collect(),
         copying: cluster::describe_copying(&status.copy_progress()),
-        conflicts: history.conflicts().collect(),
+        conflicts: lineage.conflicts().collect(),
     }
 }
 

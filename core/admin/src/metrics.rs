@@ -168,8 +168,8 @@ fn write_pressing_problems(page: &mut MetricsPage, status: &Status) {
 }
 
 /// The labels of a node with a role: id, zone, capacity, and whether it is a gateway.
-fn node_labels(history: &Lineage, node: &NodeStatus) -> [String; 4] {
-    let role = history.role(node.id);
+fn node_labels(lineage: &Lineage, node: &NodeStatus) -> [String; 4] {
+    let role = lineage.role(node.id);
     let capacity = role.and_then(|role| role.capacity);
     [
         node.id.to_string(),
@@ -180,10 +180,10 @@ fn node_labels(history: &Lineage, node: &NodeStatus) -> [String; 4] {
 }
 
 fn write_members(page: &mut MetricsPage, status: &Status) {
-    let members = status.history.members();
+    let members = status.lineage.members();
     let members = || status.nodes.iter().filter(|node| members.contains(&node.id));
     let sample = |page: &mut MetricsPage, family, node: &NodeStatus, value: f64| {
-        let labels = node_labels(&status.history, node);
+        let labels = node_labels(&status.lineage, node);
         page.sample(family, &labels.each_ref().map(String::as_str), value);
     };
     for node in members() {
@@ -211,7 +211,7 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
             page.sample(&family::PEER_CLOCK_SKEW, &[&node.id.to_string()], seconds);
         }
     }
-    let Some(layout) = status.history.current() else { return };
+    let Some(layout) = status.lineage.current() else { return };
     for node in status.nodes.iter().filter(|node| layout.storage.contains(&node.id)) {
         if let Some(missing) = node.missing {
             page.sample(&family::MISSING_BLOCKS, &[&node.id.to_string()], missing.blocks());
@@ -242,10 +242,10 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
 }
 
 fn write_layout(page: &mut MetricsPage, view: &View, status: &Status) {
-    let history = &status.history;
-    page.sample(&family::LAYOUT_VERSION, &[], history.version());
-    page.sample(&family::LAYOUT_VERSIONS_IN_FORCE, &[], history.active().count());
-    page.sample(&family::LAYOUT_WAITING, &[], history.waiting_for().len());
+    let lineage = &status.lineage;
+    page.sample(&family::LAYOUT_VERSION, &[], lineage.version());
+    page.sample(&family::LAYOUT_VERSIONS_IN_FORCE, &[], lineage.active().count());
+    page.sample(&family::LAYOUT_WAITING, &[], lineage.waiting_for().len());
     page.flag(&family::RECOVERING, &[], view.recovering);
 }
 

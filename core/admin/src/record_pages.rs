@@ -81,7 +81,7 @@ pub(super) async fn list_buckets(
     let after = query.get("after").map(|id| BucketId::from_hex(id).ok_or_else(row::invalid_after));
     let from = after.transpose()?.map_or_else(Vec::new, |id| key::successor(&id.0));
     let status = cluster::read_status(cx).await;
-    let cluster_id = status.history.cluster();
+    let cluster_id = status.lineage.cluster();
     let cluster_id =
         cluster_id.ok_or_else(|| AdminError::unavailable("this node belongs to no cluster"))?;
     let (buckets, mut has_more) = read_bucket_rows(cx, from).await?;

@@ -31,12 +31,12 @@ pub(super) async fn recover_layout(
             "node {alive} is up, so it cannot be removed as lost"
         )));
     }
-    if let Some(unknown) = lost.iter().find(|node| !status.history.members().contains(node)) {
+    if let Some(unknown) = lost.iter().find(|node| !status.lineage.members().contains(node)) {
         return Err(AdminError::invalid(format!("node {unknown} has no role in an active layout")));
     }
-    let history = &status.history;
-    let checked = recover.version.map_or(Ok(()), |version| history.check_next_version(version));
-    let draft = checked.and_then(|()| history.draft_without(lost));
+    let lineage = &status.lineage;
+    let checked = recover.version.map_or(Ok(()), |version| lineage.check_next_version(version));
+    let draft = checked.and_then(|()| lineage.draft_without(lost));
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
     let lost = draft.lost.clone();
     let survivors = count_survivors(&status, &lost);
@@ -72,7 +72,7 @@ pub(super) async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), Adm
 /// The replicas that have their rows. They may still lack blocks.
 pub(super) fn count_survivors(status: &Status, lost: &[NodeId]) -> Survivors {
     let has_rows = |id: NodeId| !status.nodes.iter().any(|node| node.id == id && node.recovering);
-    let mut survivors = Survivors::count(&status.history, lost, has_rows);
+    let mut survivors = Survivors::count(&status.lineage, lost, has_rows);
     if status.consistency == Consistency::Dangerous {
         // One replica acknowledges a write.
         let reduced = survivors.copies.iter().take(survivors.replication).skip(1);
@@ -137,7 +137,7 @@ pub(super) fn describe_recovery(
                 "{name} is still fetching lost rows. The numbers above exclude its replicas."
             ));
         } else if layout.storage.contains(&node.id)
-            && !node.has_all_blocks(status.history.read_version())
+            && !node.has_all_blocks(status.lineage.read_version())
         {
             lines.push(format!("{name} may lack blocks, so its replicas are no complete copies."));
         }

@@ -40,7 +40,7 @@ pub(super) fn describe_free_space(status: &Status) -> api::GetClusterStatisticsR
     let mut all = Space::default();
     let mut limits = Vec::new();
     let mut unknown = Vec::new();
-    let layout = status.history.current();
+    let layout = status.lineage.current();
     let partitions = layout.map_or(0, |layout| layout.partitions() as u64);
     let loads = layout.iter().flat_map(|it| it.storage.iter().zip(it.partitions_per_node()));
     for (id, load) in loads.filter(|(_, load)| *load > 0) {

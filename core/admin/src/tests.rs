@@ -237,15 +237,15 @@ fn single_node_health_and_history_have_the_expected_json() {
 #[test]
 fn health_depends_on_the_consistency_mode() {
     let (_, mut status) = single_node();
-    let mut history = Lineage::clone(&status.history);
+    let mut lineage = Lineage::clone(&status.lineage);
     let now = Timestamp(1_700_000_000_000);
     for node in [NodeId([8; 32]), NodeId([9; 32])] {
-        history.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
+        lineage.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
     }
-    history.stage_parameters(Parameters::default(), now).expect("staged");
-    let draft = history.draft().expect("three copies on three nodes");
-    history.apply(draft, ClusterId([1; 16]), now).expect("applied");
-    status.history = Arc::new(history);
+    lineage.stage_parameters(Parameters::default(), now).expect("staged");
+    let draft = lineage.draft().expect("three copies on three nodes");
+    lineage.apply(draft, ClusterId([1; 16]), now).expect("applied");
+    status.lineage = Arc::new(lineage);
     // The other two are down.
     for (mode, state, quorum) in [
         (Consistency::Consistent, "unavailable", 0),
@@ -358,7 +358,7 @@ fn connect_result_reports_pending_failed_and_connected() {
 #[test]
 fn stored_bytes_are_extrapolated_from_responding_nodes() {
     let (_, status) = single_node();
-    let layout = status.history.current().expect("it has one");
+    let layout = status.lineage.current().expect("it has one");
     assert_eq!(extrapolate_total(layout, &[]), None);
     assert_eq!(extrapolate_total(layout, &[(ME, 4096)]), Some(4096));
     // A node without a share tells nothing about the total.
@@ -369,16 +369,16 @@ fn stored_bytes_are_extrapolated_from_responding_nodes() {
 #[test]
 fn layout_plan_lists_down_and_never_connected_nodes() {
     let (_, mut status) = single_node();
-    let mut history = Lineage::clone(&status.history);
+    let mut lineage = Lineage::clone(&status.lineage);
     let now = Timestamp(1_700_000_000_000);
     let down = NodeId([8; 32]);
     let unknown = NodeId([9; 32]);
     for node in [down, unknown] {
-        history.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
+        lineage.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
     }
     let version = Some("1".to_owned());
     status.nodes.push(NodeStatus { id: down, version, ..NodeStatus::default() });
-    let draft = history.draft().expect("a plan");
+    let draft = lineage.draft().expect("a plan");
     let lines = layout::describe_plan(&draft.plan, &status);
     let reported = lines.iter().filter(|line| line.starts_with("Node ")).collect::<Vec<_>>();
     assert_eq!(reported.len(), 2, "{lines:?}");

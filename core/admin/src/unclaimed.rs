@@ -17,10 +17,10 @@ pub(crate) const DISCARD_ADVICE: &str = "Their data may stay on the disks. To fr
 
 /// `None` if no loss was ever declared.
 pub(crate) fn list_lost_nodes(status: &Status) -> Option<Vec<String>> {
-    if status.history.last_loss_version() == 0 {
+    if status.lineage.last_loss_version() == 0 {
         return None;
     }
-    Some(status.history.list_left_out().iter().map(ToString::to_string).collect())
+    Some(status.lineage.list_left_out().iter().map(ToString::to_string).collect())
 }
 
 pub(crate) fn describe_search(repair: Repair, search: &SearchRow) -> String {

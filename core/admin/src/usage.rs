@@ -72,7 +72,7 @@ pub(super) async fn estimate_cluster_bytes(
     cx: &Cx,
     status: &Status,
 ) -> Result<Option<u64>, AdminError> {
-    let Some(layout) = status.history.current() else { return Ok(None) };
+    let Some(layout) = status.lineage.current() else { return Ok(None) };
     let answers = ask_storage_nodes(cx, status, layout).await?;
     let counts: Vec<_> = answers.iter().map(|(node, answer)| (*node, answer.bytes)).collect();
     Ok(extrapolate_total(layout, &counts))
@@ -83,7 +83,7 @@ pub(super) async fn estimate_cluster_usage(
     cx: &Cx,
     status: &Status,
 ) -> Result<Option<api::SpaceUsage>, AdminError> {
-    let Some(layout) = status.history.current() else { return Ok(None) };
+    let Some(layout) = status.lineage.current() else { return Ok(None) };
     let answers = ask_storage_nodes(cx, status, layout).await?.into_iter();
     let nodes: Vec<_> = answers.filter_map(|(node, answer)| Some((node, answer.usage?))).collect();
     let total = |bytes: fn(&api::SpaceUsage) -> u64| {

@@ -17,7 +17,7 @@ pub(super) struct ZoneLine {
 }
 
 fn find_zone(status: &Status, node: NodeId) -> Option<&str> {
-    status.history.role(node).map(|role| role.zone.as_str())
+    status.lineage.role(node).map(|role| role.zone.as_str())
 }
 
 /// By the zones of sender and receiver.
@@ -60,7 +60,7 @@ pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
 }
 
 pub(super) fn describe_zones(status: &Status) -> Vec<api::ZoneResp> {
-    let Some(layout) = status.history.current() else { return Vec::new() };
+    let Some(layout) = status.lineage.current() else { return Vec::new() };
     let zones: BTreeSet<&str> = layout.roles.values().map(|role| role.zone.as_str()).collect();
     let copies = usize::from(layout.parameters.replication);
     let describe = |zone: &str| {
@@ -127,12 +127,12 @@ mod tests {
             Node::new(setup, Arc::new(mews_core::service::Service::default()), Now::default())
                 .unwrap();
         let mut status = node.status(Now::default());
-        let mut history = Lineage::default();
+        let mut lineage = Lineage::default();
         status.nodes.clear();
         for (number, zone) in (0..).zip(zones.chars()) {
             let id = NodeId([number; 32]);
             let capacity = zone.is_lowercase().then_some(1 << 30);
-            history
+            lineage
                 .stage_role(
                     id,
                     Some(Role { zone: zone.to_string(), capacity, tags: vec![] }),
@@ -144,10 +144,10 @@ mod tests {
         }
         let parameters =
             Parameters { primary_zone: primary.map(str::to_owned), ..Parameters::default() };
-        history.stage_parameters(parameters, Timestamp(1)).unwrap();
-        let mut draft = history.draft().unwrap();
-        history.apply(draft.clone(), ClusterId([1; 16]), Timestamp(2)).unwrap();
-        status.history = Arc::new(history);
+        lineage.stage_parameters(parameters, Timestamp(1)).unwrap();
+        let mut draft = lineage.draft().unwrap();
+        lineage.apply(draft.clone(), ClusterId([1; 16]), Timestamp(2)).unwrap();
+        status.lineage = Arc::new(lineage);
         change(&mut status.nodes);
         status.review_draft(&mut draft);
         let plan = crate::layout::describe_plan(&draft.plan, &status);

@@ -77,7 +77,7 @@ pub enum Feature {
     ObjectDates,
     /// Reports of backups with deletions and answers.
     BackupDeletions,
-    /// Layouts with the wanted copies, and histories with nodes that are gone for good.
+    /// Layouts with the wanted copies, and lineages with nodes that are gone for good.
     GoneNodes,
     /// Gossip about the options of the store.
     StoreOptions,

@@ -32,7 +32,7 @@ struct PendingBucketRequest {
     may_get_503: bool,
 }
 
-/// The clients, and the history of each bucket name.
+/// The clients, and the timeline of each bucket name.
 pub struct BucketClients {
     rng: Rng,
     /// The maximum length of an object.
@@ -40,7 +40,7 @@ pub struct BucketClients {
     now: Tick,
     /// The names in use, by their number.
     active_names: Vec<u64>,
-    histories: BTreeMap<String, Vec<NameOperation>>,
+    timelines: BTreeMap<String, Vec<NameOperation>>,
     pending: BTreeMap<u64, PendingBucketRequest>,
     contents: BTreeMap<[u8; 32], u64>,
     /// All nodes have all writes.
@@ -54,7 +54,7 @@ impl BucketClients {
             len_max,
             now: 0,
             active_names: (0..ACTIVE_NAMES).collect(),
-            histories: BTreeMap::new(),
+            timelines: BTreeMap::new(),
             pending: BTreeMap::new(),
             contents: BTreeMap::new(),
             is_converged: false,
@@ -81,7 +81,7 @@ impl BucketClients {
     pub fn choose_request(&mut self) -> ClientRequest {
         let place = self.rng.index(self.active_names.len());
         let is_spent = |recorded: &Vec<NameOperation>| recorded.len() >= REQUESTS_PER_NAME;
-        if self.histories.get(&bucket_name(self.active_names[place])).is_some_and(is_spent) {
+        if self.timelines.get(&bucket_name(self.active_names[place])).is_some_and(is_spent) {
             self.active_names[place] += ACTIVE_NAMES;
         }
         let name = bucket_name(self.active_names[place]);
@@ -165,7 +165,7 @@ impl BucketClients {
             | ClientRequest::PutConcatenated(..)) => unreachable!("they do not ask for {other:?}"),
         };
         let name = name.clone();
-        let recorded = self.histories.entry(name.clone()).or_default();
+        let recorded = self.timelines.entry(name.clone()).or_default();
         recorded.push(NameOperation { step, began, ended: None, acknowledged: false });
         let index = recorded.len() - 1;
         let pending =
@@ -238,7 +238,7 @@ impl BucketClients {
             _ => return unexpected(),
         };
         let ended = self.tick();
-        let recorded = self.histories.get_mut(name).expect("it was asked");
+        let recorded = self.timelines.get_mut(name).expect("it was asked");
         let step = learned.unwrap_or_else(|| recorded[*index].step.clone());
         let acknowledged = self.is_converged || !may_see_older_bucket(&step, recorded);
         recorded[*index] =
@@ -247,7 +247,7 @@ impl BucketClients {
     }
 
     pub fn list_final_reads(&self) -> Vec<ClientRequest> {
-        let names = self.histories.keys();
+        let names = self.timelines.keys();
         let inside = KEYS.iter().map(|key| ClientRequest::Get((*key).to_owned()));
         let inside: Vec<ClientRequest> = inside.chain([ClientRequest::List(100, None)]).collect();
         let of = |name: &String| {
@@ -263,7 +263,7 @@ impl BucketClients {
     pub fn mark_converged(&mut self) {
         self.is_converged = true;
         let now = self.tick();
-        for recorded in self.histories.values_mut().flatten() {
+        for recorded in self.timelines.values_mut().flatten() {
             recorded.ended = recorded.ended.or(Some(now));
         }
     }
@@ -276,7 +276,7 @@ impl BucketClients {
     /// All answers that are impossible in any order of the requests.
     pub fn find_violations(&self) -> Vec<String> {
         let found = self
-            .histories
+            .timelines
             .iter()
             .map(|(name, recorded)| bucket_timeline::find_order(name, recorded));
         found.filter_map(Result::err).collect()
@@ -304,7 +304,7 @@ fn bucket_name(number: u64) -> String {
 
 impl std::fmt::Debug for BucketClients {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let names: BTreeSet<&String> = self.histories.keys().collect();
+        let names: BTreeSet<&String> = self.timelines.keys().collect();
         write!(f, "Founders of {names:?}")
     }
 }

@@ -1,4 +1,4 @@
-//! The workload: random requests of clients, whose answers form a shared history.
+//! The workload: random requests of clients, whose answers form a shared timeline.
 
 mod answers;
 mod choice;
@@ -107,7 +107,7 @@ pub struct Clients {
     workload: Workload,
     rng: Rng,
     /// All writes and reads.
-    pub history: KeyTimeline,
+    pub timeline: KeyTimeline,
     pending: BTreeMap<u64, PendingRequest>,
     uploads: BTreeMap<u64, OpenUpload>,
     versions: VersionModel,
@@ -124,12 +124,12 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(workload: Workload, rng: Rng) -> Self {
-        let mut history = KeyTimeline::default();
-        history.tags.has_versions = workload.versions;
+        let mut timeline = KeyTimeline::default();
+        timeline.tags.has_versions = workload.versions;
         Self {
             workload,
             rng,
-            history,
+            timeline,
             pending: BTreeMap::new(),
             uploads: BTreeMap::new(),
             versions: VersionModel::default(),
@@ -214,7 +214,7 @@ impl Clients {
 
     /// The requests that read back everything at the end of a run.
     pub fn list_final_reads(&self) -> Vec<ClientRequest> {
-        let keys = || self.history.keys().into_iter();
+        let keys = || self.timeline.keys().into_iter();
         let tags = keys().filter(|_| self.workload.tags).map(ClientRequest::GetTags);
         let list = ClientRequest::List(1000, None);
         let versions =
@@ -231,7 +231,7 @@ impl Clients {
         s3_op: ClientRequest,
         may_get_503: bool,
     ) {
-        let began = self.history.tick();
+        let began = self.timeline.tick();
         let writes = match &s3_op {
             ClientRequest::Put(key, content) | ClientRequest::PutTagged(key, content) => {
                 self.sent_bytes.insert(request, vec![ContentSlice::whole(*content)]);
@@ -288,8 +288,8 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             | ClientRequest::InBucket(..) => Vec::new(),
         };
         let writes =
-            writes.into_iter().map(|(key, step)| self.history.begin_write(key, step)).collect();
-        self.history.tags.record_request(request, &s3_op, began);
+            writes.into_iter().map(|(key, step)| self.timeline.begin_write(key, step)).collect();
+        self.timeline.tags.record_request(request, &s3_op, began);
         let counter_min = self.counter.lower_bound();
         let duplicate =
             self.pending.values_mut().find(|other| other.client == client && other.s3_op == s3_op);
@@ -327,7 +327,7 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
     }
 
     /// Adds all violations of linearizability to the errors.
-    pub fn check_history(&mut self) {
-        self.errors.extend(self.history.find_violations());
+    pub fn check_timeline(&mut self) {
+        self.errors.extend(self.timeline.find_violations());
     }
 }

@@ -173,8 +173,8 @@ impl Stress {
         let host = self.members[self.rng.index(storage)];
         self.in_disaster = true;
         self.bucket_clients.mark_diverged();
-        self.clients.history.reads_may_flicker = self.plan.replication.is_multiple_of(2);
-        self.clients.history.degraded = self.plan.is_degraded();
+        self.clients.timeline.reads_may_flicker = self.plan.replication.is_multiple_of(2);
+        self.clients.timeline.degraded = self.plan.is_degraded();
         self.allow_requests(PHASE_OPS);
         self.serve_some(PHASE_OPS / 4)?;
         // A copy or a crash should happen during an upload.

@@ -51,17 +51,17 @@ pub(crate) fn check_request(message: &Message, level: Level) -> CheckResult {
     let request = rpc::decode_request(message).map_err(ser::Error::custom)?;
     request.serialize(LevelChecker::new(level))?;
     // The payload of a probe is padding.
-    if matches!(request, rpc::Request::Probe(_)) { Ok(()) } else { check_history(message, level) }
+    if matches!(request, rpc::Request::Probe(_)) { Ok(()) } else { check_lineage(message, level) }
 }
 
 pub(crate) fn check_reply(message: &Message, level: Level) -> CheckResult {
     let reply = rpc::decode_reply(message).map_err(ser::Error::custom)?;
     reply.serialize(LevelChecker::new(level))?;
-    if matches!(reply, rpc::Reply::Agreed) { Ok(()) } else { check_history(message, level) }
+    if matches!(reply, rpc::Reply::Agreed) { Ok(()) } else { check_lineage(message, level) }
 }
 
-/// Checks the layout history that comes with gossip.
-fn check_history(message: &Message, level: Level) -> CheckResult {
+/// Checks the lineage that comes with gossip.
+fn check_lineage(message: &Message, level: Level) -> CheckResult {
     if !rpc::is_for_node(message) || message.payload.is_empty() {
         return Ok(());
     }

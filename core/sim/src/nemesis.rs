@@ -296,15 +296,15 @@ impl Stress {
         overlaps: bool,
     ) -> Result<u64, String> {
         let now = self.cluster.world.true_time();
-        self.cluster.change_layout(at, |history| {
-            if history.active().count() > 1 && !overlaps {
+        self.cluster.change_layout(at, |lineage| {
+            if lineage.active().count() > 1 && !overlaps {
                 return Err("one is under way".to_owned());
             }
             for (node, role) in roles {
-                history.stage_role(node, role, now).map_err(|error| error.to_string())?;
+                lineage.stage_role(node, role, now).map_err(|error| error.to_string())?;
             }
             let applied =
-                history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+                lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
             applied.map(|plan| plan.version).map_err(|error| error.to_string())
         })
     }

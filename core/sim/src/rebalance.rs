@@ -80,13 +80,13 @@ fn add_spare_host(stress: &mut Stress) -> Result<LayoutPlan, String> {
     let roles = stress.members.iter().map(|host| (stress.cluster.hosts[*host].node, role(*host)));
     let roles: Vec<_> = roles.collect();
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(0, |history| {
+    stress.cluster.change_layout(0, |lineage| {
         for (node, role) in roles {
-            history.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
+            lineage.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
         }
-        let draft = history.draft().map_err(|error| error.to_string())?;
+        let draft = lineage.draft().map_err(|error| error.to_string())?;
         let planned = draft.plan.clone();
-        history.apply(draft, ClusterId([7; 16]), now).map_err(|error| error.to_string())?;
+        lineage.apply(draft, ClusterId([7; 16]), now).map_err(|error| error.to_string())?;
         Ok(planned)
     })
 }

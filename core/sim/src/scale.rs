@@ -198,10 +198,10 @@ fn add_spare_host(stress: &mut Stress) -> Result<(), String> {
     let node = stress.cluster.hosts[host].node;
     let role = stress.build_role(host, Some(CAPACITY_MIN));
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(0, |history| {
-        history.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
-        let draft = history.draft().map_err(|error| error.to_string())?;
-        history.apply(draft, ClusterId([7; 16]), now).map(drop).map_err(|error| error.to_string())
+    stress.cluster.change_layout(0, |lineage| {
+        lineage.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
+        let draft = lineage.draft().map_err(|error| error.to_string())?;
+        lineage.apply(draft, ClusterId([7; 16]), now).map(drop).map_err(|error| error.to_string())
     })?;
     stress.members.push(host);
     stress.wait_for_layout(2, 4 * SYNC_TIME, Duration::from_secs(1))

@@ -58,7 +58,7 @@ pub(crate) fn run_script(script: Script, seed: u64, fault: Option<PlantedFault>)
     let plan = fixed.build_plan(seed).expect("a scenario of this file").with_fault(fault);
     let mut stress = Stress::new(seed, plan);
     let played = stress.create_cluster().and_then(|()| (script.run)(&mut stress));
-    stress.clients.check_history();
+    stress.clients.check_timeline();
     played.err().or_else(|| stress.clients.errors.into_iter().next())
 }
 
@@ -93,7 +93,7 @@ fn miss_layout_change(stress: &mut Stress) -> Result<(), String> {
     let now = stress.cluster.world.now;
     stress.run_until(now.after(Duration::from_secs(20)))?;
     let gateway = stress.cluster.hosts[GATEWAY].node;
-    stress.cluster.change_layout(0, |history| Ok(history.skip_dead(2, &[gateway], &[], false)))?;
+    stress.cluster.change_layout(0, |lineage| Ok(lineage.skip_dead(2, &[gateway], &[], false)))?;
     stress.wait_until(
         "the old layout is not left behind",
         SCRIPT_TIMEOUT,
@@ -177,9 +177,9 @@ fn reconnect_removed_quorum(stress: &mut Stress) -> Result<(), String> {
     wait_for_response(stress, written)?;
     let lost = [0, 1].map(|host| stress.cluster.hosts[host].node).to_vec();
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(2, |history| {
-        let draft = history.draft_without(lost);
-        let applied = draft.and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+    stress.cluster.change_layout(2, |lineage| {
+        let draft = lineage.draft_without(lost);
+        let applied = draft.and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })?;
     stress.wait_until("the others do not go on alone", SCRIPT_TIMEOUT, MILLISECOND, |stress| {
@@ -342,10 +342,10 @@ fn release_effects(stress: &mut Stress) {
 fn replace_host(stress: &mut Stress, old: usize, new: usize) -> Result<(), String> {
     let nodes = [old, new].map(|host| stress.cluster.hosts[host].node);
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(0, |history| {
-        history.stage_replacement(nodes[0], nodes[1], now).map_err(|error| error.to_string())?;
+    stress.cluster.change_layout(0, |lineage| {
+        lineage.stage_replacement(nodes[0], nodes[1], now).map_err(|error| error.to_string())?;
         let applied =
-            history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+            lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })
 }

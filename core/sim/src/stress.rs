@@ -114,7 +114,7 @@ pub fn run(seed: u64, plan: &RunPlan) -> RunReport {
         stress.clients.errors.append(&mut stress.cluster.world.errors);
         stress.clients.errors.push(error);
     }
-    stress.clients.check_history();
+    stress.clients.check_timeline();
     let world = &mut stress.cluster.world;
     stress.clients.errors.append(&mut world.errors);
     world.stats.unavailable = stress.clients.unavailable;
@@ -146,8 +146,8 @@ impl Stress {
         let block = plan.workload.block_size;
         let bucket_clients = BucketClients::new(Rng::new(seed ^ 0x666f_756e), 3 * block);
         // A read asks half of an even number of copies. The other half may lack what these agree on.
-        clients.history.reads_may_flicker = plan.replication.is_multiple_of(2);
-        clients.history.degraded = plan.is_degraded();
+        clients.timeline.reads_may_flicker = plan.replication.is_multiple_of(2);
+        clients.timeline.degraded = plan.is_degraded();
         let mut zones = plan.zones.clone();
         zones.extend((0..plan.spare_hosts).map(|spare| spare % 3));
         let mut cluster = Cluster::new(seed, &zones, plan.network.clone(), &plan.options);

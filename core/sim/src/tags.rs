@@ -141,15 +141,15 @@ mod tests {
     /// Performs requests at times 0..10, 1..11 and so on if `concurrent`, else one after the other. Returns whether these tags
     /// are possible afterwards.
     fn can_read(requests: &[ClientRequest], concurrent: bool, tags: &[TagValue]) -> bool {
-        let mut history = TagTimeline::default();
+        let mut timeline = TagTimeline::default();
         for (at, s3_op) in (0..).zip(requests) {
-            history.record_request(at, s3_op, if concurrent { at } else { 2 * at });
-            history.record_response(at, true, true, if concurrent { 10 + at } else { 2 * at + 1 });
+            timeline.record_request(at, s3_op, if concurrent { at } else { 2 * at });
+            timeline.record_response(at, true, true, if concurrent { 10 + at } else { 2 * at + 1 });
         }
         for (at, tag) in (20..).step_by(2).zip(tags) {
-            history.record_read("k", at, *tag, at + 1);
+            timeline.record_read("k", at, *tag, at + 1);
         }
-        history.find_violations().next().is_none()
+        timeline.find_violations().next().is_none()
     }
 
     #[test]
@@ -172,16 +172,16 @@ mod tests {
     fn an_unanswered_change_takes_effect_before_the_crash_or_never() {
         let tag = ClientRequest::PutTags("k".to_owned(), 2);
         for (crashed, is_possible) in [(false, true), (true, false)] {
-            let mut history = TagTimeline::default();
-            history.record_request(0, &ClientRequest::Put("k".to_owned(), PUT), 0);
-            history.record_response(0, true, true, 1);
-            history.record_request(1, &tag, 2);
+            let mut timeline = TagTimeline::default();
+            timeline.record_request(0, &ClientRequest::Put("k".to_owned(), PUT), 0);
+            timeline.record_response(0, true, true, 1);
+            timeline.record_request(1, &tag, 2);
             if crashed {
-                history.record_crash(3);
+                timeline.record_crash(3);
             }
-            history.record_read("k", 4, None, 5);
-            history.record_read("k", 6, Some(2), 7);
-            assert_eq!(history.find_violations().next().is_none(), is_possible);
+            timeline.record_read("k", 4, None, 5);
+            timeline.record_read("k", 6, Some(2), 7);
+            assert_eq!(timeline.find_violations().next().is_none(), is_possible);
         }
     }
 }

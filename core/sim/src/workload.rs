@@ -151,7 +151,7 @@ pub fn run(seed: u64, scenario: &SingleNodeScenario) -> RunReport {
             let done = run.run_all_phases();
             run.clients.errors.append(&mut run.sim.cluster.world.errors);
             run.clients.errors.extend(done.err());
-            run.clients.check_history();
+            run.clients.check_timeline();
             RunReport {
                 seed,
                 ops: run.sent,
@@ -239,7 +239,7 @@ impl SingleNodeRun {
             }
         }
         self.sim.cluster.crash(0, how);
-        self.clients.history.record_crash();
+        self.clients.timeline.record_crash();
         let ahead = self.rng.below(self.scenario.skew_ms + 1);
         self.sim.cluster.hosts[0].set_skew(i64::try_from(ahead).unwrap_or(0));
         let down = Duration::from_millis(self.rng.below(3_000));
@@ -276,7 +276,7 @@ impl SingleNodeRun {
     /// A last crash, an idle time, and a check of everything.
     fn run_final_checks(&mut self) -> Result<(), String> {
         let how = if self.rng.below(2) == 0 { Crash::Kill } else { Crash::Power };
-        self.clients.history.record_crash();
+        self.clients.timeline.record_crash();
         let started = self.sim.crash_and_boot(how);
         started.map_err(|error| format!("it does not start again: {error}"))?;
         self.read_all()?;
@@ -287,7 +287,7 @@ impl SingleNodeRun {
 
     fn read_all(&mut self) -> Result<(), String> {
         for s3_op in self.clients.list_final_reads() {
-            let began = self.clients.history.tick();
+            let began = self.clients.timeline.tick();
             let response = self.sim.call(&s3_op).ok_or("the node does not answer")?;
             self.clients.check_final_read(s3_op, began, &response);
         }

@@ -99,7 +99,7 @@ impl Message {
             "title": title,
             "text": text,
             "time": date::to_iso8601(status.now.wall),
-            "clusterId": status.history.cluster().map(|id| id.to_string()),
+            "clusterId": status.lineage.cluster().map(|id| id.to_string()),
             "sender": status.node.to_string(),
             "new": begun,
             "resolved": ended,

@@ -81,7 +81,7 @@ pub(crate) struct Survey {
 
 impl Survey {
     pub fn new(mut status: Status) -> Self {
-        let members = status.history.members();
+        let members = status.lineage.members();
         let up = status.nodes.iter().filter(|node| node.up && members.contains(&node.id));
         let mut clocks: Vec<_> = up.map(|node| (node.clock_skew.unwrap_or(0), node.id)).collect();
         let senders = clocks.iter().map(|(_, node)| *node).collect();
@@ -174,7 +174,7 @@ impl Survey {
     fn can_judge(&self, alert: &SentAlert) -> bool {
         let own = self.status.node;
         let problem = &alert.problem;
-        let is_away = |node| !self.status.is_up(node) && self.status.history.role(node).is_some();
+        let is_away = |node| !self.status.is_up(node) && self.status.lineage.role(node).is_some();
         // The reports of backups and the findings about quotas are in this node's database.
         let is_own_fault = |it: &Problem| {
             it.node == Some(own) && it.is_any(&[code::DISK_HUNG, code::DATABASE_DAMAGED])

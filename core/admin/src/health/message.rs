@@ -62,7 +62,7 @@ impl Findings<'_> {
     }
 
     fn describe_objects(&self) -> String {
-        let Some(layout) = self.status.history.current() else {
+        let Some(layout) = self.status.lineage.current() else {
             return "The cluster cannot store data yet".to_owned();
         };
         if let (Some(survival), Some(verdict)) = (self.survival, &self.health.survival) {
@@ -77,7 +77,7 @@ impl Findings<'_> {
             }
             return NodeNames::from_status(self.status).replace_ids(&text);
         }
-        let wanted = usize::from(self.status.history.wanted_copies());
+        let wanted = usize::from(self.status.lineage.wanted_copies());
         let (state, caveat) = match self.describe_outage() {
             Some(outage) => (outage, ""),
             None => {
@@ -162,9 +162,9 @@ impl Findings<'_> {
 
     /// The missing quorum. It is a number of the cluster's nodes only if each of them has a copy of everything.
     fn describe_need(&self) -> Option<String> {
-        let history = &self.status.history;
-        let layout = history.current().filter(|_| history.active().count() == 1)?;
-        let nodes = history.storage(layout).count();
+        let lineage = &self.status.lineage;
+        let layout = lineage.current().filter(|_| lineage.active().count() == 1)?;
+        let nodes = lineage.storage(layout).count();
         let copies = usize::from(layout.parameters.replication);
         if self.availability.with_quorum > 0 || nodes < 2 || layout.storage.len() != copies {
             return None;
@@ -180,7 +180,7 @@ impl Findings<'_> {
         let status = self.status;
         let mut zones: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for id in status.list_storage_nodes() {
-            if let Some((_, role)) = status.history.find_last_role(id) {
+            if let Some((_, role)) = status.lineage.find_last_role(id) {
                 zones.entry(role.zone.clone()).or_default().push(id);
             }
         }

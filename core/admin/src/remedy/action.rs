@@ -150,7 +150,7 @@ impl Action {
     }
 
     async fn plan(&self, cx: &Cx, status: &Status) -> Result<Plan, AdminError> {
-        let history = &status.history;
+        let lineage = &status.lineage;
         Ok(match self {
             Self::Remove(removal) => Box::pin(removal::plan_removal(cx, status, *removal)).await?,
             Self::RepeatBan => removal::plan_repeated_ban(status),
@@ -164,7 +164,7 @@ impl Action {
             Self::InviteSuccessor(node) => removal::plan_awaited_successor(status, *node)?,
             Self::UseNodes(change) => {
                 copies::check_can_change(status, "Until then, use `mews layout`")?;
-                copies::plan_layout(cx, status, history.draft_change(change)).await?
+                copies::plan_layout(cx, status, lineage.draft_change(change)).await?
             }
             Self::Found => {
                 let nodes = Vec::from_iter(spare::list_spare_nodes(status).into_keys());
@@ -176,13 +176,13 @@ impl Action {
                 );
                 Plan::new(vec![line], Operation::Found, "The nodes store data now.")
             }
-            Self::ApplyStaged => copies::plan_layout(cx, status, history.draft()).await?,
+            Self::ApplyStaged => copies::plan_layout(cx, status, lineage.draft()).await?,
             Self::EndConflict => {
-                copies::plan_layout(cx, status, history.draft_change(&Change::default())).await?
+                copies::plan_layout(cx, status, lineage.draft_change(&Change::default())).await?
             }
             Self::FreeUnclaimed => unclaimed::plan_freeing(status),
             Self::Revert => {
-                let nodes = Vec::from_iter(history.staged().roles().map(|(node, _)| node));
+                let nodes = Vec::from_iter(lineage.staged().roles().map(|(node, _)| node));
                 let mut lines = vec!["All data stays where it is.".to_owned()];
                 let discarded = format!("The change of {} is discarded.", format_ids(&nodes));
                 lines.extend((!nodes.is_empty()).then_some(discarded));
@@ -311,11 +311,11 @@ impl Step {
 
 /// Sizes and times are left out, because they change all the time.
 fn hash_state(status: &Status, action: &Action, plan: &Plan) -> String {
-    let history = &status.history;
+    let lineage = &status.lineage;
     let up: Vec<NodeId> = status.nodes.iter().filter(|it| it.up).map(|it| it.id).collect();
     let sides = status.fork.iter().flat_map(|fork| &fork.sides);
-    let sides: Vec<_> = sides.map(|side| (side.history.version(), &side.nodes)).collect();
-    let cluster = (history.cluster(), history.version(), history.proposed(), up, sides);
+    let sides: Vec<_> = sides.map(|side| (side.lineage.version(), &side.nodes)).collect();
+    let cluster = (lineage.cluster(), lineage.version(), lineage.proposed(), up, sides);
     let text = format!("{:?}", (action, cluster, plan.loses_data, &plan.given_up));
     hex::encode(&blake3::hash(text.as_bytes()).as_bytes()[..16])
 }

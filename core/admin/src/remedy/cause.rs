@@ -95,11 +95,11 @@ fn is_explained_by(status: &Status, problem: &Problem, cause: &Problem) -> bool 
     }
     let follows_blocks = [code::UNREACHABLE_BLOCKS, code::NODE_DRAINING, code::JOB_FAILING];
     let has_newcomers =
-        problem.is(code::STAGED_LAYOUT) && growth::has_only_newcomers_staged(&status.history);
+        problem.is(code::STAGED_LAYOUT) && growth::has_only_newcomers_staged(&status.lineage);
     let is_gap = |it: &Problem| it.is_any(&[code::MISSING_COPIES, code::MISSING_ZONES]);
     // That node can take copies again afterwards.
     let is_return = cause.is(code::NODE_DRAINING)
-        && cause.node.is_some_and(|node| status.history.is_left_out(node));
+        && cause.node.is_some_and(|node| status.lineage.is_left_out(node));
     follows_from(status, problem, cause)
         || (is_gap(problem) && is_return)
         || (problem.is(code::NODE_DRAINING)

@@ -36,10 +36,10 @@ pub(super) fn check_can_change(status: &Status, old_way: &str) -> Result<(), Adm
             "two groups of nodes run separately; run `mews fix` first",
         ));
     }
-    if status.history.version() == 0 {
+    if status.lineage.version() == 0 {
         return Err(AdminError::invalid("no node stores data yet; run `mews fix` first"));
     }
-    match status.history.supports_gone_nodes() {
+    match status.lineage.supports_gone_nodes() {
         true => Ok(()),
         false => Err(AdminError::invalid(format!(
             "this command needs 0.5.0 on all nodes; `mews status` names those to upgrade. {old_way}"
@@ -56,19 +56,19 @@ pub(super) async fn plan_copies(cx: &Cx, status: &Status, wanted: u16) -> Result
         "Until then, run `mews layout config --replication-factor {wanted}` and `mews layout apply`"
     );
     check_can_change(status, &old_way)?;
-    let history = &status.history;
+    let lineage = &status.lineage;
     let change = growth::choose_copies(status, wanted, spare::list_spare_nodes(status));
-    let is_same = change.copies == Some(history.copies())
-        && wanted == history.wanted_copies()
-        && wanted == growth::find_goal(history);
+    let is_same = change.copies == Some(lineage.copies())
+        && wanted == lineage.wanted_copies()
+        && wanted == growth::find_goal(lineage);
     if is_same {
-        let mut result = format!("Each object has {} already.", format_copies(history.copies()));
-        if wanted > history.copies() {
+        let mut result = format!("Each object has {} already.", format_copies(lineage.copies()));
+        if wanted > lineage.copies() {
             result += " More need further nodes; see `mews fix`.";
         }
         return Ok(Plan { lines: vec![result.clone()], result, ..Plan::default() });
     }
-    plan_layout(cx, status, history.draft_change(&change)).await
+    plan_layout(cx, status, lineage.draft_change(&change)).await
 }
 
 /// The plan that applies a draft.
@@ -88,7 +88,7 @@ pub(crate) async fn plan_layout(
                 "nothing was changed. {interruption} See to that first, with `mews fix`"
             )));
         }
-        status.history.check_can_apply(draft.layout.version).map_err(refuse)?;
+        status.lineage.check_can_apply(draft.layout.version).map_err(refuse)?;
         kept::check_offers_stay(status, &draft.layout)?;
     }
     draft.plan.stored_bytes = estimate_stored_bytes(cx, status).await;

@@ -23,7 +23,7 @@ pub(super) fn is_away(status: &Status, node: NodeId) -> bool {
 
 /// Whether there are several other members, and none is connected.
 fn reaches_no_member(status: &Status) -> bool {
-    let mut others = status.history.members();
+    let mut others = status.lineage.members();
     others.retain(|node| *node != status.node);
     others.len() > 1 && others.iter().all(|node| !removal::is_running(status, *node))
 }
@@ -31,8 +31,8 @@ fn reaches_no_member(status: &Status) -> bool {
 /// Whether the queried node has never had a role, and reaches no node that has one. No layout change waits for such a node,
 /// so the cluster may have replaced all nodes that it knows.
 fn is_stranded(status: &Status) -> bool {
-    status.history.find_last_role(status.node).is_none()
-        && status.history.members().iter().all(|node| !removal::is_running(status, *node))
+    status.lineage.find_last_role(status.node).is_none()
+        && status.lineage.members().iter().all(|node| !removal::is_running(status, *node))
 }
 
 /// Replaces the question at a stranded node, where "it is destroyed" would found a second, empty store.
@@ -111,8 +111,8 @@ fn advise_reconnecting(status: &Status, node: NodeId) -> String {
 
 /// `None` if the cluster cannot store the setting now.
 fn offer_absence(status: &Status, node: NodeId) -> Option<Offer> {
-    let is_supported = status.history.level() >= Feature::PlannedAbsences.level();
-    let is_member = status.history.members().contains(&node);
+    let is_supported = status.lineage.level() >= Feature::PlannedAbsences.level();
+    let is_member = status.lineage.members().contains(&node);
     if !is_supported || !is_member || !status.assess().can_change_buckets {
         return None;
     }
@@ -130,7 +130,7 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     let is_locked_out = status.is_locked_out(node);
     let summary = describe_absence(status, node);
     let reconnect = advise_reconnecting(status, node);
-    if !status.history.supports_gone_nodes() {
+    if !status.lineage.supports_gone_nodes() {
         let step = format!("{reconnect} {}", removal::name_old_commands(status, node));
         return Remedy::outside(summary, step);
     }
@@ -139,7 +139,7 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
         let command = command.map(|verb| format!("mews node {verb} {name} --destroyed"));
         Offer { nodes: vec![node], command, ..Offer::new(kind, Some(Action::Remove(removal))) }
     };
-    let has_role = status.history.role(node).is_some();
+    let has_role = status.lineage.role(node).is_some();
     let mut offers = Vec::new();
     if removal::leaves_no_storage(status, node) {
         offers.push(Offer::invite_nodes(1));
@@ -188,7 +188,7 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
 pub(super) fn ask_about_awaited(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
     let mut awaited = Vec::new();
     if problem.is(code::BLOCKED_LAYOUT) {
-        awaited.extend(status.history.waiting_for().into_iter().flat_map(|step| step.nodes));
+        awaited.extend(status.lineage.waiting_for().into_iter().flat_map(|step| step.nodes));
     } else if problem.is(code::NO_QUORUM) {
         awaited.extend(status.list_storage_nodes());
     } else if problem.is(code::UNREACHABLE_BLOCKS) {
@@ -197,7 +197,7 @@ pub(super) fn ask_about_awaited(status: &Status, problem: &Problem, texts: Texts
     if let Some(node) = awaited.into_iter().find(|node| is_away(status, *node)) {
         return ask_about_machine(status, node);
     }
-    let returned = problem.node.filter(|node| status.history.is_left_out(*node));
+    let returned = problem.node.filter(|node| status.lineage.is_left_out(*node));
     let summary = returned.map_or(texts.summary, |node| {
         format!("{} is back, and hands its writes to the others.", format_id(node))
     });

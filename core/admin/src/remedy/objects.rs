@@ -176,7 +176,7 @@ pub(super) async fn plan_decision(
             );
             let body = json!(api::InitializeDiskRequest { path: path.clone() });
             let loses_data =
-                status.history.copies() == 1 || status.count_partitions_lacking_blocks() > 0;
+                status.lineage.copies() == 1 || status.count_partitions_lacking_blocks() > 0;
             let loss = "The old disk may have the only copies of some objects, so keep it.";
             let lines = [line].into_iter().chain(loses_data.then(|| loss.to_owned())).collect();
             Plan { loses_data, ..build_plan(lines, body, "The disk is in use again shortly.") }

@@ -267,9 +267,9 @@ fn read_doubt(status: &Status, node: NodeId) -> DoubtState {
 
 /// Whether a node has yet to get the rows that the newest layout assigns to it.
 fn is_syncing(status: &Status, node: NodeId) -> bool {
-    let history = &status.history;
-    let stores = history.role(node).is_some_and(|role| role.capacity.is_some());
-    stores && history.trackers().get(Step::Sync, node) < history.version()
+    let lineage = &status.lineage;
+    let stores = lineage.role(node).is_some_and(|role| role.capacity.is_some());
+    stores && lineage.trackers().get(Step::Sync, node) < lineage.version()
 }
 
 /// An answer that is possible now.
@@ -323,7 +323,7 @@ impl Offer {
 /// The answer that frees unclaimed data, if each storage node can take that order now.
 pub(super) fn list_freeing_choices(status: &Status) -> Vec<Choice> {
     let are_all_up = status.list_storage_nodes().into_iter().all(|node| status.is_up(node));
-    if !are_all_up || status.history.level() < Feature::RestorationRequests.level() {
+    if !are_all_up || status.lineage.level() < Feature::RestorationRequests.level() {
         return Vec::new();
     }
     let offer = Offer::new(ChoiceKind::FreeUnclaimed, Some(Action::FreeUnclaimed));
@@ -392,10 +392,10 @@ fn wait_for_rejoin(fork: &Fork) -> Option<Remedy> {
 fn offer_sides(status: &Status) -> Vec<Offer> {
     let Some(fork) = &status.fork else { return Vec::new() };
     let offers = fork.sides.iter().filter_map(|side| {
-        let speaker = side.nodes.iter().find(|node| side.history.role(**node).is_some());
-        // If both sides have yielded at once, each has the history in which the other one has roles.
+        let speaker = side.nodes.iter().find(|node| side.lineage.role(**node).is_some());
+        // If both sides have yielded at once, each has the lineage in which the other one has roles.
         let has_role =
-            |node: &&NodeId| fork.sides.iter().any(|it| it.history.role(**node).is_some());
+            |node: &&NodeId| fork.sides.iter().any(|it| it.lineage.role(**node).is_some());
         let speaker = *speaker.or_else(|| side.nodes.iter().find(has_role))?;
         if !fork.keeps_storage(speaker) {
             return None;

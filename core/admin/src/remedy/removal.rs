@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{error::AdminError, kept, keyring, recovery};
 
-/// Each adds a layout, and none retires while a further node is missing. A history has room for a few more.
+/// Each adds a layout, and none retires while a further node is missing. A lineage has room for a few more.
 const DECLARATIONS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,12 +45,12 @@ pub(super) fn is_running(status: &Status, id: NodeId) -> bool {
 pub(super) fn name_old_commands(status: &Status, node: NodeId) -> String {
     let name = format_id(node);
     let availability = status.assess();
-    let commands = if !status.history.members().contains(&node) {
+    let commands = if !status.lineage.members().contains(&node) {
         format!("run `mews node forget {name}`")
     } else if availability.with_quorum < availability.partitions {
         "run `mews layout recover` with all destroyed nodes, and raise the number of copies later"
             .to_owned()
-    } else if status.history.role(node).is_some() {
+    } else if status.lineage.role(node).is_some() {
         format!(
             "let a new machine join, then run `mews node replace {name} NEW`, `mews layout apply` \
              and `mews layout skip-dead-nodes --node {name}`"
@@ -65,16 +65,16 @@ pub(super) fn name_old_commands(status: &Status, node: NodeId) -> String {
 /// replacement, one in its zone does so in any case.
 pub(crate) fn choose_change(status: &Status, removal: Removal) -> Change {
     let Removal { node, is_destroyed, is_replaced, .. } = removal;
-    let history = &status.history;
+    let lineage = &status.lineage;
     let mut change = match is_destroyed {
         true => Change { lost: vec![node], ..Change::default() },
         false => Change { roles: BTreeMap::from([(node, None)]), ..Change::default() },
     };
-    let zone = history.role(node).filter(|role| role.capacity.is_some()).map(|role| &role.zone);
+    let zone = lineage.role(node).filter(|role| role.capacity.is_some()).map(|role| &role.zone);
     let (neighbours, others): (Vec<_>, Vec<_>) = spare::list_successors(status, node)
         .into_iter()
         .partition(|(_, role)| role.as_ref().map(|role| &role.zone) == zone);
-    let is_short = history.count_storage_after(&change) < history.copies();
+    let is_short = lineage.count_storage_after(&change) < lineage.copies();
     if is_short || (is_replaced && !neighbours.is_empty()) {
         // Further nodes would add no copy, and would spread a single one over more disks.
         change.roles.extend(neighbours.into_iter().chain(others).take(1));
@@ -84,7 +84,7 @@ pub(crate) fn choose_change(status: &Status, removal: Removal) -> Change {
 
 pub(super) fn leaves_no_storage(status: &Status, node: NodeId) -> bool {
     let removal = Removal { node, is_destroyed: true, is_replaced: false, is_stolen: false };
-    status.history.count_storage_after(&choose_change(status, removal)) == 0
+    status.lineage.count_storage_after(&choose_change(status, removal)) == 0
 }
 
 pub(super) async fn plan_removal(
@@ -93,16 +93,16 @@ pub(super) async fn plan_removal(
     removal: Removal,
 ) -> Result<Plan, AdminError> {
     let Removal { node, is_destroyed, is_replaced, is_stolen } = removal;
-    let history = &status.history;
+    let lineage = &status.lineage;
     let name = format_id(node);
-    let is_gone = history.is_gone(node) && !is_running(status, node);
+    let is_gone = lineage.is_gone(node) && !is_running(status, node);
     check_removal(status, removal, is_gone)?;
     // Only this node would forget it, and the others would go on asking.
     let has_problem = status.list_problems().iter().any(|problem| problem.node == Some(node));
     let done = |result: String| Plan { lines: vec![result.clone()], result, ..Plan::default() };
     let mut plan = if is_gone {
         done(format!("{name} is gone already."))
-    } else if history.find_last_role(node).is_none()
+    } else if lineage.find_last_role(node).is_none()
         && !has_writes_to_hand_over(status, node)
         && !(is_destroyed && has_problem)
     {
@@ -116,7 +116,7 @@ pub(super) async fn plan_removal(
         Plan::new(vec![line.clone()], Operation::Forget(node), line)
     } else if is_destroyed {
         plan_loss(cx, status, removal).await?
-    } else if history.role(node).is_none() {
+    } else if lineage.role(node).is_none() {
         done(format!("{name} is leaving already."))
     } else if is_replaced {
         done(format!(
@@ -124,7 +124,7 @@ pub(super) async fn plan_removal(
              it off."
         ))
     } else {
-        let draft = history.draft_change(&choose_change(status, removal));
+        let draft = lineage.draft_change(&choose_change(status, removal));
         let result = format!("{name} serves on until the others have its data.");
         Plan { result, ..copies::plan_layout(cx, status, draft).await? }
     };
@@ -141,7 +141,7 @@ pub(super) async fn plan_removal(
 
 /// Whether a node has rows that no other one has. One that has joined the yielding side of a fork is in no layout.
 fn has_writes_to_hand_over(status: &Status, id: NodeId) -> bool {
-    let since = status.history.lost_since(id).filter(|_| status.history.is_left_out(id));
+    let since = status.lineage.lost_since(id).filter(|_| status.lineage.is_left_out(id));
     status.find_node(id).is_some_and(|node| node.unconfirmed_rows > 0 || node.handed_over < since)
 }
 
@@ -151,7 +151,7 @@ fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(),
     let refuse = |text: String| AdminError::invalid(names.replace_ids(&text));
     let name = format_id(node);
     let is_known =
-        status.find_node(node).is_some() || status.history.find_last_role(node).is_some();
+        status.find_node(node).is_some() || status.lineage.find_last_role(node).is_some();
     if !is_known && !is_gone {
         let message = format!("no node has the ID {node}; see `mews status`");
         return Err(AdminError::not_found(ErrorCode::NoSuchNode, message));
@@ -177,12 +177,12 @@ fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(),
         return Err(refuse(message).with_refusal(api::Refusal::NodeDown));
     }
     if status.is_up(node)
-        && status.history.find_last_role(node).is_none()
+        && status.lineage.find_last_role(node).is_none()
         && has_writes_to_hand_over(status, node)
     {
         return Err(refuse(format!("{name} has writes that no other node has; see `mews fix`")));
     }
-    if is_destroyed && status.history.active().count() >= DECLARATIONS_MAX {
+    if is_destroyed && status.lineage.active().count() >= DECLARATIONS_MAX {
         return Err(refuse(
             "too many nodes were declared gone one by one; name all the others at once, with `mews \
              layout recover`"
@@ -246,7 +246,7 @@ pub(crate) fn assess_loss(status: &Status, node: NodeId) -> Loss {
             format_id(keeper)
         )
     }));
-    let lacks_quorum = status.history.may_lose_writes_without(&[node], &status.list_down_members());
+    let lacks_quorum = status.lineage.may_lose_writes_without(&[node], &status.list_down_members());
     Loss {
         lines: losses,
         is_forced: is_certain || is_stale || lacks_blocks || lacks_quorum,
@@ -257,13 +257,13 @@ pub(crate) fn assess_loss(status: &Status, node: NodeId) -> Loss {
 /// Whether the loss of a node would move its share to the survivors, which waiting for its successor avoids.
 pub(super) fn can_await_successor(status: &Status, node: NodeId) -> bool {
     let removal = Removal { node, is_destroyed: true, is_replaced: true, is_stolen: false };
-    let history = &status.history;
-    let has_share = history.role(node).is_some_and(|role| role.capacity.is_some());
+    let lineage = &status.lineage;
+    let has_share = lineage.role(node).is_some_and(|role| role.capacity.is_some());
     let change = choose_change(status, removal);
     has_share
         && !status.is_locked_out(node)
         && change.roles.is_empty()
-        && history.count_storage_after(&change) >= history.copies()
+        && lineage.count_storage_after(&change) >= lineage.copies()
 }
 
 /// Only an invitation. The node keeps its place, so that no data moves before its successor has joined.
@@ -283,7 +283,7 @@ pub(super) fn plan_awaited_successor(status: &Status, node: NodeId) -> Result<Pl
 async fn plan_loss(cx: &Cx, status: &Status, removal: Removal) -> Result<Plan, AdminError> {
     let node = removal.node;
     let Loss { lines: mut losses, is_forced, record } = assess_loss(status, node);
-    let mut draft = status.history.draft_change(&choose_change(status, removal));
+    let mut draft = status.lineage.draft_change(&choose_change(status, removal));
     draft.iter_mut().for_each(|draft| draft.is_forced = is_forced);
     let mut plan = copies::plan_layout(cx, status, draft).await?;
     if plan.may_not_fit && can_await_successor(status, node) {
@@ -342,12 +342,12 @@ fn describe_ban(
     [first].into_iter().chain(others.map(name_other)).collect()
 }
 
-/// The nodes that a ban keeps by the history alone, so that each side of rival bans finds the same ones.
+/// The nodes that a ban keeps by the lineage alone, so that each side of rival bans finds the same ones.
 pub(super) fn list_common_members(status: &Status) -> BTreeSet<NodeId> {
-    let history = &status.history;
-    let roles = history.active().chain(history.retired()).flat_map(|it| it.roles.keys().copied());
+    let lineage = &status.lineage;
+    let roles = lineage.active().chain(lineage.retired()).flat_map(|it| it.roles.keys().copied());
     let is_banned = |node: &NodeId| status.ban.iter().any(|ban| ban.banned.contains(node));
-    roles.filter(|node| !history.is_gone(*node) && !is_banned(node)).chain([status.node]).collect()
+    roles.filter(|node| !lineage.is_gone(*node) && !is_banned(node)).chain([status.node]).collect()
 }
 
 pub(super) fn plan_repeated_ban(status: &Status) -> Plan {
@@ -358,7 +358,7 @@ pub(super) fn plan_repeated_ban(status: &Status) -> Plan {
 }
 
 fn add_invitation(status: &Status, node: NodeId, plan: &mut Plan) -> Result<(), AdminError> {
-    let Some((_, role)) = status.history.find_last_role(node) else {
+    let Some((_, role)) = status.lineage.find_last_role(node) else {
         return Err(AdminError::invalid(
             "that node stores nothing, so it has no place to inherit; use `mews node invite`",
         ));

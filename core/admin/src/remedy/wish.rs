@@ -25,7 +25,7 @@ fn find_away_member(status: &Status) -> Option<NodeId> {
 
 /// Only a few layouts can be in force at once.
 fn can_take_change(status: &Status) -> bool {
-    status.history.check_can_apply(status.history.version() + 1).is_ok()
+    status.lineage.check_can_apply(status.lineage.version() + 1).is_ok()
 }
 
 fn wait_for_changes(texts: Texts) -> Remedy {
@@ -34,17 +34,17 @@ fn wait_for_changes(texts: Texts) -> Remedy {
 
 /// The sentence with which the plan of a voluntary change would be refused now.
 fn find_interruption(status: &Status, action: &Action) -> Option<String> {
-    let history = &status.history;
+    let lineage = &status.lineage;
     let draft = if let Action::SetCopies(wanted) = action {
-        history.draft_change(&growth::choose_copies(
+        lineage.draft_change(&growth::choose_copies(
             status,
             *wanted,
             spare::list_spare_nodes(status),
         ))
     } else if let Action::UseNodes(change) = action {
-        history.draft_change(change)
+        lineage.draft_change(change)
     } else if *action == Action::ApplyStaged {
-        history.draft()
+        lineage.draft()
     } else {
         return None;
     };
@@ -69,23 +69,23 @@ pub(super) fn withhold_harmful_choices(status: &Status, mut remedy: Remedy) -> R
 
 /// Until then, no node makes an invitation.
 pub(super) fn is_ban_unconfirmed(status: &Status) -> bool {
-    status.ban.as_ref().is_some_and(|ban| !ban.holds(&status.history.members()))
+    status.ban.as_ref().is_some_and(|ban| !ban.holds(&status.lineage.members()))
 }
 
 /// The nodes that store data, or could.
 fn count_present_nodes(status: &Status) -> u16 {
     let roles = spare::list_spare_nodes(status);
-    status.history.count_storage_after(&Change { roles, ..Change::default() })
+    status.lineage.count_storage_after(&Change { roles, ..Change::default() })
 }
 
 /// The machines that must join for all copies.
 pub(super) fn count_missing_nodes(status: &Status) -> u16 {
-    growth::find_goal(&status.history).saturating_sub(count_present_nodes(status))
+    growth::find_goal(&status.lineage).saturating_sub(count_present_nodes(status))
 }
 
 pub(super) fn ask_about_copies(status: &Status, texts: Texts) -> Remedy {
-    let history = &status.history;
-    let goal = growth::find_goal(history);
+    let lineage = &status.lineage;
+    let goal = growth::find_goal(lineage);
     let spare = spare::list_spare_nodes(status);
     let present = count_present_nodes(status);
     let missing = count_missing_nodes(status);
@@ -100,9 +100,9 @@ pub(super) fn ask_about_copies(status: &Status, texts: Texts) -> Remedy {
     if is_complete && missing == 0 && !can_take_change(status) {
         return wait_for_changes(texts);
     }
-    if history.supports_gone_nodes() && is_complete && can_take_change(status) {
+    if lineage.supports_gone_nodes() && is_complete && can_take_change(status) {
         let change = growth::choose_copies(status, goal, spare.clone());
-        if growth::adds_copies(history, &change) {
+        if growth::adds_copies(lineage, &change) {
             offers.push(Offer::set_copies(ChoiceKind::Grow, goal, &change));
         }
         if missing > 0 {
@@ -116,7 +116,7 @@ pub(super) fn ask_about_copies(status: &Status, texts: Texts) -> Remedy {
             offers.push(Offer::set_copies(ChoiceKind::KeepCopies, present, &change));
         }
     }
-    if history.wanted_copies() == history.copies() {
+    if lineage.wanted_copies() == lineage.copies() {
         offers.push(Offer::new(ChoiceKind::Revert, Some(Action::Revert)));
     }
     if missing == 0
@@ -147,10 +147,10 @@ fn offer_nodes(kind: ChoiceKind, change: Change) -> Offer {
 }
 
 pub(super) fn ask_about_zones(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
-    let history = &status.history;
-    let gap = history.current().and_then(|layout| layout.find_zone_gap());
+    let lineage = &status.lineage;
+    let gap = lineage.current().and_then(|layout| layout.find_zone_gap());
     let narrows_gap = |change: &Change| {
-        let draft = history.draft_change(change).ok();
+        let draft = lineage.draft_change(change).ok();
         gap.as_ref().zip(draft).is_some_and(|(gap, draft)| gap.is_narrowed_by(&draft.layout))
     };
     let with_spare = Change { roles: spare::list_spare_nodes(status), ..Change::default() };
@@ -179,15 +179,15 @@ pub(super) fn ask_about_zones(status: &Status, problem: &Problem, texts: Texts) 
 }
 
 pub(super) fn ask_about_returned(status: &Status, node: NodeId, texts: Texts) -> Remedy {
-    let history = &status.history;
-    if !history.supports_gone_nodes() {
+    let lineage = &status.lineage;
+    if !lineage.supports_gone_nodes() {
         let step = "Switch it off, or upgrade all nodes and run `mews fix`.";
         return Remedy::outside(texts.summary, step);
     }
     let spare = spare::list_spare_nodes(status);
     let present = count_present_nodes(status);
-    let earlier = history.active().chain(history.retired()).map(|it| it.parameters.replication);
-    let wanted = earlier.max().unwrap_or(0).min(present).max(history.wanted_copies());
+    let earlier = lineage.active().chain(lineage.retired()).map(|it| it.parameters.replication);
+    let wanted = earlier.max().unwrap_or(0).min(present).max(lineage.wanted_copies());
     let change = growth::choose_copies(status, wanted, spare);
     if !change.roles.contains_key(&node) {
         return Remedy::wait(
@@ -203,9 +203,9 @@ pub(super) fn ask_about_returned(status: &Status, node: NodeId, texts: Texts) ->
 }
 
 pub(super) fn ask_about_staged(status: &Status, texts: Texts) -> Remedy {
-    let history = &status.history;
-    let has_only_newcomers = growth::has_only_newcomers_staged(history);
-    if has_only_newcomers && growth::find_goal(history) > history.copies() {
+    let lineage = &status.lineage;
+    let has_only_newcomers = growth::has_only_newcomers_staged(lineage);
+    if has_only_newcomers && growth::find_goal(lineage) > lineage.copies() {
         let summary = "Objects get three copies once three nodes have joined.".to_owned();
         return ask_about_copies(status, Texts { summary, ..texts });
     }
@@ -216,17 +216,17 @@ pub(super) fn ask_about_staged(status: &Status, texts: Texts) -> Remedy {
         return wait_for_changes(texts);
     }
     let mut offers = offer_staged(status);
-    if growth::spreads_only_copy(history) {
+    if growth::spreads_only_copy(lineage) {
         // Only the answer "keep the copies" may lower the wish.
         let possible = count_present_nodes(status).min(growth::DEFAULT_COPIES);
-        let wanted = possible.max(history.wanted_copies());
+        let wanted = possible.max(lineage.wanted_copies());
         let change = growth::choose_copies(status, wanted, spare::list_spare_nodes(status));
-        if history.supports_gone_nodes() && growth::adds_copies(history, &change) {
+        if lineage.supports_gone_nodes() && growth::adds_copies(lineage, &change) {
             offers.push(Offer::set_copies(ChoiceKind::Grow, wanted, &change));
         }
         return offer_answers(Question::Spread, texts, None, offers);
     }
-    let nodes: Vec<NodeId> = history.staged().roles().map(|(node, _)| node).collect();
+    let nodes: Vec<NodeId> = lineage.staged().roles().map(|(node, _)| node).collect();
     let summary = match has_only_newcomers {
         true => format!("Mews can begin to store data on {}.", format_ids(&nodes)),
         false => texts.summary,
@@ -236,13 +236,13 @@ pub(super) fn ask_about_staged(status: &Status, texts: Texts) -> Remedy {
 
 /// Applying is offered only if that can end. It never spreads a single copy while more are wanted.
 fn offer_staged(status: &Status) -> Vec<Offer> {
-    let history = &status.history;
-    let (roles, _) = history.proposed();
-    let wants_more_copies = growth::find_goal(history) > 1 && history.copies() == 1;
+    let lineage = &status.lineage;
+    let (roles, _) = lineage.proposed();
+    let wants_more_copies = growth::find_goal(lineage) > 1 && lineage.copies() == 1;
     let mut offers = vec![Offer::new(ChoiceKind::Revert, Some(Action::Revert))];
-    if history.draft().is_ok()
+    if lineage.draft().is_ok()
         && roles.keys().all(|node| status.is_up(*node))
-        && !(wants_more_copies && growth::spreads_only_copy(history))
+        && !(wants_more_copies && growth::spreads_only_copy(lineage))
     {
         offers.push(Offer::new(ChoiceKind::Apply, Some(Action::ApplyStaged)));
     }
@@ -250,7 +250,7 @@ fn offer_staged(status: &Status) -> Vec<Offer> {
 }
 
 pub(super) fn offer_first_layout(status: &Status) -> Vec<Offer> {
-    if !status.history.staged().is_empty() {
+    if !status.lineage.staged().is_empty() {
         return offer_staged(status);
     }
     let nodes: Vec<NodeId> = spare::list_spare_nodes(status).into_keys().collect();

@@ -18,7 +18,7 @@ fn keep_nodes(count: u16) -> Status {
     status.parameters.replication = count;
     let roles = status.nodes.iter().map(|node| (node.id, default_role(1 << 30))).collect();
     let layout = compute_layout(None, 1, roles, status.parameters.clone()).expect("a layout");
-    status.history = Lineage::new(ClusterId([1; 16]), layout).into();
+    status.lineage = Lineage::new(ClusterId([1; 16]), layout).into();
     status
 }
 
@@ -96,7 +96,7 @@ fn copies_are_counted_against_the_wanted_ones() {
     let roles = [(ME, default_role(1 << 30))].into();
     let parameters = status.parameters.clone().with_wish(Parameters::default());
     let layout = compute_layout(None, 1, roles, parameters).expect("a layout");
-    status.history = Lineage::new(ClusterId([1; 16]), layout).into();
+    status.lineage = Lineage::new(ClusterId([1; 16]), layout).into();
     assert_eq!(get_health(&status).message, "Everything works, with 1 of 3 copies.");
 }
 
@@ -151,7 +151,7 @@ fn zone_is_named_once_all_of_its_nodes_are_down() {
     let role = |zone: &str| Role { zone: zone.to_owned(), ..default_role(1 << 30) };
     let roles = status.nodes.iter().map(|node| node.id).zip(["home", "farm", "farm"].map(role));
     let layout = compute_layout(None, 1, roles.collect(), Parameters::default()).expect("a layout");
-    status.history = Lineage::new(ClusterId([1; 16]), layout).into();
+    status.lineage = Lineage::new(ClusterId([1; 16]), layout).into();
     for (node, end) in [(2, ": shed is down."), (1, "but the zone farm is down (2 nodes).")] {
         status.nodes[node].up = false;
         let message = get_health(&status).message;

@@ -6,7 +6,7 @@ use mews_cluster::{placement::lineage::Change, problem::format_id};
 
 use super::{
     problems::three_nodes,
-    remedies::{change_history, finish_change},
+    remedies::{change_lineage, finish_change},
     *,
 };
 use crate::replaced::hide_replaced_nodes;
@@ -22,12 +22,12 @@ fn add_namesake(status: &mut Status, number: u8) -> NodeId {
 }
 
 fn replace_node(status: &mut Status, old: NodeId, new: NodeId) {
-    change_history(status, |history| {
-        history.raise_level(Level::CURRENT);
-        let roles = [(new, history.role(old).cloned()), (old, None)].into();
-        let draft = history.draft_change(&Change { roles, ..Change::default() }).expect("a layout");
-        history.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
-        finish_change(history);
+    change_lineage(status, |lineage| {
+        lineage.raise_level(Level::CURRENT);
+        let roles = [(new, lineage.role(old).cloned()), (old, None)].into();
+        let draft = lineage.draft_change(&Change { roles, ..Change::default() }).expect("a layout");
+        lineage.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
+        finish_change(lineage);
     });
 }
 
@@ -52,7 +52,7 @@ fn running_node_that_is_replaced_is_called_the_old_one() {
 #[test]
 fn question_about_a_reinstalled_node_has_its_name_and_commands_with_its_id() {
     let mut status = three_nodes();
-    change_history(&mut status, |history| history.raise_level(Level::CURRENT));
+    change_lineage(&mut status, |lineage| lineage.raise_level(Level::CURRENT));
     add_namesake(&mut status, 20);
     switch_off(&mut status, SHED);
     let problems = cluster::get_status(&status).problems;
@@ -73,7 +73,7 @@ fn replaced_node_stays_gone_after_its_layouts_are_forgotten() {
         switch_off(&mut status, present);
         present = successor;
     }
-    assert!(status.history.find_last_role(SHED).is_none(), "its layout is forgotten");
+    assert!(status.lineage.find_last_role(SHED).is_none(), "its layout is forgotten");
     let spare = add_namesake(&mut status, 50);
     hide_replaced_nodes(&mut status);
     assert!(status.find_node(SHED).is_none());

@@ -19,13 +19,13 @@ pub(super) fn three_nodes() -> Status {
     let role = |zone: &str| Role { zone: zone.to_owned(), ..default_role(1 << 30) };
     let roles = IDS.into_iter().zip(names.map(role)).collect();
     let layout = compute_layout(None, 1, roles, Parameters::default()).expect("a layout");
-    let mut history = Lineage::new(ClusterId([1; 16]), layout);
+    let mut lineage = Lineage::new(ClusterId([1; 16]), layout);
     for step in [Step::Ack, Step::Sync, Step::Read] {
         for id in IDS {
-            history.record_step(step, id, 1);
+            lineage.record_step(step, id, 1);
         }
     }
-    status.history = history.into();
+    status.lineage = lineage.into();
     status.parameters = Parameters::default();
     let node = |(id, name): (NodeId, &str)| NodeStatus {
         id,
@@ -265,7 +265,7 @@ fn a_cut_off_node_advises_neither_recovery_nor_replacement() {
     let last_seen = Some(status.now.wall.before(std::time::Duration::from_secs(49 * 3600)));
     status.nodes[1].up = false;
     status.nodes[1].last_seen = last_seen;
-    Arc::make_mut(&mut status.history).raise_level(mews_base::level::Level::CURRENT);
+    Arc::make_mut(&mut status.lineage).raise_level(mews_base::level::Level::CURRENT);
     assert_eq!(status.list_problems()[0].since, last_seen);
     status.nodes[2].up = false;
     let advice = join_advice(&status);
@@ -294,7 +294,7 @@ fn a_node_that_lacks_blocks_or_writes_is_no_copy() {
 #[test]
 fn the_loss_of_the_only_complete_node_is_not_called_harmless() {
     let report = |status: &Status| {
-        let draft = status.history.draft_without(vec![IDS[2]]).expect("a layout");
+        let draft = status.lineage.draft_without(vec![IDS[2]]).expect("a layout");
         let survivors = recovery::count_survivors(status, &draft.lost);
         recovery::describe_recovery(status, &draft, &survivors).join("\n")
     };

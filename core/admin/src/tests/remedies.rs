@@ -18,22 +18,22 @@ const CELLAR: NodeId = NodeId([8; 32]);
 const SHED: NodeId = NodeId([9; 32]);
 const NEW: [NodeId; 2] = [NodeId([20; 32]), NodeId([21; 32])];
 
-pub(super) fn change_history(status: &mut Status, change: impl FnOnce(&mut Lineage)) {
-    change(Arc::make_mut(&mut status.history));
+pub(super) fn change_lineage(status: &mut Status, change: impl FnOnce(&mut Lineage)) {
+    change(Arc::make_mut(&mut status.lineage));
 }
 
-pub(super) fn finish_change(history: &mut Lineage) {
-    for node in history.members() {
+pub(super) fn finish_change(lineage: &mut Lineage) {
+    for node in lineage.members() {
         for step in [Step::Ack, Step::Sync, Step::Read] {
-            history.record_step(step, node, history.version());
+            lineage.record_step(step, node, lineage.version());
         }
     }
-    history.retire_versions();
+    lineage.retire_versions();
 }
 
 fn build_cluster(down: &[NodeId]) -> Status {
     let mut status = three_nodes();
-    change_history(&mut status, |history| history.raise_level(Level::CURRENT));
+    change_lineage(&mut status, |lineage| lineage.raise_level(Level::CURRENT));
     status.nodes.iter_mut().for_each(|node| node.up = !down.contains(&node.id));
     status
 }
@@ -41,10 +41,10 @@ fn build_cluster(down: &[NodeId]) -> Status {
 /// The cluster that has gone on without these nodes.
 fn build_cluster_without(lost: &[NodeId]) -> Status {
     let mut status = build_cluster(lost);
-    change_history(&mut status, |history| {
-        let draft = history.draft_change(&Change { lost: lost.to_vec(), ..Change::default() });
-        history.apply(draft.unwrap(), ClusterId::default(), Timestamp(1)).unwrap();
-        finish_change(history);
+    change_lineage(&mut status, |lineage| {
+        let draft = lineage.draft_change(&Change { lost: lost.to_vec(), ..Change::default() });
+        lineage.apply(draft.unwrap(), ClusterId::default(), Timestamp(1)).unwrap();
+        finish_change(lineage);
     });
     status.nodes.retain(|node| node.up);
     status.nodes.iter_mut().flat_map(|node| &mut node.missing).for_each(|it| it.version = 2);
@@ -56,7 +56,7 @@ fn add_newcomer(status: &mut Status, id: NodeId, available: u64) -> Newcomer {
     let disk = Some(Space { total: 1 << 30, available });
     status.nodes.push(NodeStatus { id, up: true, disk, ..NodeStatus::default() });
     let role = Role { zone: id.to_string(), ..default_role(1 << 30) };
-    change_history(status, |history| history.stage_role(id, Some(role), Timestamp(9)).unwrap());
+    change_lineage(status, |lineage| lineage.stage_role(id, Some(role), Timestamp(9)).unwrap());
     Newcomer { id, predecessor: None, has_blocks: false }
 }
 
@@ -104,7 +104,7 @@ fn only_a_node_that_reaches_no_other_suspects_its_own_line() {
 #[test]
 fn a_cluster_with_older_nodes_gets_the_old_commands() {
     let mut status = build_cluster(&[SHED]);
-    change_history(&mut status, |history| history.cap_levels(Level(4)));
+    change_lineage(&mut status, |lineage| lineage.cap_levels(Level(4)));
     let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
     assert_eq!((&cause.kind, cause.choices.len()), (&RemedyKind::Outside, 0));
     assert!(cause.step.contains("0.5.0") && cause.step.contains("`mews node replace shed NEW`"));
@@ -141,7 +141,7 @@ fn one_copy_after_a_recovery_is_a_problem_until_two_nodes_have_joined() {
 #[test]
 fn a_join_that_closes_the_gap_applies_no_other_staged_change() {
     let mut status = build_cluster_without(&[SHED]);
-    change_history(&mut status, |history| history.stage_drain(CELLAR, Timestamp(5)).unwrap());
+    change_lineage(&mut status, |lineage| lineage.stage_drain(CELLAR, Timestamp(5)).unwrap());
     add_newcomer(&mut status, NEW[0], 1 << 30);
     let own = add_newcomer(&mut status, NEW[1], 1 << 30);
     let Ok(Growth::Planned(draft)) = plan_join(&status, own, Some(0)) else { panic!("no plan") };
@@ -161,8 +161,8 @@ fn a_successor_needs_no_room_for_the_blocks_that_it_has() {
 #[test]
 fn a_lost_node_that_is_back_alone_gets_time_to_rejoin() {
     let mut status = build_cluster_without(&[SHED]);
-    let own = Side { history: Arc::clone(&status.history), nodes: [ME, CELLAR].into() };
-    let returned = Side { history: build_cluster(&[]).history, nodes: [SHED].into() };
+    let own = Side { lineage: Arc::clone(&status.lineage), nodes: [ME, CELLAR].into() };
+    let returned = Side { lineage: build_cluster(&[]).lineage, nodes: [SHED].into() };
     status.fork = Some(Fork { sides: vec![own, returned] });
     let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
     assert_eq!(cause.kind, RemedyKind::Wait);
@@ -184,8 +184,8 @@ fn nodes_get_time_to_accept_the_loss_of_a_node_that_is_not_connected() {
     let build_status = |own: &[NodeId]| {
         let mut status = build_cluster(&[SHED]);
         let nodes = own.iter().copied().collect();
-        let own = Side { history: Arc::clone(&status.history), nodes };
-        let other = Side { history: build_cluster_without(&[SHED]).history, nodes: NEW.into() };
+        let own = Side { lineage: Arc::clone(&status.lineage), nodes };
+        let other = Side { lineage: build_cluster_without(&[SHED]).lineage, nodes: NEW.into() };
         status.fork = Some(Fork { sides: vec![own, other] });
         status
     };
@@ -199,18 +199,18 @@ fn nodes_get_time_to_accept_the_loss_of_a_node_that_is_not_connected() {
 
 #[test]
 fn a_side_that_would_have_no_storage_node_is_not_offered() {
-    let apply = |history: &mut Lineage, change: Change| {
-        let draft = history.draft_change(&change).unwrap();
-        history.apply(draft, ClusterId::default(), Timestamp(1)).unwrap();
-        finish_change(history);
+    let apply = |lineage: &mut Lineage, change: Change| {
+        let draft = lineage.draft_change(&change).unwrap();
+        lineage.apply(draft, ClusterId::default(), Timestamp(1)).unwrap();
+        finish_change(lineage);
     };
     let mut status = build_cluster(&[SHED]);
     let roles = [(NEW[0], Some(Role { capacity: None, ..default_role(0) }))].into();
-    change_history(&mut status, |history| apply(history, Change { roles, ..Change::default() }));
-    let mut recovered = Lineage::clone(&status.history);
+    change_lineage(&mut status, |lineage| apply(lineage, Change { roles, ..Change::default() }));
+    let mut recovered = Lineage::clone(&status.lineage);
     apply(&mut recovered, Change { lost: vec![SHED], ..Change::default() });
-    let own = Side { history: Arc::clone(&status.history), nodes: [ME, CELLAR].into() };
-    let gateway = Side { history: Arc::new(recovered), nodes: [NEW[0]].into() };
+    let own = Side { lineage: Arc::clone(&status.lineage), nodes: [ME, CELLAR].into() };
+    let gateway = Side { lineage: Arc::new(recovered), nodes: [NEW[0]].into() };
     let fork = Fork { sides: vec![own, gateway] };
     assert!(fork.resolve(ME).is_ok() && fork.resolve(NEW[0]).is_err());
     status.fork = Some(fork);
@@ -223,8 +223,8 @@ fn a_side_that_would_have_no_storage_node_is_not_offered() {
 #[test]
 fn a_fork_comes_before_the_problems_of_its_other_side() {
     let mut status = build_cluster_without(&[SHED]);
-    let own = Side { history: Arc::clone(&status.history), nodes: [ME, CELLAR].into() };
-    let other = Side { history: build_cluster(&[]).history, nodes: [SHED].into() };
+    let own = Side { lineage: Arc::clone(&status.lineage), nodes: [ME, CELLAR].into() };
+    let other = Side { lineage: build_cluster(&[]).lineage, nodes: [SHED].into() };
     status.fork = Some(Fork { sides: vec![own, other] });
     let problems = vec![code::DATA_LOSS.report(Subject::Node, "Seen.")];
     status.nodes.push(NodeStatus { id: SHED, problems, ..NodeStatus::default() });
@@ -236,12 +236,12 @@ fn a_fork_comes_before_the_problems_of_its_other_side() {
 #[test]
 fn a_change_that_waits_for_a_gateway_asks_about_it() {
     let mut status = build_cluster(&[]);
-    change_history(&mut status, |history| {
+    change_lineage(&mut status, |lineage| {
         let role = Role { capacity: None, ..default_role(0) };
         let roles = [(NEW[0], Some(role))].into();
-        let draft = history.draft_change(&Change { roles, ..Change::default() });
-        history.apply(draft.unwrap(), ClusterId::default(), Timestamp(1)).unwrap();
-        finish_change(history);
+        let draft = lineage.draft_change(&Change { roles, ..Change::default() });
+        lineage.apply(draft.unwrap(), ClusterId::default(), Timestamp(1)).unwrap();
+        finish_change(lineage);
     });
     status.nodes.iter_mut().flat_map(|node| &mut node.missing).for_each(|it| it.version = 2);
     assert_eq!(list_causes(&status), [], "nothing waits for it");

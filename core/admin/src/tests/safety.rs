@@ -15,7 +15,7 @@ use mews_cluster::{
 
 use super::{
     problems::lacking,
-    remedies::{change_history, finish_change, list_causes, list_choices},
+    remedies::{change_lineage, finish_change, list_causes, list_choices},
     *,
 };
 use crate::{
@@ -49,11 +49,11 @@ fn build_cluster(zones: &str, parameters: Parameters) -> Status {
     };
     let roles = zones.chars().enumerate().map(|(number, zone)| (id(number), build_role(zone)));
     let layout = compute_layout(None, 1, roles.collect(), parameters.clone()).expect("a layout");
-    let mut history = Lineage::new(ClusterId([1; 16]), layout);
-    history.raise_level(Level::CURRENT);
-    finish_change(&mut history);
+    let mut lineage = Lineage::new(ClusterId([1; 16]), layout);
+    lineage.raise_level(Level::CURRENT);
+    finish_change(&mut lineage);
     let nodes = (0..zones.len()).map(build_node).collect();
-    Status { node: id(0), history: history.into(), parameters, nodes, ..single_node().1 }
+    Status { node: id(0), lineage: lineage.into(), parameters, nodes, ..single_node().1 }
 }
 
 fn build_three_copies(zones: &str) -> Status {
@@ -62,8 +62,8 @@ fn build_three_copies(zones: &str) -> Status {
 
 /// Only the `open` nodes accept connections from other zones. The first of them relays all other pairs.
 fn open_ports(status: &mut Status, open: &[usize]) {
-    let history = Arc::clone(&status.history);
-    let find_zone = |number| history.role(id(number)).map(|role| &role.zone);
+    let lineage = Arc::clone(&status.lineage);
+    let find_zone = |number| lineage.role(id(number)).map(|role| &role.zone);
     let count = status.nodes.len();
     for (own, node) in status.nodes.iter_mut().enumerate() {
         let build_line = |peer: usize| {
@@ -85,13 +85,13 @@ fn open_ports(status: &mut Status, open: &[usize]) {
 
 /// Applies a change, and lets all nodes finish it.
 fn complete_change(status: &mut Status, change: &Change) {
-    change_history(status, |history| {
-        let draft = history.draft_change(change).expect("a layout");
-        history.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
-        finish_change(history);
+    change_lineage(status, |lineage| {
+        let draft = lineage.draft_change(change).expect("a layout");
+        lineage.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
+        finish_change(lineage);
     });
-    let version = status.history.version();
-    status.parameters = status.history.current().expect("a layout").parameters.clone();
+    let version = status.lineage.version();
+    status.parameters = status.lineage.current().expect("a layout").parameters.clone();
     status.nodes.retain(|node| !change.lost.contains(&node.id));
     for node in &mut status.nodes {
         node.missing = Some(MissingBlocks { version, ..MissingBlocks::default() });
@@ -115,9 +115,9 @@ fn list_codes(status: &Status) -> Vec<String> {
 fn a_staged_change_that_has_no_layout_is_not_offered() {
     let chosen = Parameters { primary_zone: Some("a".to_owned()), ..Parameters::default() };
     let mut status = build_cluster("aab", chosen.clone());
-    change_history(&mut status, |history| {
+    change_lineage(&mut status, |lineage| {
         let two_copies = Parameters { replication: 2, ..chosen };
-        history.stage_parameters(two_copies, Timestamp(1)).expect("valid parameters");
+        lineage.stage_parameters(two_copies, Timestamp(1)).expect("valid parameters");
     });
     let remedy = cluster::get_status(&status).problems.remove(0).remedy.expect("a remedy");
     assert_eq!(list_choices(&remedy), ["revert", "leave"]);
@@ -131,9 +131,9 @@ fn find_remedy_of(status: &Status, code: &str) -> api::RemedyResp {
 #[test]
 fn a_change_that_would_stop_writes_is_not_offered() {
     let mut status = build_three_copies("abc");
-    change_history(&mut status, |history| {
+    change_lineage(&mut status, |lineage| {
         let two_copies = Parameters { replication: 2, ..Parameters::default() };
-        history.stage_parameters(two_copies, Timestamp(1)).expect("valid parameters");
+        lineage.stage_parameters(two_copies, Timestamp(1)).expect("valid parameters");
     });
     let remedy = find_remedy_of(&status, "staged-layout");
     assert_eq!(list_choices(&remedy), ["apply", "revert", "leave"]);
@@ -162,13 +162,13 @@ fn held_rows_are_offered_for_restoration_only_if_that_can_work() {
 #[test]
 fn lost_objects_are_not_asked_about_while_their_node_syncs() {
     let mut status = build_three_copies("abc");
-    change_history(&mut status, |history| {
-        let draft = history.draft_change(&Change::default()).expect("a layout");
-        history.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
+    change_lineage(&mut status, |lineage| {
+        let draft = lineage.draft_change(&Change::default()).expect("a layout");
+        lineage.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
     });
     status.nodes[1].missing = Some(MissingBlocks { version: 2, failed: 1, ..Default::default() });
     assert_eq!(find_remedy_of(&status, "failed-blocks").kind, api::RemedyKind::Wait);
-    change_history(&mut status, finish_change);
+    change_lineage(&mut status, finish_change);
     assert_eq!(find_remedy_of(&status, "failed-blocks").kind, api::RemedyKind::Question);
 }
 
@@ -320,7 +320,7 @@ fn a_removed_node_is_not_given_away_while_it_is_the_only_relay() {
     for (open, is_spare) in [(&[3][..], false), (&[3, 0], true)] {
         let mut status = build_three_copies("abcd");
         open_ports(&mut status, open);
-        let mut draft = status.history.draft_change(&remove_node(3)).expect("a layout");
+        let mut draft = status.lineage.draft_change(&remove_node(3)).expect("a layout");
         assert_eq!(status.review_draft(&mut draft), None);
         assert!(draft.plan.cautions[0].contains("reach each other only through"), "{open:?}");
         complete_change(&mut status, &remove_node(3));
@@ -367,7 +367,7 @@ fn the_removal_of_a_second_relay_takes_back_no_release() {
         complete_change(&mut status, &remove_node(first));
         assert!(status.can_release(id(first)));
 
-        let mut draft = status.history.draft_change(&remove_node(second)).expect("a layout");
+        let mut draft = status.lineage.draft_change(&remove_node(second)).expect("a layout");
         assert_eq!(status.review_draft(&mut draft), None);
         let cautions = draft.plan.cautions.join(" ");
         assert!(cautions.contains(&format_id(id(second))), "{cautions}");
@@ -428,7 +428,7 @@ fn a_staged_node_that_is_down_does_not_occupy_a_lost_zone() {
     let mut status = build_three_copies("aaab");
     complete_change(&mut status, &lose_node(3));
     let role = Role { zone: "b".to_owned(), capacity: Some(1 << 40), tags: Vec::new() };
-    change_history(&mut status, |it| it.stage_role(id(6), Some(role), Timestamp(9)).unwrap());
+    change_lineage(&mut status, |it| it.stage_role(id(6), Some(role), Timestamp(9)).unwrap());
     status.nodes.push(build_node(6));
     let find_zone = |status: &Status| {
         let vacancy = mews_cluster::node::layouts::spare::find_vacancy(status, &build_node(7));
@@ -474,7 +474,7 @@ fn the_only_copy_is_spread_only_on_request() {
     for number in [1, 2] {
         status.nodes.push(build_node(number));
         let role = Role { zone: number.to_string(), ..default_role(1 << 40) };
-        change_history(&mut status, |it| {
+        change_lineage(&mut status, |it| {
             it.stage_role(id(number), Some(role), Timestamp(9)).unwrap()
         });
     }
@@ -492,7 +492,7 @@ fn the_answer_to_a_staged_change_does_not_lower_the_wanted_copies() {
     status.nodes.push(build_node(3));
     for number in [0, 3] {
         let role = Role { zone: number.to_string(), ..default_role(1 << 40) };
-        change_history(&mut status, |it| {
+        change_lineage(&mut status, |it| {
             it.stage_role(id(number), Some(role), Timestamp(9)).unwrap()
         });
     }
@@ -504,12 +504,12 @@ fn a_voluntary_change_that_would_stop_writes_is_refused() {
     let two_copies = Change { copies: Some(2), wanted_copies: Some(2), ..Change::default() };
     let mut status = build_three_copies("abc");
     status.nodes[2].up = false;
-    let mut loss = status.history.draft_change(&lose_node(2)).expect("a layout");
+    let mut loss = status.lineage.draft_change(&lose_node(2)).expect("a layout");
     assert_eq!(status.review_draft(&mut loss), None);
     for change in [two_copies, remove_node(1)] {
         let status = status.clone();
         let planned = Cluster::replicated(1).run_flow(0, move |cx| async move {
-            let draft = status.history.draft_change(&change);
+            let draft = status.lineage.draft_change(&change);
             remedy::copies::plan_layout(&cx, &status, draft).await.map(drop)
         });
         let refusal = planned.expect_err("it needs n2").message;
@@ -546,7 +546,7 @@ fn the_full_disk_of_a_node_that_waits_for_data_is_a_warning() {
     assert_eq!(list_full_disks(&status), expected, "a spare node");
     let stage = |status: &mut Status, capacity, at| {
         let role = Role { zone: "d".to_owned(), capacity, tags: Vec::new() };
-        change_history(status, |history| history.stage_role(id(3), Some(role), at).unwrap());
+        change_lineage(status, |lineage| lineage.stage_role(id(3), Some(role), at).unwrap());
     };
     stage(&mut status, Some(1 << 40), Timestamp(1));
     assert_eq!(list_full_disks(&status), expected, "a staged storage node");

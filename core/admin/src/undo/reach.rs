@@ -16,7 +16,7 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         since: since.map(date::to_iso8601),
         nodes: list_nodes(&|holds| holds.since.is_some() && holds.since <= since),
         nearly_full_nodes: list_nodes(&|holds| holds.is_yielding),
-        is_available: status.history.level() >= Feature::Undo.level(),
+        is_available: status.lineage.level() >= Feature::Undo.level(),
         trash_since: find_reach(status, |holds| holds.trash_since).map(date::to_iso8601),
         trash_bytes: trash_sizes.fold(0, u64::saturating_add),
     }
@@ -27,7 +27,7 @@ fn find_reach(
     status: &Status,
     read_since: fn(&HoldSummary) -> Option<Timestamp>,
 ) -> Option<Timestamp> {
-    let layout = status.history.current()?;
+    let layout = status.lineage.current()?;
     let find_oldest =
         |id: NodeId| read_since(&status.find_node(id).filter(|it| it.up)?.notices.holds);
     let mut reach = None;

@@ -149,7 +149,7 @@ impl Node {
             trace: Trace::new(setup.boot, now),
             service,
         };
-        this.use_saved_history(now);
+        this.use_saved_lineage(now);
         this.health.problems.report_settings(now, &mut this.cluster);
         if has_blocks {
             this.jobs.require_block_check(now, &mut this.cluster, &mut this.health.problems);
@@ -186,13 +186,13 @@ impl Node {
     pub fn status(&self, now: Now) -> Status {
         let cluster = &self.cluster;
         let (pending_save, last_save) = cluster.layouts.save_numbers();
-        let current = cluster.history().current().map(|layout| layout.parameters.clone());
+        let current = cluster.lineage().current().map(|layout| layout.parameters.clone());
         let nodes = status::list_nodes(cluster, self.upgrade.own_level);
         let (gone_nodes, nodes) = nodes.into_iter().partition(|node| cluster.is_gone(node.id));
         let invitations = &cluster.membership.keyring.file().invitations;
         let mut status = Status {
             node: cluster.view.node,
-            history: Arc::new(cluster.history().clone()),
+            lineage: Arc::new(cluster.lineage().clone()),
             parameters: current.unwrap_or_else(|| cluster.configured_parameters()),
             pending_save,
             last_save,
@@ -286,7 +286,7 @@ impl Node {
             Ok(_) => return rpc::encode_error(PeerError::Malformed),
             Err(error) => return rpc::encode_error(error),
         };
-        self.handle_gossip(now, DeferredGossip { link, gossip, history: message.payload.clone() });
+        self.handle_gossip(now, DeferredGossip { link, gossip, lineage: message.payload.clone() });
         self.end_hearing_if_due(now);
         self.jobs.report_lag(&mut self.cluster);
         let reply = match self.cluster.membership.peer_of(link) {
@@ -305,12 +305,12 @@ impl Node {
     fn handle_gossip(
         &mut self,
         now: Now,
-        DeferredGossip { link, gossip, history }: DeferredGossip,
+        DeferredGossip { link, gossip, lineage }: DeferredGossip,
     ) {
         let summary = self.cluster.layouts.summary();
         let effects = &mut self.cluster.effects;
         let received =
-            self.cluster.membership.handle_gossip(now, link, gossip, history, summary, effects);
+            self.cluster.membership.handle_gossip(now, link, gossip, lineage, summary, effects);
         if let Some(received) = received {
             self.merge_gossip(now, received);
         }
@@ -326,7 +326,7 @@ impl Node {
     fn merge_gossip(&mut self, now: Now, received: ReceivedGossip) {
         let ClusterState { layouts, membership, .. } = &mut self.cluster;
         if let Err(other) =
-            layouts.receive_history(now, received.peer, &received.history, membership)
+            layouts.receive_lineage(now, received.peer, &received.lineage, membership)
         {
             log::error!("node {}: {other}", received.peer);
             return;
@@ -345,17 +345,17 @@ impl Node {
         self.cluster.layouts.advance(now, &mut self.cluster.effects);
         self.cluster
             .membership
-            .push_history_if_behind(received.peer, self.cluster.layouts.summary());
+            .push_lineage_if_behind(received.peer, self.cluster.layouts.summary());
     }
 
     /// The layouts, as known to this node.
-    pub fn history(&self) -> &Lineage {
-        self.cluster.history()
+    pub fn lineage(&self) -> &Lineage {
+        self.cluster.lineage()
     }
 
     /// The layout's replication factor, if it differs from the configured one. The layout's is in effect.
     pub fn find_replication_mismatch(&self) -> Option<u16> {
-        let replication = self.history().current()?.parameters.replication;
+        let replication = self.lineage().current()?.parameters.replication;
         (replication != self.view().config.replication_factor).then_some(replication)
     }
 
@@ -368,10 +368,10 @@ impl Node {
         now: Now,
         change: impl FnOnce(&mut Lineage) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut changed = self.history().clone();
+        let mut changed = self.lineage().clone();
         let result = change(&mut changed);
         if result.is_ok() {
-            if self.history().version() == 0 {
+            if self.lineage().version() == 0 {
                 self.upgrade.set_first_level(
                     &mut changed,
                     self.view().node,
@@ -472,12 +472,12 @@ impl Node {
 
     /// Records the proof that removed nodes have handed over everything, so that nobody misses them later.
     fn record_drained_nodes(&mut self, status: &Status) {
-        let history = &status.history;
+        let lineage = &status.lineage;
         let is_due = |node: &&NodeStatus| {
-            !history.is_gone(node.id) && status.has_finished_leaving(node) == Some(true)
+            !lineage.is_gone(node.id) && status.has_finished_leaving(node) == Some(true)
         };
-        for node in status.nodes.iter().filter(|_| history.supports_gone_nodes()).filter(is_due) {
-            let mut changed = self.history().clone();
+        for node in status.nodes.iter().filter(|_| lineage.supports_gone_nodes()).filter(is_due) {
+            let mut changed = self.lineage().clone();
             changed.record_drained(node.id);
             self.cluster.layouts.replace(changed);
             self.reconcile(status.now);
@@ -503,8 +503,8 @@ impl Node {
             }
             NodeEvent::Saved(result) => match self.cluster.layouts.handle_saved(now, id, &result) {
                 Some(true) => {
-                    self.use_saved_history(now);
-                    self.cluster.membership.broadcast_history(now, self.cluster.layouts.summary());
+                    self.use_saved_lineage(now);
+                    self.cluster.membership.broadcast_lineage(now, self.cluster.layouts.summary());
                 }
                 Some(false) => {}
                 None => {
@@ -515,8 +515,8 @@ impl Node {
         self.handle_timeout(now);
     }
 
-    /// Puts the saved history into force.
-    fn use_saved_history(&mut self, now: Now) {
+    /// Puts the saved lineage into force.
+    fn use_saved_lineage(&mut self, now: Now) {
         let required = self.cluster.layouts.saved().required_level();
         self.cluster.membership.require_level(required, now, &mut self.cluster.effects);
         self.cluster.membership.has_recovery = self.cluster.layouts.saved().has_recovery();
@@ -526,7 +526,7 @@ impl Node {
     }
 
     fn try_raise_level(&mut self, now: Now) {
-        if self.upgrade.is_pending(self.history()) {
+        if self.upgrade.is_pending(self.lineage()) {
             let status = self.status(now);
             self.upgrade.try_raise_level(&status, &mut self.cluster);
         }

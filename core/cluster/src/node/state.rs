@@ -74,13 +74,13 @@ impl ClusterState {
         Arc::make_mut(&mut self.view)
     }
 
-    pub(super) fn history(&self) -> &Lineage {
+    pub(super) fn lineage(&self) -> &Lineage {
         self.layouts.working()
     }
 
     /// Whether a node has left for good, and has no connection of any kind.
     pub(super) fn is_gone(&self, node: NodeId) -> bool {
-        node != self.view.node && !self.membership.links.is_up(node) && self.history().is_gone(node)
+        node != self.view.node && !self.membership.links.is_up(node) && self.lineage().is_gone(node)
     }
 
     pub(super) fn keyring(&self) -> &Keyring {

@@ -255,7 +255,7 @@ impl Trust {
                         directories"
                 .to_owned());
         }
-        if theirs.is_some() && theirs != cluster.history().cluster() {
+        if theirs.is_some() && theirs != cluster.lineage().cluster() {
             return Err(
                 "this node has a store of its own, and stores cannot be merged. Join with an empty \
                  directory; `mews import s3` can copy its objects later"
@@ -266,7 +266,7 @@ impl Trust {
         let inherited = predecessor.and_then(|it| it.name.clone()).filter(|_| !is_name_chosen);
         let name = inherited.map_or_else(|| check_node_name(&name).map(|()| name), Ok)?;
         check_name_is_free(cluster, invitation, node, &name)?;
-        if cluster.history().role(node).is_some() && !cluster.membership.is_locked_out(node) {
+        if cluster.lineage().role(node).is_some() && !cluster.membership.is_locked_out(node) {
             // Containers may share the variable with the token of a further node, whose place this is.
             return Ok(());
         }
@@ -341,7 +341,7 @@ impl Trust {
             .keyring()
             .ban
             .as_ref()
-            .is_some_and(|ban| !ban.holds(&cluster.history().members()))
+            .is_some_and(|ban| !ban.holds(&cluster.lineage().members()))
         {
             return Err("the last ban does not hold yet; start the nodes that `mews status` names"
                 .to_owned());

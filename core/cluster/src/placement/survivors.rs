@@ -17,13 +17,13 @@ pub struct Survivors {
 
 impl Survivors {
     /// Counts the copies that reads use. Copies on a node that is not `complete` do not count.
-    pub fn count(history: &Lineage, lost: &[NodeId], complete: impl Fn(NodeId) -> bool) -> Self {
-        let Some(layout) = history.layout(history.read_version()) else { return Self::default() };
+    pub fn count(lineage: &Lineage, lost: &[NodeId], complete: impl Fn(NodeId) -> bool) -> Self {
+        let Some(layout) = lineage.layout(lineage.read_version()) else { return Self::default() };
         let replication = usize::from(layout.parameters.replication);
         let mut copies = vec![0; replication + 1];
         let mut stale = 0;
         for partition in 0..layout.partitions() {
-            let nodes = history.replicas(layout, partition);
+            let nodes = lineage.replicas(layout, partition);
             let left = nodes.iter().filter(|node| !lost.contains(node) && complete(**node)).count();
             copies[left] += 1;
             // A write quorum overlaps any set of this many replicas, so one of them has each acknowledged write.

@@ -65,7 +65,7 @@ impl Trackers {
 
     /// Raises a tracker. Returns whether it has changed.
     pub(super) fn raise(&mut self, step: Step, node: NodeId, version: u64) -> bool {
-        // An entry of zero would make two equal histories differ.
+        // An entry of zero would make two equal lineages differ.
         if version == 0 {
             return false;
         }

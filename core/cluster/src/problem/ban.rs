@@ -6,7 +6,7 @@ use super::{Problem, Subject, code, format_id, format_ids};
 use crate::{node::status::Status, trust::Ban};
 
 pub fn find_problems(status: &Status) -> Vec<Problem> {
-    let outsiders = status.history.members().into_iter().filter(|node| status.is_locked_out(*node));
+    let outsiders = status.lineage.members().into_iter().filter(|node| status.is_locked_out(*node));
     let pending = status.ban.as_ref().and_then(|ban| find_pending_ban(status, ban));
     let roles = outsiders.map(|node| describe_banned_role(status, node));
     find_rival_ban(status).into_iter().chain(pending).chain(roles).collect()
@@ -14,7 +14,7 @@ pub fn find_problems(status: &Status) -> Vec<Problem> {
 
 fn describe_banned_role(status: &Status, node: NodeId) -> Problem {
     let name = format_id(node);
-    let seen = match status.history.role(node) {
+    let seen = match status.lineage.role(node) {
         Some(_) => format!("{name} is locked out by a ban, and still has a role."),
         None => format!("{name} is locked out by a ban, and its removal is not complete."),
     };
@@ -22,7 +22,7 @@ fn describe_banned_role(status: &Status, node: NodeId) -> Problem {
 }
 
 fn find_pending_ban(status: &Status, ban: &Ban) -> Option<Problem> {
-    let with_role = status.history.members();
+    let with_role = status.lineage.members();
     let lacking = Vec::from_iter(&(&ban.members - &ban.saved_by) & &with_role);
     let state = if ban.holds(&with_role) { "holds, but" } else { "does not hold yet: it" };
     let nodes = format_ids(&lacking);

@@ -18,7 +18,7 @@ fn find_fork(status: &Status) -> Option<Problem> {
     let fork = status.fork.as_ref()?;
     let describe = |side: &Side| {
         let nodes: Vec<String> = side.nodes.iter().copied().map(format_id).collect();
-        let copies = side.history.current().map_or(0, |layout| layout.parameters.replication);
+        let copies = side.lineage.current().map_or(0, |layout| layout.parameters.replication);
         format!("{} with replication factor {copies}", nodes.join(" and "))
     };
     let described: Vec<String> = fork.sides.iter().map(describe).collect();

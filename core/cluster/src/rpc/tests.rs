@@ -67,7 +67,7 @@ fn sample_gossip() -> Gossip {
             ..Known::default()
         }],
         missed_write: true,
-        history_digest: Some(LineageDigest([9; 16])),
+        lineage_digest: Some(LineageDigest([9; 16])),
         layouts_hash: None,
         receiver_progress: 0,
         process: None,

@@ -28,7 +28,7 @@ pub struct SourceFacts {
     pub path: String,
     /// `None` for a snapshot outside of its node's directories.
     pub node: Option<NodeId>,
-    pub history: Option<Lineage>,
+    pub lineage: Option<Lineage>,
     /// The cluster that the database itself records. Those of earlier releases record none.
     pub origin: Option<ClusterId>,
     /// Set if the operator has named a snapshot: its time.
@@ -58,7 +58,7 @@ impl SourceFacts {
         self.origin = origin.and_then(|row: OriginRow| row.cluster);
         if self.snapshot_time.is_some() {
             // The node may have joined another cluster since.
-            self.history.take_if(|it| self.origin.is_some() && it.cluster() != self.origin);
+            self.lineage.take_if(|it| self.origin.is_some() && it.cluster() != self.origin);
         }
         if let Some(at) = self.snapshot_time.filter(|_| self.is_chosen_by_time) {
             let hold = rows.get(Table::Meta, &key::daily_snapshot(at))?;
@@ -82,7 +82,7 @@ impl SourceFacts {
     }
 
     fn cluster(&self) -> Option<ClusterId> {
-        self.history.as_ref().and_then(Lineage::cluster).or(self.origin)
+        self.lineage.as_ref().and_then(Lineage::cluster).or(self.origin)
     }
 
     /// Everything that the operator should know about this source.
@@ -121,12 +121,12 @@ pub fn prove_complete(sources: &[SourceFacts], consistency: Consistency) -> Resu
     if sources.iter().any(|source| source.has_all_partitions && source.defects.is_empty()) {
         return Ok(());
     }
-    let mut history = Lineage::default();
-    for other in sources.iter().filter_map(|source| source.history.as_ref()) {
-        history.merge(other).map_err(|error| format!("a layout {error}"))?;
+    let mut lineage = Lineage::default();
+    for other in sources.iter().filter_map(|source| source.lineage.as_ref()) {
+        lineage.merge(other).map_err(|error| format!("a layout {error}"))?;
     }
     // Writes go to all layouts in force, so the quorums of any of them suffice.
-    let gaps = history.active().map(|layout| find_gap(sources, &history, layout, consistency));
+    let gaps = lineage.active().map(|layout| find_gap(sources, &lineage, layout, consistency));
     let Some(gap) = gaps.min_by_key(|gap| (gap.without_quorum, gap.without_copy)) else {
         return Err("the layout of the cluster is unknown. If it had other nodes, objects may be \
                     missing or outdated; add their directories"
@@ -158,7 +158,7 @@ struct Gap {
     helpful_nodes: Vec<String>,
 }
 
-fn find_gap(sources: &[SourceFacts], history: &Lineage, layout: &Layout, mode: Consistency) -> Gap {
+fn find_gap(sources: &[SourceFacts], lineage: &Lineage, layout: &Layout, mode: Consistency) -> Gap {
     // The only node of a new cluster has all rows even before its first sync.
     let synced_min = u64::from(layout.roles.len() == 1);
     let vouches = |source: &&SourceFacts| {
@@ -168,7 +168,7 @@ fn find_gap(sources: &[SourceFacts], history: &Lineage, layout: &Layout, mode: C
     let mut gap = Gap::default();
     let mut helpful = BTreeSet::new();
     for partition in 0..layout.partitions() {
-        let replicas = history.replicas(layout, partition);
+        let replicas = lineage.replicas(layout, partition);
         let needed = if sources.iter().all(|source| source.is_chosen_by_time) {
             1
         } else if mode == Consistency::Dangerous {

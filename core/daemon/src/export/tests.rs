@@ -260,8 +260,8 @@ fn make_cluster(count: u8) -> Vec<SourceFacts> {
         wanted_zones: None,
         is_one_copy_unchosen: false,
     };
-    let history = Some(Lineage::new(ClusterId([1; 16]), layout));
-    let facts = SourceFacts { history, synced_version: 1, ..SourceFacts::default() };
+    let lineage = Some(Lineage::new(ClusterId([1; 16]), layout));
+    let facts = SourceFacts { lineage, synced_version: 1, ..SourceFacts::default() };
     storage.into_iter().map(|node| SourceFacts { node: Some(node), ..facts.clone() }).collect()
 }
 

@@ -184,7 +184,7 @@ This counts as a use of the join command.
 /// Whether a connected node has gone on without this one. Such a node refuses all calls, for longer than a join waits.
 fn is_declared_gone(status: &Status) -> bool {
     let mut sides = status.fork.iter().flat_map(|fork| &fork.sides);
-    sides.any(|side| side.history.is_left_out(status.node))
+    sides.any(|side| side.lineage.is_left_out(status.node))
 }
 
 async fn request_role(cx: &Cx, inviter: NodeId, call: AdminCall) -> Result<JoinOutcome, String> {

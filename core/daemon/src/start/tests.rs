@@ -130,12 +130,12 @@ const ADOPT: Change = |disks| disks.facts.adopt_data = true;
 const SERVE: Change = |disks| disks.facts.purpose = Purpose::Serve;
 const RESTORE: Change = |disks| disks.facts.purpose = Purpose::Restore;
 const IN_CLUSTER: Change = |disks| {
-    let mut history = Lineage::decode(disks.facts.layout.as_ref().unwrap()).unwrap();
+    let mut lineage = Lineage::decode(disks.facts.layout.as_ref().unwrap()).unwrap();
     let now = disks.facts.now;
-    history.stage_role(OTHER_NODE, Some(layouts::default_role(1)), now).unwrap();
-    history.stage_parameters(Parameters { replication: 2, ..Parameters::default() }, now).unwrap();
-    history.apply(history.draft().unwrap(), CLUSTER, now).unwrap();
-    disks.facts.layout = Some(history.encode());
+    lineage.stage_role(OTHER_NODE, Some(layouts::default_role(1)), now).unwrap();
+    lineage.stage_parameters(Parameters { replication: 2, ..Parameters::default() }, now).unwrap();
+    lineage.apply(lineage.draft().unwrap(), CLUSTER, now).unwrap();
+    disks.facts.layout = Some(lineage.encode());
 };
 const KILLED: Change = |disks| {
     disks.facts.has_journal = true;

@@ -363,7 +363,7 @@ async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
     let former = status.former_holders();
     let mut leaving = Vec::new();
     for node in status.nodes.iter().filter(|node| is_outside(&node.id)) {
-        let has_stored = former.contains(&node.id) || status.history.is_left_out(node.id);
+        let has_stored = former.contains(&node.id) || status.lineage.is_left_out(node.id);
         if has_stored && !status.has_handed_over(node) {
             leaving.push(node.id);
         }

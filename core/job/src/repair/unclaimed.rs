@@ -41,7 +41,7 @@ pub(super) struct Consent {
 
 impl Consent {
     async fn read_present(cx: &Cx) -> Self {
-        let loss_version = cx.ask(control::ReadStatus).await.history.last_loss_version();
+        let loss_version = cx.ask(control::ReadStatus).await.lineage.last_loss_version();
         Self { cluster: cx.view().cluster, loss_version }
     }
 }

@@ -17,38 +17,38 @@ fn paired_layout() -> Layout {
     build_layout(1, 4, |partition| if partition < 128 { vec![0, 1] } else { vec![2, 3] })
 }
 
-fn synced_history(layout: &Layout) -> Lineage {
-    let mut history = Lineage::new(ClusterId([1; 16]), layout.clone());
+fn synced_lineage(layout: &Layout) -> Lineage {
+    let mut lineage = Lineage::new(ClusterId([1; 16]), layout.clone());
     for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
-        (0..4).for_each(|index| assert!(history.record_step(step, node_id(index), 1)));
+        (0..4).for_each(|index| assert!(lineage.record_step(step, node_id(index), 1)));
     }
-    history
+    lineage
 }
 
-fn adopt_history(host: &mut Host, history: &Lineage) {
+fn adopt_lineage(host: &mut Host, lineage: &Lineage) {
     let view = host.view_mut();
     let me = view.node;
-    let active: Vec<&Layout> = history.active().map(AsRef::as_ref).collect();
+    let active: Vec<&Layout> = lineage.active().map(AsRef::as_ref).collect();
     let near = |other: NodeId| (u64::from(other != me), other);
-    let ring = Ring::new(&active, history.read_version(), &[], Default::default(), &near);
+    let ring = Ring::new(&active, lineage.read_version(), &[], Default::default(), &near);
     view.ring =
-        ring.without_lost(&|node, version| history.is_lost(node, version), &history.members());
+        ring.without_lost(&|node, version| lineage.is_lost(node, version), &lineage.members());
     view.complete_version = view.ring.read_version();
-    view.is_left_out = history.is_left_out(me);
+    view.is_left_out = lineage.is_left_out(me);
 }
 
 /// Three nodes with a copy of everything, which go on without those that are lost.
 fn cluster_without(lost: &[usize]) -> (Cluster, Lineage) {
     let mut cluster = fully_replicated(3);
-    let mut history = Lineage::new(ClusterId([1; 16]), build_layout(1, 3, |_| vec![0, 1, 2]));
+    let mut lineage = Lineage::new(ClusterId([1; 16]), build_layout(1, 3, |_| vec![0, 1, 2]));
     for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
-        (0..3).for_each(|index| assert!(history.record_step(step, node_id(index), 1)));
+        (0..3).for_each(|index| assert!(lineage.record_step(step, node_id(index), 1)));
     }
-    let draft = history.draft_without(lost.iter().copied().map(node_id).collect()).unwrap();
-    history.apply(draft, ClusterId([1; 16]), Timestamp(1)).unwrap();
-    cluster.hosts.iter_mut().for_each(|host| adopt_history(host, &history));
+    let draft = lineage.draft_without(lost.iter().copied().map(node_id).collect()).unwrap();
+    lineage.apply(draft, ClusterId([1; 16]), Timestamp(1)).unwrap();
+    cluster.hosts.iter_mut().for_each(|host| adopt_lineage(host, &lineage));
     cluster.set_down(lost);
-    (cluster, history)
+    (cluster, lineage)
 }
 
 /// Nodes 0 and 2 have acknowledged an object while node 1 was away. Then node 0 is lost.
@@ -79,12 +79,12 @@ fn an_acknowledged_write_is_read_after_one_of_its_nodes_was_lost() {
 
 /// Nodes 0 and 2 are back after node 1 has continued alone.
 fn cluster_after_return() -> Cluster {
-    let (mut cluster, mut history) = cluster_without(&[0, 2]);
+    let (mut cluster, mut lineage) = cluster_without(&[0, 2]);
     for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
-        history.record_step(step, node_id(1), 2);
+        lineage.record_step(step, node_id(1), 2);
     }
-    assert!(history.retire_versions());
-    cluster.hosts.iter_mut().for_each(|host| adopt_history(host, &history));
+    assert!(lineage.retire_versions());
+    cluster.hosts.iter_mut().for_each(|host| adopt_lineage(host, &lineage));
     cluster.set_down(&[]);
     cluster
 }
@@ -163,20 +163,20 @@ fn data_that_a_lost_node_has_dropped_stays_on_the_present_holders() {
 
 #[test]
 fn the_last_of_three_nodes_serves_alone() {
-    let (cluster, history) = cluster_without(&[0, 2]);
+    let (cluster, lineage) = cluster_without(&[0, 2]);
     let ring = &cluster.hosts[1].view.ring;
     for replicas in [ring.replicas(Position(0)), ring.full_copy()] {
         assert_eq!((replicas.read_quorum(), replicas.write_quorum()), (1, 1));
     }
-    assert_eq!(history.members(), BTreeSet::from([node_id(1)]));
+    assert_eq!(lineage.members(), BTreeSet::from([node_id(1)]));
 }
 
 #[test]
 fn surviving_copies_are_counted_per_partition() {
-    let history = synced_history(&paired_layout());
+    let lineage = synced_lineage(&paired_layout());
     let count = |lost: &[usize], recovering: Option<usize>| {
         let lost: Vec<NodeId> = lost.iter().map(|index| node_id(*index)).collect();
-        let left = Survivors::count(&history, &lost, |id| recovering.map(node_id) != Some(id));
+        let left = Survivors::count(&lineage, &lost, |id| recovering.map(node_id) != Some(id));
         (left.copies, left.stale)
     };
     assert_eq!(count(&[1], None), (vec![0, 128, 128], 0));
@@ -186,8 +186,8 @@ fn surviving_copies_are_counted_per_partition() {
 
 #[test]
 fn last_of_three_copies_is_reported_as_stale() {
-    let history = synced_history(&build_layout(1, 4, |_| vec![0, 1, 2]));
-    let left = Survivors::count(&history, &[node_id(0), node_id(1)], |_| true);
+    let lineage = synced_lineage(&build_layout(1, 4, |_| vec![0, 1, 2]));
+    let left = Survivors::count(&lineage, &[node_id(0), node_id(1)], |_| true);
     assert_eq!((left.copies, left.stale), (vec![0, 256, 0, 0], 256));
 }
 
@@ -215,13 +215,13 @@ fn layout_recovery_keeps_surviving_partitions_and_empties_lost_ones() {
     }
     assert!((1..16).contains(&kept), "{kept} of 16");
 
-    let mut history = synced_history(&old);
-    let draft = history.draft_without([0, 2, 3].map(node_id).to_vec()).unwrap();
+    let mut lineage = synced_lineage(&old);
+    let draft = lineage.draft_without([0, 2, 3].map(node_id).to_vec()).unwrap();
     assert_eq!(draft.layout.storage, [node_id(1)]);
     assert_eq!(draft.layout.parameters.replication, 1);
-    history.apply(draft, ClusterId([1; 16]), Timestamp(1)).unwrap();
-    assert_eq!(history.members(), BTreeSet::from([node_id(1)]));
-    adopt_history(&mut cluster.hosts[1], &history);
+    lineage.apply(draft, ClusterId([1; 16]), Timestamp(1)).unwrap();
+    assert_eq!(lineage.members(), BTreeSet::from([node_id(1)]));
+    adopt_lineage(&mut cluster.hosts[1], &lineage);
     let ring = &cluster.hosts[1].view.ring;
     for position in [Position(0), Position(0xffff)] {
         assert_eq!(ring.replicas(position).nodes, [node_id(1)]);
@@ -230,11 +230,11 @@ fn layout_recovery_keeps_surviving_partitions_and_empties_lost_ones() {
     cluster.set_down(&[0, 2, 3]);
     assert_eq!(cluster.run(1, Job::Sync), JobOutcome::Synced { version: 2 });
     assert_eq!(cluster.hosts[1].count(Table::Object), kept);
-    history.record_step(Tracker::Ack, node_id(1), 2);
-    history.record_step(Tracker::Sync, node_id(1), 2);
-    history.record_step(Tracker::Read, node_id(1), 2);
-    assert!(history.retire_versions());
-    assert_eq!(history.oldest(), 2);
+    lineage.record_step(Tracker::Ack, node_id(1), 2);
+    lineage.record_step(Tracker::Sync, node_id(1), 2);
+    lineage.record_step(Tracker::Read, node_id(1), 2);
+    assert!(lineage.retire_versions());
+    assert_eq!(lineage.oldest(), 2);
 }
 
 #[test]

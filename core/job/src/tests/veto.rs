@@ -29,11 +29,11 @@ const LEAVING: usize = 3;
 
 pub(super) fn build_status_with_leaving_node(cluster: &Cluster) -> Status {
     let id = ClusterId([1; 16]);
-    let mut history = Lineage::new(id, build_layout(1, 4, |at| vec![0, 1, 2 + at % 2]));
-    let draft = history.draft_without(vec![node_id(LEAVING)]).unwrap();
-    history.apply(draft, id, cluster.now.wall).unwrap();
+    let mut lineage = Lineage::new(id, build_layout(1, 4, |at| vec![0, 1, 2 + at % 2]));
+    let draft = lineage.draft_without(vec![node_id(LEAVING)]).unwrap();
+    lineage.apply(draft, id, cluster.now.wall).unwrap();
     let mut status = create_single_node(cluster.now).status(cluster.now);
-    status.history = history.into();
+    status.lineage = lineage.into();
     status.nodes = vec![NodeStatus { id: node_id(LEAVING), up: true, ..NodeStatus::default() }];
     status
 }

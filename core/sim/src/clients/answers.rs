@@ -81,14 +81,14 @@ impl Clients {
         {
             self.acknowledged.insert(id, format!("{:?}", pending.s3_op));
         }
-        let now = self.history.tick();
-        let is_lasting = !self.history.degraded;
-        self.history.tags.record_response(request, status / 100 == 2, is_lasting, now);
+        let now = self.timeline.tick();
+        let is_lasting = !self.timeline.degraded;
+        self.timeline.tags.record_response(request, status / 100 == 2, is_lasting, now);
         for write in &pending.writes {
             if status / 100 == 2 {
-                self.history.record_success(write);
+                self.timeline.record_success(write);
             } else {
-                self.history.record_refusal(write);
+                self.timeline.record_refusal(write);
             }
         }
         if let Err(error) = self.check_response(request, &pending, &response) {
@@ -137,7 +137,7 @@ impl Clients {
         if let Some(id) = response.header("x-amz-version-id").filter(|id| id != "null")
             && let Some(key) = self.find_written_key(request, s3_op)
         {
-            let ended = self.history.tick();
+            let ended = self.timeline.tick();
             self.versions.record_write(id, &key, request, *began, ended);
         }
         match (s3_op, status) {
@@ -151,19 +151,19 @@ impl Clients {
                 } else {
                     None
                 };
-                if is_whole && !self.history.degraded {
+                if is_whole && !self.timeline.degraded {
                     self.versions.check_read(id, *began, origin.map(|seen| seen.origin))?;
                 }
             }
             (ClientRequest::DeleteVersion(_, id), 204) => {
-                if !self.history.degraded {
-                    let ended = self.history.tick();
+                if !self.timeline.degraded {
+                    let ended = self.timeline.tick();
                     self.versions.record_deletion(id, ended)?;
                 }
             }
             (ClientRequest::DeleteVersion(..), 403) if self.workload.legal_holds => {}
             (ClientRequest::SetLegalHold(_, id, begins), 200) => {
-                if !self.history.degraded {
+                if !self.timeline.degraded {
                     self.versions.record_legal_hold(id, *begins, *began)?;
                 }
             }
@@ -172,19 +172,19 @@ impl Clients {
                 self.counter.record_increment(status == 200)
             }
             (ClientRequest::ReadCounter, 200 | 404) => {
-                if !self.history.degraded && (status == 404 || response.complete) {
+                if !self.timeline.degraded && (status == 404 || response.complete) {
                     let body = Some(&response.body[..]).filter(|_| status == 200);
                     self.counter.check_read(*client, *counter_min, body)?;
                 }
             }
             (ClientRequest::ListVersions, 200) => {
                 let body = String::from_utf8_lossy(&response.body);
-                if xml_texts(&body, "IsTruncated") != ["true"] && !self.history.degraded {
+                if xml_texts(&body, "IsTruncated") != ["true"] && !self.timeline.degraded {
                     self.versions.check_listing(&xml_texts(&body, "VersionId"))?;
                 }
             }
             (ClientRequest::PutIfAbsent(key, _), 412) => {
-                self.history.record_read(key, *began, KeyStep::Exists)
+                self.timeline.record_read(key, *began, KeyStep::Exists)
             }
             (
                 ClientRequest::Put(..)
@@ -204,7 +204,7 @@ impl Clients {
             (ClientRequest::GetTags(key), 200) => {
                 let body = String::from_utf8_lossy(&response.body);
                 let tag = xml_texts(&body, "Value").first().and_then(|number| number.parse().ok());
-                self.history.record_tag_read(key, *began, tag);
+                self.timeline.record_tag_read(key, *began, tag);
             }
             (
                 ClientRequest::Get(key)
@@ -223,7 +223,7 @@ impl Clients {
                 | ClientRequest::GetTags(key),
                 405,
             ) => {
-                self.history.record_read(key, *began, KeyStep::Read(None));
+                self.timeline.record_read(key, *began, KeyStep::Read(None));
             }
             (ClientRequest::Get(key) | ClientRequest::Head(key), 200)
             | (ClientRequest::GetRange(key, ..), 206) => {
@@ -231,14 +231,14 @@ impl Clients {
                     .identify_writes(pending, response)
                     .map_err(|error| format!("{s3_op:?} {error}"))?;
                 if response.complete || matches!(s3_op, ClientRequest::Head(_)) {
-                    self.history.record_read(key, *began, KeyStep::Read(Some(seen)));
+                    self.timeline.record_read(key, *began, KeyStep::Read(Some(seen)));
                 } else if !pending.may_break && !pending.may_get_503 {
                     let len = response.body.len();
                     return Err(format!("{s3_op:?} broke off after {len} bytes"));
                 }
             }
             (ClientRequest::GetRange(key, first, _), 416) => {
-                self.history.record_read(
+                self.timeline.record_read(
                     key,
                     *began,
                     KeyStep::List(ListingEntry::LenAtMost(*first)),
@@ -286,7 +286,7 @@ impl Clients {
                 | ClientRequest::Complete(..)
                 | ClientRequest::Abort(..),
                 404,
-            ) if self.history.degraded => {
+            ) if self.timeline.degraded => {
                 drop(self.uploads.remove(client));
             }
             _ => return unexpected(),
@@ -402,7 +402,7 @@ impl Clients {
             .collect();
         let is_whole = xml_texts(&body, "IsTruncated") != ["true"];
         let last = listed.keys().chain(&folders).max().copied().unwrap_or_default();
-        let keys = self.history.keys();
+        let keys = self.timeline.keys();
         let inside = |folder: &str| keys.iter().filter(|key| key.starts_with(folder)).count();
         for key in &keys {
             let folder = folders.iter().find(|folder| key.starts_with(**folder));
@@ -417,7 +417,7 @@ impl Clients {
                 (None, None) => ListingEntry::Absent,
             };
             if key.as_str() > after && (is_whole || key.as_str() <= last) {
-                self.history.record_read(key, pending.began, KeyStep::List(entry));
+                self.timeline.record_read(key, pending.began, KeyStep::List(entry));
             }
         }
         let mut listed =

@@ -30,7 +30,7 @@ impl Clients {
             && let Some(request) = self.versions.choose_request(
                 &mut self.rng,
                 self.workload.legal_holds,
-                self.history.tick(),
+                self.timeline.tick(),
             )
         {
             return request;
@@ -62,7 +62,7 @@ impl Clients {
             return false;
         }
         if let ClientRequest::SetLegalHold(_, id, false) = s3_op {
-            self.versions.begin_hold_release(id, self.history.tick());
+            self.versions.begin_hold_release(id, self.timeline.tick());
         }
         if let ClientRequest::Increment(_) = s3_op {
             self.counter.count_duplicate();

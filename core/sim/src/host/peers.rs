@@ -150,11 +150,11 @@ impl Host {
     /// With [`PlantedFault::AdoptedRecovery`], each recovery that calls this node lost looks like the operator's choice.
     fn forge_gossip(&self, mut message: Message) -> Message {
         if self.options.fault == Some(PlantedFault::AdoptedRecovery)
-            && let Ok(mut history) = Lineage::decode(&message.payload)
-            && let Some(since) = history.lost_since(self.node)
+            && let Ok(mut lineage) = Lineage::decode(&message.payload)
+            && let Some(since) = lineage.lost_since(self.node)
         {
-            history.record_step(Step::Ack, self.node, since);
-            message.payload = history.encode().into();
+            lineage.record_step(Step::Ack, self.node, since);
+            message.payload = lineage.encode().into();
         }
         message
     }

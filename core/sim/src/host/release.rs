@@ -26,7 +26,7 @@ impl Host {
 
     /// The level below which the running node refuses its peers, or will once its layout is saved.
     pub fn required_level(&self) -> Option<Level> {
-        self.process.as_ref().map(|process| process.node.history().required_level())
+        self.process.as_ref().map(|process| process.node.lineage().required_level())
     }
 
     /// The level of the cluster as the running node uses it.

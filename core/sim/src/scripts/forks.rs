@@ -166,7 +166,7 @@ fn find_first_object(stress: &Stress) -> Result<RawRow, String> {
 /// Host 2 continues without the others, and takes a write.
 fn recover_alone(stress: &mut Stress) -> Result<(), String> {
     let lost = SIDES[0].iter().map(|host| stress.cluster.hosts[*host].node).collect();
-    let draft = read_status(stress, 2)?.history.draft_without(lost);
+    let draft = read_status(stress, 2)?.lineage.draft_without(lost);
     stress.cluster.control(2, control::Apply(draft.map_err(|it| it.to_string())?))?;
     run_for(stress, MINUTE)?;
     put_object(stress, 2, 2)
@@ -220,7 +220,7 @@ impl Stress {
         })?;
         let fork = read_status(self, at)?.fork.ok_or("the fork has ended")?;
         let end = fork.resolve(self.cluster.hosts[chosen].node).map_err(|it| it.to_string())?;
-        let version = end.history.version();
+        let version = end.lineage.version();
         let yielding = end.yielding.clone();
         self.cluster.control(at, control::EndFork(end))?;
         Ok(Choice { version, yielding })

@@ -23,13 +23,13 @@ pub(crate) fn lose_the_first_of_three(stress: &mut Stress) -> Result<(), String>
     let roles = [1, 2]
         .map(|host| (stress.cluster.hosts[host].node, stress.build_role(host, Some(CAPACITY_MIN))));
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(0, |history| {
+    stress.cluster.change_layout(0, |lineage| {
         for (node, role) in roles {
-            history.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
+            lineage.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
         }
-        history.stage_parameters(Parameters::default(), now).map_err(|error| error.to_string())?;
+        lineage.stage_parameters(Parameters::default(), now).map_err(|error| error.to_string())?;
         let applied =
-            history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+            lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })?;
     watch_claims(stress, 20)?;

@@ -276,12 +276,12 @@ fn connect_behind_same_nat(stress: &mut Stress) -> Result<(), String> {
 fn cut_two_sites(stress: &mut Stress) -> Result<(), String> {
     const SIZE: usize = 10 * MB;
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(0, |history| {
+    stress.cluster.change_layout(0, |lineage| {
         let parameters =
             Parameters { primary_zone: Some("zone-0".to_owned()), ..Parameters::default() };
-        history.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
+        lineage.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
         let applied =
-            history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+            lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })?;
     stress.wait_for_layout(2, HOUR, SECOND)?;

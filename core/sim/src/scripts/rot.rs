@@ -163,13 +163,13 @@ fn grow_store(stress: &mut Stress, does_first_leave: bool) -> Result<(), String>
     let now = stress.cluster.world.true_time();
     stress.add_trace_line(&format!("the store moves to hosts {:?}", stress.members));
     stress.cluster.world.stats.layouts += 1;
-    stress.cluster.change_layout(FIRST, |history| {
+    stress.cluster.change_layout(FIRST, |lineage| {
         for (node, role) in roles {
-            history.stage_role(node, role, now).map_err(|error| error.to_string())?;
+            lineage.stage_role(node, role, now).map_err(|error| error.to_string())?;
         }
-        history.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
+        lineage.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
         let applied =
-            history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+            lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })
 }
@@ -181,7 +181,7 @@ fn watch_status(stress: &mut Stress, time: Duration, every: Duration) -> Result<
         run_for(stress, every)?;
         for host in &stress.cluster.hosts {
             let status = host.status(&stress.cluster.world).ok_or("a host is down")?;
-            if status.history.oldest() == 2 {
+            if status.lineage.oldest() == 2 {
                 check_status(stress, &status).map_err(|claim| {
                     format!("{COUNTS_ON_EVIDENCE}: host {} {claim}", host.number)
                 })?;
@@ -259,7 +259,7 @@ fn follow_advice<'a>(
 /// The objects that a member can read.
 fn read_objects(stress: &mut Stress) -> Result<Objects, String> {
     let mut objects = Objects::new();
-    for key in stress.clients.history.keys() {
+    for key in stress.clients.timeline.keys() {
         let host = stress.rng.pick(&stress.members);
         let response = stress.call(host, &ClientRequest::Get(key.clone()))?;
         if response.head.status == 200 && response.complete {

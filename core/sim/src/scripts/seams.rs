@@ -156,8 +156,8 @@ fn resize_cluster(stress: &mut Stress, count: u16) -> Result<u64, String> {
     let parameters =
         Parameters { replication: count, redundancy: Redundancy::Maximum, ..Parameters::default() };
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(0, |history| {
-        history.stage_parameters(parameters, now).map_err(|error| error.to_string())
+    stress.cluster.change_layout(0, |lineage| {
+        lineage.stage_parameters(parameters, now).map_err(|error| error.to_string())
     })?;
     stress.members = (0..usize::from(count)).collect();
     let mut roles = Vec::new();

@@ -78,9 +78,9 @@ fn lose_the_primary_zone(stress: &mut Stress) -> Result<(), String> {
     wait(stress, 60 * SECOND)?;
     let lost = PRIMARY.map(|host| stress.cluster.hosts[host].node);
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(SITE[0], |history| {
-        let draft = history.draft_without(lost.to_vec());
-        let applied = draft.and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+    stress.cluster.change_layout(SITE[0], |lineage| {
+        let draft = lineage.draft_without(lost.to_vec());
+        let applied = draft.and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })?;
     stress.members = SITE.to_vec();
@@ -105,12 +105,12 @@ pub(super) fn wait(stress: &mut Stress, time: Duration) -> Result<(), String> {
 
 fn set_primary_zone(stress: &mut Stress) -> Result<(), String> {
     let now = stress.cluster.world.true_time();
-    stress.cluster.change_layout(0, |history| {
+    stress.cluster.change_layout(0, |lineage| {
         let parameters =
             Parameters { primary_zone: Some("zone-0".to_owned()), ..Parameters::default() };
-        history.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
+        lineage.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
         let applied =
-            history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+            lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })?;
     stress.wait_for_layout(2, 5 * SCRIPT_TIMEOUT, SECOND)

@@ -120,7 +120,7 @@ impl Stress {
     fn read_claims(&self, observer: usize) -> Option<Status> {
         let mut status = self.cluster.hosts[observer].status(&self.cluster.world)?;
         if self.plan.options.fault == Some(PlantedFault::AssumedCopies) {
-            let version = status.history.version();
+            let version = status.lineage.version();
             for node in &mut status.nodes {
                 node.missing = Some(MissingBlocks { version, ..MissingBlocks::default() });
             }

@@ -44,8 +44,8 @@ impl Stress {
 
     /// Reads the members from the current layout: of two layouts applied during a partition, only one has won.
     pub(crate) fn reload_members(&mut self) -> Result<(), String> {
-        let newest = self.cluster.change_layout(0, |history| {
-            history.current().cloned().ok_or_else(|| "there is no layout".to_owned())
+        let newest = self.cluster.change_layout(0, |lineage| {
+            lineage.current().cloned().ok_or_else(|| "there is no layout".to_owned())
         })?;
         let hosts = self.cluster.hosts.iter();
         let hosts = hosts.filter(|host| newest.roles.contains_key(&host.node));
@@ -105,7 +105,7 @@ impl Stress {
             ));
         }
         // All replicas are equal, so unanswered writes have either left nothing, or have permanently taken effect.
-        self.clients.history.mark_converged();
+        self.clients.timeline.mark_converged();
         self.bucket_clients.mark_converged();
         reference_check::check_references(&self.cluster)
     }
@@ -175,7 +175,7 @@ impl Stress {
     pub(crate) fn read_all(&mut self) -> Result<(), String> {
         for s3_op in self.clients.list_final_reads() {
             let host = self.rng.pick(&self.members);
-            let began = self.clients.history.tick();
+            let began = self.clients.timeline.tick();
             let response = self.call(host, &s3_op)?;
             self.clients.check_final_read(s3_op, began, &response);
         }

@@ -131,7 +131,7 @@ impl Stress {
                 && !status.nodes.iter().any(|node| node.is_catching_up())
                 && copies::check_copies(&self.cluster, host).is_ok();
             let is_healthy = admin::is_healthy(&status, self.plan.options.config.consistency);
-            if !(is_healthy || lacks_only_garbage) || !status.history.waiting_for().is_empty() {
+            if !(is_healthy || lacks_only_garbage) || !status.lineage.waiting_for().is_empty() {
                 let problems = status.list_problems().into_iter();
                 let texts: Vec<String> =
                     problems.map(|it| format!("{}: {} {}", it.code, it.seen, it.advice)).collect();
@@ -182,7 +182,7 @@ impl Stress {
         let is_drained = |host: &Host| {
             statuses.iter().any(|(_, status)| {
                 let node = status.nodes.iter().find(|node| node.id == host.node);
-                status.history.role(host.node).is_none()
+                status.lineage.role(host.node).is_none()
                     && node.is_some_and(|it| status.is_drained(it))
             })
         };
@@ -239,7 +239,7 @@ impl Stress {
             let mut problems = status.list_problems();
             problems.retain(|problem| problem.node == Some(status.node));
             let has = |codes: &[Code]| problems.iter().any(|problem| problem.is_any(codes));
-            let has_one_copy = status.history.active().any(|it| it.parameters.replication == 1);
+            let has_one_copy = status.lineage.active().any(|it| it.parameters.replication == 1);
             if has(&[code::DAMAGED_ROWS]) || (has_one_copy && has(&[code::DATABASE_DAMAGED])) {
                 self.add_trace_line(&format!("the operator salvages host {host}"));
                 self.stop_host(host, Crash::Kill);
@@ -316,10 +316,10 @@ impl Stress {
         let parameters =
             Parameters { replication: 1, redundancy: Redundancy::Maximum, ..Parameters::default() };
         let now = self.cluster.world.true_time();
-        self.cluster.change_layout(self.members[0], |history| {
-            history.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
+        self.cluster.change_layout(self.members[0], |lineage| {
+            lineage.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
             let applied =
-                history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+                lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
             applied.map(drop).map_err(|error| error.to_string())
         })?;
         self.add_trace_line("the operator lowers the copies to one");

@@ -82,10 +82,10 @@ impl Stress {
             self.run_until(self.cluster.world.now.after(POLL_INTERVAL))?;
             self.check_health_claim()?;
         }
-        for key in self.clients.history.keys() {
+        for key in self.clients.timeline.keys() {
             for host in self.members.clone() {
                 let s3_op = ClientRequest::Get(key.clone());
-                let began = self.clients.history.tick();
+                let began = self.clients.timeline.tick();
                 let response = self.call(host, &s3_op)?;
                 self.clients.check_final_read(s3_op, began, &response);
             }

@@ -171,13 +171,13 @@ impl Stress {
             })
             .collect();
         let now = self.cluster.world.true_time();
-        self.cluster.change_layout(0, |history| {
+        self.cluster.change_layout(0, |lineage| {
             for (node, role) in roles {
-                history.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
+                lineage.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
             }
-            history.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
+            lineage.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
             let applied =
-                history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+                lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));
             applied.map(drop).map_err(|error| error.to_string())
         })
     }

@@ -5,21 +5,22 @@ fn read_step(request: u64) -> KeyStep {
 }
 
 /// Performs these reads in order. Returns whether all answers are possible.
-fn is_linearizable(history: &mut KeyTimeline, steps: &[KeyStep]) -> bool {
+fn is_linearizable(timeline: &mut KeyTimeline, steps: &[KeyStep]) -> bool {
     for step in steps {
-        let began = history.tick();
-        history.record_read("k", began, step.clone());
+        let began = timeline.tick();
+        timeline.record_read("k", began, step.clone());
     }
-    history.find_violations().is_empty()
+    timeline.find_violations().is_empty()
 }
 
 fn history_with_puts(requests: &[u64]) -> KeyTimeline {
-    let mut history = KeyTimeline::default();
+    let mut timeline = KeyTimeline::default();
     // Concurrent, so that their order is unknown.
-    let writes = requests.iter().map(|request| history.begin_write("k", KeyStep::Put(*request, 5)));
+    let writes =
+        requests.iter().map(|request| timeline.begin_write("k", KeyStep::Put(*request, 5)));
     let writes: Vec<_> = writes.collect();
-    writes.iter().for_each(|write| history.record_success(write));
-    history
+    writes.iter().for_each(|write| timeline.record_success(write));
+    timeline
 }
 
 #[test]
@@ -42,99 +43,99 @@ fn reads_must_show_an_acknowledged_write() {
 fn a_write_takes_effect_once() {
     assert!(is_linearizable(&mut history_with_puts(&[1, 2]), &[read_step(1), read_step(1)]));
     assert!(!is_linearizable(&mut history_with_puts(&[1, 2]), &[read_step(1), read_step(2)]));
-    let mut history = history_with_puts(&[1]);
-    history.begin_write("k", KeyStep::Put(2, 5));
-    assert!(is_linearizable(&mut history, &[read_step(1), read_step(2), read_step(2)]));
-    assert!(!is_linearizable(&mut history, &[read_step(1)]), "it was replaced");
+    let mut timeline = history_with_puts(&[1]);
+    timeline.begin_write("k", KeyStep::Put(2, 5));
+    assert!(is_linearizable(&mut timeline, &[read_step(1), read_step(2), read_step(2)]));
+    assert!(!is_linearizable(&mut timeline, &[read_step(1)]), "it was replaced");
 }
 
 #[test]
 fn an_unacknowledged_write_takes_effect_late_or_never() {
-    let mut history = history_with_puts(&[1]);
-    history.begin_write("k", KeyStep::Delete);
-    let again = history.begin_write("k", KeyStep::Put(3, 5));
-    history.record_success(&again);
-    assert!(is_linearizable(&mut history, &[read_step(3), KeyStep::Read(None)]));
-    assert!(!is_linearizable(&mut history, &[read_step(3)]));
-    let mut history = KeyTimeline::default();
-    history.begin_write("k", KeyStep::Put(1, 5));
-    history.record_crash();
-    assert!(is_linearizable(&mut history, &[KeyStep::Read(None)]));
+    let mut timeline = history_with_puts(&[1]);
+    timeline.begin_write("k", KeyStep::Delete);
+    let again = timeline.begin_write("k", KeyStep::Put(3, 5));
+    timeline.record_success(&again);
+    assert!(is_linearizable(&mut timeline, &[read_step(3), KeyStep::Read(None)]));
+    assert!(!is_linearizable(&mut timeline, &[read_step(3)]));
+    let mut timeline = KeyTimeline::default();
+    timeline.begin_write("k", KeyStep::Put(1, 5));
+    timeline.record_crash();
+    assert!(is_linearizable(&mut timeline, &[KeyStep::Read(None)]));
     assert!(
-        !is_linearizable(&mut history, &[read_step(1)]),
+        !is_linearizable(&mut timeline, &[read_step(1)]),
         "its process had ended, and it was not there"
     );
-    let mut history = KeyTimeline::default();
-    history.begin_write("k", KeyStep::Put(1, 5));
-    history.record_crash();
-    assert!(is_linearizable(&mut history, &[read_step(1), read_step(1)]));
+    let mut timeline = KeyTimeline::default();
+    timeline.begin_write("k", KeyStep::Put(1, 5));
+    timeline.record_crash();
+    assert!(is_linearizable(&mut timeline, &[read_step(1), read_step(1)]));
 }
 
 #[test]
 fn self_copy_must_not_undo_a_concurrent_write() {
-    let mut history = history_with_puts(&[1]);
-    let copy = history.begin_write("k", KeyStep::SelfCopy(2));
-    let put = history.begin_write("k", KeyStep::Put(3, 5));
-    history.record_success(&put);
-    history.record_success(&copy);
+    let mut timeline = history_with_puts(&[1]);
+    let copy = timeline.begin_write("k", KeyStep::SelfCopy(2));
+    let put = timeline.begin_write("k", KeyStep::Put(3, 5));
+    timeline.record_success(&put);
+    timeline.record_success(&copy);
     let seen = |origin| KeyStep::Read(Some(SeenWrites { origin, writer: 2 }));
-    assert!(!is_linearizable(&mut history, &[seen(1)]));
-    let mut history = history_with_puts(&[1]);
-    let copy = history.begin_write("k", KeyStep::SelfCopy(2));
-    history.record_success(&copy);
-    assert!(is_linearizable(&mut history, &[seen(1)]));
-    assert!(!is_linearizable(&mut history, &[read_step(1)]));
+    assert!(!is_linearizable(&mut timeline, &[seen(1)]));
+    let mut timeline = history_with_puts(&[1]);
+    let copy = timeline.begin_write("k", KeyStep::SelfCopy(2));
+    timeline.record_success(&copy);
+    assert!(is_linearizable(&mut timeline, &[seen(1)]));
+    assert!(!is_linearizable(&mut timeline, &[read_step(1)]));
 }
 
 #[test]
 fn copy_must_match_its_source_at_the_time_of_the_copy() {
     for (copies_late, fits) in [(false, true), (true, false)] {
-        let mut history = history_with_puts(&[1]);
-        let copy = |history: &mut KeyTimeline| {
+        let mut timeline = history_with_puts(&[1]);
+        let copy = |timeline: &mut KeyTimeline| {
             let step = KeyStep::Copy { request: 3, from: "k".to_owned(), bytes: None };
-            let copy = history.begin_write("copy", step);
-            history.record_success(&copy);
+            let copy = timeline.begin_write("copy", step);
+            timeline.record_success(&copy);
         };
         if !copies_late {
-            copy(&mut history);
+            copy(&mut timeline);
         }
-        let put = history.begin_write("k", KeyStep::Put(2, 5));
-        history.record_success(&put);
+        let put = timeline.begin_write("k", KeyStep::Put(2, 5));
+        timeline.record_success(&put);
         if copies_late {
-            copy(&mut history);
+            copy(&mut timeline);
         }
-        let began = history.tick();
-        history.record_read(
+        let began = timeline.tick();
+        timeline.record_read(
             "copy",
             began,
             KeyStep::Read(Some(SeenWrites { origin: 1, writer: 3 })),
         );
-        assert_eq!(history.find_violations().is_empty(), fits);
+        assert_eq!(timeline.find_violations().is_empty(), fits);
     }
 }
 
 #[test]
 fn self_copy_may_reveal_bytes_of_an_unacknowledged_copy() {
-    let mut history = KeyTimeline::default();
-    history.begin_write("k", KeyStep::Copy { request: 2, from: "source".to_owned(), bytes: None });
-    let relabel = history.begin_write("k", KeyStep::SelfCopy(3));
-    history.record_success(&relabel);
+    let mut timeline = KeyTimeline::default();
+    timeline.begin_write("k", KeyStep::Copy { request: 2, from: "source".to_owned(), bytes: None });
+    let relabel = timeline.begin_write("k", KeyStep::SelfCopy(3));
+    timeline.record_success(&relabel);
     assert!(is_linearizable(
-        &mut history,
+        &mut timeline,
         &[KeyStep::Read(Some(SeenWrites { origin: 1, writer: 3 }))]
     ));
 }
 
 #[test]
 fn with_two_replicas_reads_may_flicker_until_a_write_is_acknowledged() {
-    let mut history = history_with_puts(&[1]);
-    history.reads_may_flicker = true;
-    let write = history.begin_write("k", KeyStep::Put(2, 5));
+    let mut timeline = history_with_puts(&[1]);
+    timeline.reads_may_flicker = true;
+    let write = timeline.begin_write("k", KeyStep::Put(2, 5));
     assert!(is_linearizable(
-        &mut history,
+        &mut timeline,
         &[read_step(2), read_step(1), read_step(2), read_step(1)]
     ));
-    history.record_success(&write);
-    assert!(is_linearizable(&mut history, &[read_step(2)]));
-    assert!(!is_linearizable(&mut history, &[read_step(1)]));
+    timeline.record_success(&write);
+    assert!(is_linearizable(&mut timeline, &[read_step(2)]));
+    assert!(!is_linearizable(&mut timeline, &[read_step(1)]));
 }

@@ -117,7 +117,7 @@ impl SingleNodeRun {
     pub(super) fn handle_exit(&mut self) -> Result<(), String> {
         self.clients.allow_all_to_break();
         self.sim.cluster.crash(0, Crash::Kill);
-        self.clients.history.record_crash();
+        self.clients.timeline.record_crash();
         self.boot()
     }
 
@@ -244,7 +244,7 @@ impl SingleNodeRun {
     /// Reads all keys. An expected object may fail, but must not have other bytes, nor be absent unless it `may_vanish`.
     fn read_objects(&mut self, expected: &Objects, may_vanish: bool) -> Result<Objects, String> {
         let mut objects = Objects::new();
-        for key in self.clients.history.keys() {
+        for key in self.clients.timeline.keys() {
             let response = self
                 .sim
                 .call(&ClientRequest::Get(key.clone()))

@@ -263,13 +263,13 @@ impl StoppedNodes {
             DataDirOwner::parse(str::from_utf8(bytes).ok()?)
         });
         let node = key.map(|key| key.id()).or(owner.map(|owner| owner.node));
-        let history =
+        let lineage =
             self.read_optional(&home.join(plan::LAYOUT_FILE), |it| Lineage::decode(it).ok());
         // A database far from any node is a snapshot that was copied there.
         let snapshot_time = snapshot_time.or(node.is_none().then_some(modified));
         let path = given.to_owned();
         let mut facts =
-            SourceFacts { path, node, history, snapshot_time, ..SourceFacts::default() };
+            SourceFacts { path, node, lineage, snapshot_time, ..SourceFacts::default() };
         facts.is_chosen_by_time = *is_chosen_by_time;
         if let Err(reason) = self.recover_last_writes(db, parent_dir(file), &mut facts) {
             facts.defects.push(format!("the last writes may be missing: {reason}"));

@@ -25,14 +25,14 @@ use super::{
 use crate::disk::monitor::stat_file_system;
 
 fn keep_two_copies(home: &TestHome) {
-    let mut history = Lineage::default();
+    let mut lineage = Lineage::default();
     let now = Timestamp(1000);
     for node in [read_owner(&home.setup().metadata_dir).unwrap().unwrap().node, NodeId([9; 32])] {
-        history.stage_role(node, Some(layouts::default_role(1 << 30)), now).unwrap();
+        lineage.stage_role(node, Some(layouts::default_role(1 << 30)), now).unwrap();
     }
-    history.stage_parameters(Parameters { replication: 2, ..Parameters::default() }, now).unwrap();
-    history.apply(history.draft().unwrap(), ClusterId([3; 16]), now).unwrap();
-    fs::write(home.meta(plan::LAYOUT_FILE), history.encode()).unwrap();
+    lineage.stage_parameters(Parameters { replication: 2, ..Parameters::default() }, now).unwrap();
+    lineage.apply(lineage.draft().unwrap(), ClusterId([3; 16]), now).unwrap();
+    fs::write(home.meta(plan::LAYOUT_FILE), lineage.encode()).unwrap();
 }
 
 fn list_missing(node: &OpenedNode) -> Vec<bool> {

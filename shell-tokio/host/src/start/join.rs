@@ -159,11 +159,11 @@ async fn fetch_secrets<R: Runtime>(
     let is_key_new = !is_present(&key_file)?;
     let key = NodeKey::from_text(&read_or_create_random(&key_file)?);
     let key = key.ok_or_else(|| StartupError::NodeKey { path: key_file.display().to_string() })?;
-    let history = files.load()?.layout.map(|bytes| Lineage::decode(&bytes)).transpose();
+    let lineage = files.load()?.layout.map(|bytes| Lineage::decode(&bytes)).transpose();
     let path = files.path(StateFile::Layout).display().to_string();
-    let history = history.map_err(|reason| StartupError::InvalidLayout { path, reason })?;
-    let has_role = history.as_ref().is_some_and(|history| history.role(key.id()).is_some());
-    let cluster = match history.as_ref().and_then(Lineage::cluster) {
+    let lineage = lineage.map_err(|reason| StartupError::InvalidLayout { path, reason })?;
+    let has_role = lineage.as_ref().is_some_and(|lineage| lineage.role(key.id()).is_some());
+    let cluster = match lineage.as_ref().and_then(Lineage::cluster) {
         Some(cluster) => Some(cluster),
         None => read_origin(meta)?,
     };
@@ -313,7 +313,7 @@ impl PendingJoin<'_> {
             Err(reason) if !self.is_resumed => return Err(StartupError::explained(reason)),
             // The inviting node may be gone for good, and others can give this one a role.
             Err(reason) => {
-                if host.with_node(|node| node.history().role(host.id).is_none()) {
+                if host.with_node(|node| node.lineage().role(host.id).is_none()) {
                     if self.exits {
                         return Err(StartupError::explained(reason));
                     }

@@ -112,19 +112,19 @@ fn two_node_layout(me: NodeId) -> Vec<u8> {
     let other = NodeId([9; 32]);
     let alone =
         layouts::encode_first_layout(me, layouts::default_role(1 << 30), ClusterId([3; 16]));
-    let mut history = Lineage::decode(&alone).expect("it is one");
+    let mut lineage = Lineage::decode(&alone).expect("it is one");
     let now = Timestamp(1000);
-    history.stage_role(other, Some(layouts::default_role(1 << 30)), now).expect("staged");
+    lineage.stage_role(other, Some(layouts::default_role(1 << 30)), now).expect("staged");
     let two = Parameters { replication: 2, ..Parameters::default() };
-    history.stage_parameters(two, now).expect("staged");
-    let draft = history.draft().expect("there is one");
-    history.apply(draft, ClusterId([3; 16]), now).expect("applied");
+    lineage.stage_parameters(two, now).expect("staged");
+    let draft = lineage.draft().expect("there is one");
+    lineage.apply(draft, ClusterId([3; 16]), now).expect("applied");
     for node in [me, other] {
         for step in [Step::Ack, Step::Sync, Step::Read] {
-            history.record_step(step, node, 1);
+            lineage.record_step(step, node, 1);
         }
     }
-    history.encode()
+    lineage.encode()
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn admin_url_file_tracks_the_bound_address() {
 #[test]
 fn quickstart_creates_no_new_cluster_for_a_former_member() {
     let home = TestHome::new("founded");
-    let cluster = |opened: &OpenedNode| opened.node.history().cluster();
+    let cluster = |opened: &OpenedNode| opened.node.lineage().cluster();
     let first = home.open_ok();
     let id = first.id;
     mark_synced(&first);
@@ -270,7 +270,7 @@ fn quickstart_creates_no_new_cluster_for_a_former_member() {
     let layout = home.meta(plan::LAYOUT_FILE);
     fs::remove_file(&layout).expect("removed");
     let again = home.open_ok();
-    assert_eq!((again.id, again.node.history().version()), (id, 1));
+    assert_eq!((again.id, again.node.lineage().version()), (id, 1));
     drop(again);
 
     fs::write(&layout, "rubbish").expect("written");

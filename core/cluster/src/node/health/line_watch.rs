@@ -105,7 +105,7 @@ impl LineWatch {
     /// The lesser node of a pair reports it. A relay within a zone is a problem of its own.
     pub(super) fn find_cut_lines(&self, cluster: &ClusterState) -> Option<Problem> {
         let own = cluster.view.node;
-        let zone = |id| cluster.history().role(id).map(|role| &role.zone);
+        let zone = |id| cluster.lineage().role(id).map(|role| &role.zone);
         let mut peers = self.list_peers_with(|line| line.relayed_looks >= LOOKS_MIN);
         peers.retain(|peer| own < *peer && zone(own) != zone(*peer));
         (!peers.is_empty()).then(|| {

@@ -150,20 +150,20 @@ mod tests {
             let start = Instant::default();
             Now { mono: start.after(time), wall: Timestamp(minutes) }
         };
-        let mut history = MetricsSeries::new(at(0).mono);
+        let mut series = MetricsSeries::new(at(0).mono);
         for _ in 0..98 {
             metrics.s3.record_response("GetObject", 200, Duration::from_millis(2));
         }
         metrics.s3.record_response("PutObject", 404, Duration::from_millis(2));
         metrics.web.record_response("GET", 503, Duration::from_millis(400));
         metrics.s3.sent.add(7);
-        history.handle_timeout(at(0), &metrics);
-        assert!(history.samples().is_empty());
-        history.handle_timeout(at(1), &metrics);
+        series.handle_timeout(at(0), &metrics);
+        assert!(series.samples().is_empty());
+        series.handle_timeout(at(1), &metrics);
         metrics.s3.record_response("GetObject", 200, Duration::from_secs(300));
-        history.handle_timeout(at(2), &metrics);
-        history.handle_timeout(at(3), &metrics);
-        let [first, second, third] = history.samples()[..] else { panic!("three minutes") };
+        series.handle_timeout(at(2), &metrics);
+        series.handle_timeout(at(3), &metrics);
+        let [first, second, third] = series.samples()[..] else { panic!("three minutes") };
         assert_eq!((first.requests, first.errors, first.sent), (100, 1, 7));
         assert_eq!((first.median, first.slow), (Some(0.0025), Some(0.0025)));
         assert_eq!((second.requests, second.sent, second.median), (1, 0, Some(100.0)));
@@ -171,14 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn history_keeps_one_day_of_samples() {
+    fn series_keeps_one_day_of_samples() {
         let metrics = Metrics::default();
         let mut now = Now::default();
-        let mut history = MetricsSeries::new(now.mono);
+        let mut series = MetricsSeries::new(now.mono);
         for _ in 0..2000 {
             now.mono = now.mono.after(INTERVAL);
-            history.handle_timeout(now, &metrics);
+            series.handle_timeout(now, &metrics);
         }
-        assert_eq!(history.samples().len(), SAMPLES_MAX);
+        assert_eq!(series.samples().len(), SAMPLES_MAX);
     }
 }

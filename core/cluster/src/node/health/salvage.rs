@@ -115,7 +115,7 @@ enum Obstacle {
 }
 
 fn find_obstacle(status: &Status, report: &DatabaseReport) -> Option<Obstacle> {
-    let copies = status.history.active().map(|layout| layout.parameters.replication).min();
+    let copies = status.lineage.active().map(|layout| layout.parameters.replication).min();
     let own = status.nodes.iter().find(|node| node.id == status.node);
     if copies.is_none_or(|copies| copies < 2) {
         Some(Obstacle::OnlyCopy)
@@ -206,7 +206,7 @@ mod tests {
         Status {
             node: node_id(1),
             nodes: (0..3).map(node).collect(),
-            history: Lineage::new(ClusterId([7; 16]), build_layout(1, 3, |_| vec![0, 1, 2])).into(),
+            lineage: Lineage::new(ClusterId([7; 16]), build_layout(1, 3, |_| vec![0, 1, 2])).into(),
             ..create_single_node(Now::default()).status(Now::default())
         }
     }
@@ -224,11 +224,11 @@ mod tests {
     fn a_salvage_waits_for_a_node_that_only_an_earlier_layout_in_force_needs() {
         let mut status = describe_cluster();
         let leaving = node_id(2);
-        let role = status.history.role(leaving).cloned();
+        let role = status.lineage.role(leaving).cloned();
         let roles = [(leaving, None), (node_id(3), role)].into();
-        let history = std::sync::Arc::make_mut(&mut status.history);
-        let draft = history.draft_change(&Change { roles, ..Change::default() }).expect("a layout");
-        history.apply(draft, ClusterId::default(), status.now.wall).expect("the next version");
+        let lineage = std::sync::Arc::make_mut(&mut status.lineage);
+        let draft = lineage.draft_change(&Change { roles, ..Change::default() }).expect("a layout");
+        lineage.apply(draft, ClusterId::default(), status.now.wall).expect("the next version");
         status.nodes.push(NodeStatus { id: node_id(3), up: true, ..NodeStatus::default() });
         assert_eq!(find_obstacle(&status, &report_damage()), None);
         status.nodes[2].up = false;

@@ -103,11 +103,11 @@ impl Command for Stage {
             check_primary_zone_level(cluster)?;
         }
         let first = first_parameters(cluster);
-        let old = first.clone().unwrap_or_else(|| cluster.history().proposed().1);
+        let old = first.clone().unwrap_or_else(|| cluster.lineage().proposed().1);
         let parameters = parameters.map(|change| change.apply_to(old)).or(first);
-        Ok(node.change_layout(now, |history| {
-            roles.into_iter().try_for_each(|(id, role)| history.stage_role(id, role, now.wall))?;
-            parameters.map_or(Ok(()), |new| history.stage_parameters(new, now.wall))
+        Ok(node.change_layout(now, |lineage| {
+            roles.into_iter().try_for_each(|(id, role)| lineage.stage_role(id, role, now.wall))?;
+            parameters.map_or(Ok(()), |new| lineage.stage_parameters(new, now.wall))
         })?)
     }
 }
@@ -120,7 +120,7 @@ impl Command for Drain {
     type Answer = Result<(), CommandError>;
 
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
-        Ok(node.change_layout(now, |history| history.stage_drain(self.0, now.wall))?)
+        Ok(node.change_layout(now, |lineage| lineage.stage_drain(self.0, now.wall))?)
     }
 }
 
@@ -138,7 +138,7 @@ impl Command for Replace {
         let Self { old, new } = self;
         check_known(&node.cluster, new)?;
         check_may_get_role(&node.cluster, new)?;
-        Ok(node.change_layout(now, |history| history.stage_replacement(old, new, now.wall))?)
+        Ok(node.change_layout(now, |lineage| lineage.stage_replacement(old, new, now.wall))?)
     }
 }
 
@@ -154,7 +154,7 @@ impl Command for Forget {
         if id == node.view().node {
             return Err(CommandError::Myself);
         }
-        node.change_layout(now, |history| history.forget_node(id, now.wall))?;
+        node.change_layout(now, |lineage| lineage.forget_node(id, now.wall))?;
         node.forget_peer(now, id);
         Ok(())
     }
@@ -168,8 +168,8 @@ impl Command for Revert {
     type Answer = Result<(), CommandError>;
 
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
-        node.change_layout(now, |history| {
-            history.revert(now.wall);
+        node.change_layout(now, |lineage| {
+            lineage.revert(now.wall);
             Ok(())
         })
     }
@@ -188,7 +188,7 @@ impl Command for Apply {
         // The level may have risen since the roles were staged.
         draft.layout.roles.keys().try_for_each(|id| check_may_get_role(&node.cluster, *id))?;
         let new_cluster = ClusterId(node.cluster.seed.bytes());
-        Ok(node.change_layout(now, |history| history.apply(draft, new_cluster, now.wall))?)
+        Ok(node.change_layout(now, |lineage| lineage.apply(draft, new_cluster, now.wall))?)
     }
 }
 
@@ -223,11 +223,11 @@ impl Command for SkipDead {
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
         let Self { version, nodes, missing_data } = self;
         let dead = select_dead_nodes(&node.cluster, now, version, nodes)?;
-        let members = node.history().members().into_iter();
+        let members = node.lineage().members().into_iter();
         let unreachable: Vec<NodeId> =
             members.filter(|id| !node.cluster.membership.is_reachable(*id)).collect();
-        node.change_layout(now, |history| {
-            history.skip_dead(version, &dead, &unreachable, missing_data);
+        node.change_layout(now, |lineage| {
+            lineage.skip_dead(version, &dead, &unreachable, missing_data);
             Ok(dead)
         })
     }
@@ -236,21 +236,21 @@ impl Command for SkipDead {
 fn check_known(cluster: &ClusterState, node: NodeId) -> Result<(), CommandError> {
     let known = node == cluster.view.node
         || cluster.membership.peers.contains_key(&node)
-        || cluster.history().members().contains(&node);
+        || cluster.lineage().members().contains(&node);
     if known { Ok(()) } else { Err(CommandError::Unknown(node)) }
 }
 
 /// Checks that a node may get a role. One that has a role already may keep it until its upgrade.
 fn check_may_get_role(cluster: &ClusterState, node: NodeId) -> Result<(), CommandError> {
-    if cluster.membership.is_locked_out(node) && cluster.history().role(node).is_none() {
+    if cluster.membership.is_locked_out(node) && cluster.lineage().role(node).is_none() {
         return Err(CommandError::LockedOut(node));
     }
     let is_forked = cluster.membership.peers.get(&node).is_some_and(PeerState::is_on_other_side);
-    if is_forked && cluster.history().role(node).is_none() {
+    if is_forked && cluster.lineage().role(node).is_none() {
         return Err(CommandError::OtherSide(node));
     }
     match cluster.membership.explain_refusal(node) {
-        Some(reason) if cluster.history().role(node).is_none() => {
+        Some(reason) if cluster.lineage().role(node).is_none() => {
             Err(CommandError::BelowLevel(reason))
         }
         Some(_) | None => Ok(()),
@@ -260,7 +260,7 @@ fn check_may_get_role(cluster: &ClusterState, node: NodeId) -> Result<(), Comman
 /// Nodes of release 0.2.0 would drop the primary zone from the layouts.
 fn check_primary_zone_level(cluster: &ClusterState) -> Result<(), CommandError> {
     let needed = Feature::PrimaryZone.level();
-    if cluster.history().version() > 0 {
+    if cluster.lineage().version() > 0 {
         return cluster
             .view
             .check_level(needed)
@@ -280,8 +280,8 @@ fn check_primary_zone_level(cluster: &ClusterState) -> Result<(), CommandError> 
 /// The configured parameters, if the cluster's first layout is being staged. They are staged too, so that all nodes
 /// see them: the layout must not depend on the node that computes it.
 fn first_parameters(cluster: &ClusterState) -> Option<Parameters> {
-    let history = cluster.history();
-    let first = history.current().is_none() && history.staged().parameters().is_none();
+    let lineage = cluster.lineage();
+    let first = lineage.current().is_none() && lineage.staged().parameters().is_none();
     first.then(|| cluster.configured_parameters())
 }
 
@@ -301,10 +301,10 @@ fn select_dead_nodes(
     version: u64,
     named: Vec<NodeId>,
 ) -> Result<Vec<NodeId>, CommandError> {
-    if !cluster.history().active().any(|layout| layout.version == version) {
+    if !cluster.lineage().active().any(|layout| layout.version == version) {
         return Err(CommandError::NoSuchVersion(version));
     }
-    let members = cluster.history().members();
+    let members = cluster.lineage().members();
     if let Some(non_member) = named.iter().find(|node| !members.contains(node)) {
         return Err(CommandError::NoMember(*non_member));
     }

@@ -1,4 +1,4 @@
-//! Decides whether this node adopts a peer's history, or stays on its side of a [fork](Fork).
+//! Decides whether this node adopts a peer's lineage, or stays on its side of a [fork](Fork).
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,15 +14,15 @@ use crate::placement::lineage::{
 };
 
 impl Layouts {
-    /// Handles the history in a peer's gossip. `bytes` is empty if the peer has sent only its hash.
-    pub(in crate::node) fn receive_history(
+    /// Handles the lineage in a peer's gossip. `bytes` is empty if the peer has sent only its hash.
+    pub(in crate::node) fn receive_lineage(
         &mut self,
         now: Now,
         peer: NodeId,
         bytes: &[u8],
         membership: &mut Membership,
     ) -> Result<(), ClusterMismatch> {
-        let Some(theirs) = self.decode_history(bytes, peer) else {
+        let Some(theirs) = self.decode_lineage(bytes, peer) else {
             let digest = membership.peers.get(&peer).and_then(|peer| peer.digest);
             if digest.is_some_and(|it| it.is_none() || it == self.summary().digest) {
                 membership.record_same_side(peer, now);
@@ -54,7 +54,7 @@ impl Layouts {
         Ok(())
     }
 
-    /// Whether this node adopts a history that continues its own with a recovery.
+    /// Whether this node adopts a lineage that continues its own with a recovery.
     fn may_follow_recovery(
         &self,
         now: Now,
@@ -62,14 +62,14 @@ impl Layouts {
         theirs: &Lineage,
         membership: &mut Membership,
     ) -> bool {
-        let history = self.working();
+        let lineage = self.working();
         let mut own_side = membership.list_own_side();
         own_side.remove(&peer);
         let other_side = self.list_other_side(peer, theirs, &own_side);
-        let mut losses = theirs.list_losses_unknown_to(history);
+        let mut losses = theirs.list_losses_unknown_to(lineage);
         let is_disputed = losses.any(|(node, _)| node != peer && membership.is_reachable(node));
         let has_kept_quorum = membership.has_kept_quorum_without(&other_side);
-        if is_disputed && (has_kept_quorum || history.has_quorum_among(&own_side)) {
+        if is_disputed && (has_kept_quorum || lineage.has_quorum_among(&own_side)) {
             membership.record_forked(&other_side, now);
             return false;
         }
@@ -77,7 +77,7 @@ impl Layouts {
         !(is_disputed || has_kept_quorum) || membership.time_on_other_side(peer, now) >= DEAD_AFTER
     }
 
-    /// The members that may have gone on with the recovery in the history of `peer`. If none has, the peer stands for that
+    /// The members that may have gone on with the recovery in the lineage of `peer`. If none has, the peer stands for that
     /// side: a node without a role can make a recovery, and members that are merely down are no side.
     fn list_other_side(
         &self,
@@ -85,10 +85,10 @@ impl Layouts {
         theirs: &Lineage,
         own_side: &BTreeSet<NodeId>,
     ) -> BTreeSet<NodeId> {
-        let history = self.working();
-        let mut members: BTreeSet<NodeId> = &theirs.members() & &history.members();
+        let lineage = self.working();
+        let mut members: BTreeSet<NodeId> = &theirs.members() & &lineage.members();
         members.retain(|node| !own_side.contains(node));
-        let has_recovery = |node: &NodeId| *node == peer || theirs.has_followed(*node, history);
+        let has_recovery = |node: &NodeId| *node == peer || theirs.has_followed(*node, lineage);
         if members.iter().any(has_recovery) { members } else { BTreeSet::from([peer]) }
     }
 
@@ -98,7 +98,7 @@ impl Layouts {
         losses.all(|(node, _)| node != peer) && !theirs.has_diverged_from(self.working())
     }
 
-    /// Adopts the history that the operator has chosen. A merge would mix the layouts of both sides.
+    /// Adopts the lineage that the operator has chosen. A merge would mix the layouts of both sides.
     fn adopt_chosen(&mut self, chosen: &Lineage, from: NodeId) -> Result<(), ClusterMismatch> {
         if chosen.is_left_out(self.me) {
             log::warn!(
@@ -118,23 +118,23 @@ impl Layouts {
     pub(super) fn end_fork(&mut self, end: &Resolution) -> Result<(), CommandError> {
         let me = self.me;
         let changed = CommandError::Apply(ApplyError::Changed);
-        if self.working().compare(&end.history, me) != Relation::Chosen {
+        if self.working().compare(&end.lineage, me) != Relation::Chosen {
             return Err(changed);
         }
-        self.adopt_chosen(&end.history, me).map_err(|_| changed)
+        self.adopt_chosen(&end.lineage, me).map_err(|_| changed)
     }
 
     /// The fork, while this node is connected to another side.
     pub(in crate::node) fn find_fork(&self, membership: &Membership) -> Option<Fork> {
         let others = membership.peers.iter().filter_map(|(id, peer)| match &peer.side {
-            PeerSide::Other { history, .. } => Some((*id, history)),
+            PeerSide::Other { lineage, .. } => Some((*id, lineage)),
             PeerSide::Unknown | PeerSide::Same | PeerSide::Lagging { .. } => None,
         });
         let mut others = others.peekable();
         others.peek()?;
-        let history = Arc::new(self.working().clone());
+        let lineage = Arc::new(self.working().clone());
         let nodes = membership.up_peers().map(|(id, _)| id).chain([self.me]).collect();
-        let mut fork = Fork { sides: vec![Side { history, nodes }] };
+        let mut fork = Fork { sides: vec![Side { lineage, nodes }] };
         // A side that has the decision has ended the fork, and only waits for the others to learn it.
         let is_decided = |id: NodeId, theirs: &Lineage| {
             matches!(theirs.compare(self.working(), id), Relation::Chosen | Relation::Same)

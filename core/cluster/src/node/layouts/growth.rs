@@ -40,26 +40,26 @@ pub enum Growth {
 }
 
 /// The only storage node of a store whose one copy nobody has chosen.
-fn find_founder(history: &Lineage) -> Option<(NodeId, &Role)> {
-    history.current()?.find_unchosen_holder()
+fn find_founder(lineage: &Lineage) -> Option<(NodeId, &Role)> {
+    lineage.current()?.find_unchosen_holder()
 }
 
 /// The copies towards which joins work: the wanted ones, or three if nobody has chosen any.
-pub fn find_goal(history: &Lineage) -> u16 {
-    if find_founder(history).is_some() { DEFAULT_COPIES } else { history.wanted_copies() }
+pub fn find_goal(lineage: &Lineage) -> u16 {
+    if find_founder(lineage).is_some() { DEFAULT_COPIES } else { lineage.wanted_copies() }
 }
 
 /// Whether nothing is staged but the roles of new storage nodes.
-pub fn has_only_newcomers_staged(history: &Lineage) -> bool {
-    let staged = history.staged();
-    staged.parameters().is_none() && staged.roles().count() == list_staged_newcomers(history).len()
+pub fn has_only_newcomers_staged(lineage: &Lineage) -> bool {
+    let staged = lineage.staged();
+    staged.parameters().is_none() && staged.roles().count() == list_staged_newcomers(lineage).len()
 }
 
 /// Whether the staged changes would spread the only copy of each object over more nodes.
-pub fn spreads_only_copy(history: &Lineage) -> bool {
-    let (roles, proposed) = history.proposed();
+pub fn spreads_only_copy(lineage: &Lineage) -> bool {
+    let (roles, proposed) = lineage.proposed();
     let stores = roles.values().filter(|role| role.capacity.is_some()).count();
-    is_spreading(history.current().map(AsRef::as_ref), proposed.replication, stores)
+    is_spreading(lineage.current().map(AsRef::as_ref), proposed.replication, stores)
 }
 
 fn is_spreading(before: Option<&Layout>, copies: u16, stores: usize) -> bool {
@@ -68,16 +68,16 @@ fn is_spreading(before: Option<&Layout>, copies: u16, stores: usize) -> bool {
 
 /// The change that wants `wanted` copies, and makes as many as it can. It uses the `new` nodes only if they add copies.
 pub fn choose_copies(status: &Status, wanted: u16, new: BTreeMap<NodeId, Option<Role>>) -> Change {
-    let history = &status.history;
+    let lineage = &status.lineage;
     let mut change = Change { roles: new, wanted_copies: Some(wanted), ..Change::default() };
-    let copies = match wanted.min(history.count_storage_after(&change)) {
-        2 if wanted > 2 && history.copies() == 1 => 1,
+    let copies = match wanted.min(lineage.count_storage_after(&change)) {
+        2 if wanted > 2 && lineage.copies() == 1 => 1,
         possible => possible,
     };
     change.copies = Some(copies);
-    if copies <= history.copies() {
+    if copies <= lineage.copies() {
         change.roles.clear();
-    } else if let Some((founder, role)) = find_founder(history)
+    } else if let Some((founder, role)) = find_founder(lineage)
         && role.zone == DEFAULT_ZONE
     {
         let name = status.find_node(founder).and_then(|it| it.hostname.clone());
@@ -88,8 +88,8 @@ pub fn choose_copies(status: &Status, wanted: u16, new: BTreeMap<NodeId, Option<
 }
 
 /// Whether a change makes more copies than the newest layout has.
-pub fn adds_copies(history: &Lineage, change: &Change) -> bool {
-    change.copies > Some(history.copies())
+pub fn adds_copies(lineage: &Lineage, change: &Change) -> bool {
+    change.copies > Some(lineage.copies())
 }
 
 /// Whether each node has room for the data that it gains. `reusing` has that data on its disks already.
@@ -104,7 +104,7 @@ pub fn has_room(status: &Status, plan: &LayoutPlan, reusing: Option<NodeId>) -> 
         gained == 0 || fits(plan.estimate_bytes(gained), room)
     };
     let is_smaller = Some(plan.usable_capacity()) < plan.old_usable_capacity();
-    let is_tighter = is_smaller || plan.replication > status.history.copies();
+    let is_tighter = is_smaller || plan.replication > status.lineage.copies();
     (!is_tighter || fits(plan.stored_bytes, plan.usable_capacity()))
         && plan.nodes.iter().all(|it| has_space(it.node, it.gained))
 }
@@ -115,27 +115,27 @@ pub fn plan_join(
     newcomer: Newcomer,
     stored_bytes: Option<u64>,
 ) -> Result<Growth, ApplyError> {
-    let history = &status.history;
+    let lineage = &status.lineage;
     let is_settled = status.fork.is_none()
-        && history.conflicts().next().is_none()
-        && history.check_can_apply(history.version() + 1).is_ok();
-    if history.version() == 0 || !is_settled {
+        && lineage.conflicts().next().is_none()
+        && lineage.check_can_apply(lineage.version() + 1).is_ok();
+    if lineage.version() == 0 || !is_settled {
         return Ok(Growth::NotAutomatic);
     }
     let change = match choose_join(status, newcomer) {
         Ok(change) => change,
         Err(obstacle) => return Ok(obstacle),
     };
-    if !history.members().into_iter().all(|node| status.is_up(node)) {
+    if !lineage.members().into_iter().all(|node| status.is_up(node)) {
         return Ok(Growth::NodeDown);
     }
-    let mut draft = history.draft_change(&change)?;
+    let mut draft = lineage.draft_change(&change)?;
     draft.plan.stored_bytes = stored_bytes;
     if !has_room(status, &draft.plan, newcomer.has_blocks.then_some(newcomer.id)) {
         return Ok(Growth::MayNotFit);
     }
     if is_spreading(
-        history.current().map(AsRef::as_ref),
+        lineage.current().map(AsRef::as_ref),
         draft.plan.replication,
         draft.layout.storage.len(),
     ) {
@@ -148,14 +148,14 @@ pub fn plan_join(
 }
 
 fn choose_join(status: &Status, newcomer: Newcomer) -> Result<Change, Growth> {
-    let history = &status.history;
-    let staged = history.staged().roles().find(|(node, _)| *node == newcomer.id);
+    let lineage = &status.lineage;
+    let staged = lineage.staged().roles().find(|(node, _)| *node == newcomer.id);
     let role = staged.and_then(|(_, role)| role.cloned()).ok_or(Growth::NotAutomatic)?;
     let is_gateway = role.capacity.is_none();
     let mut roles = BTreeMap::from([(newcomer.id, Some(role))]);
-    let leaving = newcomer.predecessor.filter(|node| history.role(*node).is_some());
-    let goal = find_goal(history);
-    if leaving.is_some() || is_gateway || goal <= history.copies() {
+    let leaving = newcomer.predecessor.filter(|node| lineage.role(*node).is_some());
+    let goal = find_goal(lineage);
+    if leaving.is_some() || is_gateway || goal <= lineage.copies() {
         // A further gateway moves no data, so it needs no consent.
         if newcomer.predecessor.is_none() && !is_gateway {
             return Err(Growth::NotAutomatic);
@@ -164,22 +164,22 @@ fn choose_join(status: &Status, newcomer: Newcomer) -> Result<Change, Growth> {
         return Ok(Change { roles, ..Change::default() });
     }
     let is_being_changed = |(founder, _)| {
-        history.staged().parameters().is_some() || history.staged().has_change_for(founder)
+        lineage.staged().parameters().is_some() || lineage.staged().has_change_for(founder)
     };
-    if find_founder(history).is_some_and(is_being_changed) {
+    if find_founder(lineage).is_some_and(is_being_changed) {
         return Err(Growth::NotAutomatic);
     }
     let alone = choose_copies(status, goal, roles);
     if alone.copies == Some(goal) {
         return Ok(alone);
     }
-    let all = list_staged_newcomers(history);
+    let all = list_staged_newcomers(lineage);
     let mut running = all.clone();
     running.retain(|node, _| status.is_up(*node));
     let change = choose_copies(status, goal, running);
-    if adds_copies(history, &change) {
+    if adds_copies(lineage, &change) {
         Ok(change)
-    } else if adds_copies(history, &choose_copies(status, goal, all)) {
+    } else if adds_copies(lineage, &choose_copies(status, goal, all)) {
         Err(Growth::NodeDown)
     } else {
         Err(Growth::NeedsThirdNode)

@@ -2,7 +2,7 @@
 //!
 //! A node claims a step of a layout (acknowledged, synced, read) only once the claim is on its disk. It also uses a
 //! layout only once that is on disk, because a crash must not forget what other nodes rely on. So there are two
-//! histories: the saved one, which is in use and sent to others, and the working one with later changes, which is being
+//! lineages: the saved one, which is in use and sent to others, and the working one with later changes, which is being
 //! saved.
 //!
 //! A task uses the view of its start. Each change of the view begins an *epoch*. A layout is acknowledged when the last
@@ -53,13 +53,13 @@ pub fn default_role(capacity: u64) -> Role {
 
 /// The saved layout of a new cluster with `node` as its only member.
 pub fn encode_first_layout(node: NodeId, role: Role, cluster: ClusterId) -> Vec<u8> {
-    let mut history = Lineage::new(cluster, Layout::single(node, role));
-    history.raise_level(Level::CURRENT);
+    let mut lineage = Lineage::new(cluster, Layout::single(node, role));
+    lineage.raise_level(Level::CURRENT);
     // No other node has any data, so there is nothing to wait for.
     for step in [Step::Ack, Step::Sync, Step::Read, Step::Offload] {
-        history.record_step(step, node, 1);
+        lineage.record_step(step, node, 1);
     }
-    history.encode()
+    lineage.encode()
 }
 
 /// Whether a node without a saved layout may found a new cluster. It may not if it knows other nodes, or if its
@@ -71,14 +71,14 @@ pub fn may_create_cluster(saved: &SavedState) -> bool {
 
 /// Whether `node` is the only member in this saved layout. Then no peer can replace its lost data.
 pub fn is_only_member(node: NodeId, saved: Option<&[u8]>) -> bool {
-    let history = saved.and_then(|saved| Lineage::decode(saved).ok());
-    history.is_some_and(|history| history.members() == BTreeSet::from([node]))
+    let lineage = saved.and_then(|saved| Lineage::decode(saved).ok());
+    lineage.is_some_and(|lineage| lineage.members() == BTreeSet::from([node]))
 }
 
 /// Whether a saved layout keeps only one copy of each object.
 pub fn has_one_copy(saved: Option<&[u8]>) -> bool {
-    let history = saved.and_then(|saved| Lineage::decode(saved).ok());
-    history.is_some_and(|history| history.active().any(|layout| layout.parameters.replication == 1))
+    let lineage = saved.and_then(|saved| Lineage::decode(saved).ok());
+    lineage.is_some_and(|lineage| lineage.active().any(|layout| layout.parameters.replication == 1))
 }
 
 /// Whether each saved layout in force keeps several copies of each object.
@@ -88,9 +88,9 @@ pub fn has_other_copies(saved: Option<&[u8]>) -> bool {
 
 /// The fewest copies that a saved layout in force keeps; 0 if `node` stores data in none.
 pub fn count_copies_of(node: NodeId, saved: Option<&[u8]>) -> u16 {
-    let history = saved.and_then(|saved| Lineage::decode(saved).ok());
-    let history = history.filter(|it| it.active().any(|layout| layout.storage.contains(&node)));
-    history
+    let lineage = saved.and_then(|saved| Lineage::decode(saved).ok());
+    let lineage = lineage.filter(|it| it.active().any(|layout| layout.storage.contains(&node)));
+    lineage
         .and_then(|it| it.active().map(|layout| layout.parameters.replication).min())
         .unwrap_or(0)
 }
@@ -116,15 +116,15 @@ struct CachedRing {
 pub(super) struct Layouts {
     me: NodeId,
     saved: Arc<Lineage>,
-    /// [`Lineage::vouched_version`] of the saved history.
+    /// [`Lineage::vouched_version`] of the saved lineage.
     vouched_version: u64,
     summary: LineageSummary,
-    /// The saved history with all later changes.
+    /// The saved lineage with all later changes.
     working: Lineage,
     dirty: bool,
     /// The number of saves begun, and the number of the last successful one.
     save_counts: (u64, u64),
-    /// The save in progress: its effect, the history and its encoded bytes.
+    /// The save in progress: its effect, the lineage and its encoded bytes.
     saving: Option<(EffectId, Arc<Lineage>, Bytes)>,
     save_at: Instant,
     /// The newest version that this node may claim as synced.
@@ -149,26 +149,26 @@ impl Layouts {
         complete_version: u64,
         lost: bool,
     ) -> Result<Self, String> {
-        let mut history = saved.map_or(Ok(Lineage::default()), Lineage::decode)?;
-        history.cap_levels(level);
-        if lost && history.members().contains(&me) {
+        let mut lineage = saved.map_or(Ok(Lineage::default()), Lineage::decode)?;
+        lineage.cap_levels(level);
+        if lost && lineage.members().contains(&me) {
             // As in `handle_forgotten_claim`. Repeated at each start until the rows have been fetched.
-            history.record_step(Step::Sync, me, history.read_version());
+            lineage.record_step(Step::Sync, me, lineage.read_version());
         }
-        let synced_version = history.trackers().get(Step::Sync, me).min(complete_version);
-        let working = history.clone();
+        let synced_version = lineage.trackers().get(Step::Sync, me).min(complete_version);
+        let working = lineage.clone();
         let mut this = Self { me, working, synced_version, complete_version, ..Self::default() };
-        let bytes = Bytes::from(history.encode());
-        this.activate_history(Arc::new(history), bytes);
+        let bytes = Bytes::from(lineage.encode());
+        this.activate_lineage(Arc::new(lineage), bytes);
         Ok(this)
     }
 
-    /// The saved history, which this node uses.
+    /// The saved lineage, which this node uses.
     pub(super) fn saved(&self) -> &Arc<Lineage> {
         &self.saved
     }
 
-    /// The working history, saved or not. Changes apply to this one.
+    /// The working lineage, saved or not. Changes apply to this one.
     pub(super) fn working(&self) -> &Lineage {
         &self.working
     }
@@ -180,30 +180,30 @@ impl Layouts {
         (begun + u64::from(self.dirty), saved)
     }
 
-    /// The summary of the saved history, for gossip.
+    /// The summary of the saved lineage, for gossip.
     pub(super) fn summary(&self) -> &LineageSummary {
         &self.summary
     }
 
-    fn activate_history(&mut self, history: Arc<Lineage>, bytes: Bytes) {
-        let digest = (*history != Lineage::default()).then(|| {
+    fn activate_lineage(&mut self, lineage: Arc<Lineage>, bytes: Bytes) {
+        let digest = (*lineage != Lineage::default()).then(|| {
             let mut digest = [0; 16];
             digest.copy_from_slice(&blake3::hash(&bytes).as_bytes()[..16]);
             LineageDigest(digest)
         });
-        let cluster = history.cluster();
-        let members = history.members();
-        let before = self.summary.layouts_hash.filter(|_| self.saved.has_layouts_of(&history));
-        let layouts_hash = digest.map(|_| before.unwrap_or_else(|| history.layouts_hash()));
+        let cluster = lineage.cluster();
+        let members = lineage.members();
+        let before = self.summary.layouts_hash.filter(|_| self.saved.has_layouts_of(&lineage));
+        let layouts_hash = digest.map(|_| before.unwrap_or_else(|| lineage.layouts_hash()));
         let delta =
-            layouts_hash.map(|hash| Bytes::from(history.encode_delta(hash))).unwrap_or_default();
+            layouts_hash.map(|hash| Bytes::from(lineage.encode_delta(hash))).unwrap_or_default();
         let is_gateway =
-            |id: &NodeId| history.role(*id).is_some_and(|role| role.capacity.is_none());
+            |id: &NodeId| lineage.role(*id).is_some_and(|role| role.capacity.is_none());
         let gateways = members.iter().copied().filter(is_gateway).collect();
         self.summary =
             LineageSummary { cluster, digest, bytes, layouts_hash, delta, members, gateways };
-        self.vouched_version = history.vouched_version().unwrap_or(0);
-        self.saved = history;
+        self.vouched_version = lineage.vouched_version().unwrap_or(0);
+        self.saved = lineage;
         self.begin_epoch();
     }
 
@@ -279,8 +279,8 @@ impl Layouts {
         self.epochs.range(..self.epoch).map(|(_, epoch)| epoch.tasks).sum()
     }
 
-    /// A history with the layouts of this hash.
-    fn find_history(&self, hash: Hash) -> Option<&Lineage> {
+    /// A lineage with the layouts of this hash.
+    fn find_lineage(&self, hash: Hash) -> Option<&Lineage> {
         if self.summary.layouts_hash == Some(hash) {
             return Some(&self.saved);
         }
@@ -289,20 +289,20 @@ impl Layouts {
         is_match.then_some(&self.working)
     }
 
-    /// The history in a peer's gossip, if there is a valid one.
-    pub(super) fn decode_history(&self, bytes: &[u8], from: NodeId) -> Option<Lineage> {
+    /// The lineage in a peer's gossip, if there is a valid one.
+    pub(super) fn decode_lineage(&self, bytes: &[u8], from: NodeId) -> Option<Lineage> {
         if bytes.is_empty() {
             return None;
         }
         // `None` if the layouts here have changed since the peer learned of them. It will get the new ones, and send
         // its own.
-        Lineage::decode_delta(bytes, |hash| self.find_history(hash)).unwrap_or_else(|reason| {
+        Lineage::decode_delta(bytes, |hash| self.find_lineage(hash)).unwrap_or_else(|reason| {
             log::warn!("ignoring an invalid layout history of node {from}: {reason}");
             None
         })
     }
 
-    /// Merges a peer's history.
+    /// Merges a peer's lineage.
     pub(super) fn merge(&mut self, theirs: &Lineage, from: NodeId) -> Result<(), ClusterMismatch> {
         let mut both = self.working.clone();
         let merged = both.merge(theirs)?;
@@ -332,7 +332,7 @@ impl Layouts {
         Ok(())
     }
 
-    /// Gives up the own history for that of the other side of a fork. Only the claims that this has are still true.
+    /// Gives up the own lineage for that of the other side of a fork. Only the claims that this has are still true.
     pub(super) fn switch_to(&mut self, mut chosen: Lineage) {
         chosen.raise_required_level(self.working.required_level());
         chosen.raise_level(self.working.level());
@@ -433,7 +433,7 @@ impl Layouts {
         (is_member && self.synced_version < version).then_some(version)
     }
 
-    /// Replaces the working history by a changed copy of it.
+    /// Replaces the working lineage by a changed copy of it.
     pub(super) fn replace(&mut self, changed: Lineage) {
         if changed != self.working {
             self.working = changed;
@@ -462,11 +462,11 @@ impl Layouts {
         if self.dirty && self.saving.is_none() && self.save_at <= now.mono {
             self.dirty = false;
             self.save_counts.0 += 1;
-            let history = Arc::new(self.working.clone());
+            let lineage = Arc::new(self.working.clone());
             let bytes = self.working.encode();
             let file = StateFile::Layout;
             let save = effects.push(NodeEffect::Save { file, bytes: bytes.clone() });
-            self.saving = Some((save, history, Bytes::from(bytes)));
+            self.saving = Some((save, lineage, Bytes::from(bytes)));
         }
     }
 
@@ -475,7 +475,7 @@ impl Layouts {
         (self.dirty && self.saving.is_none()).then_some(self.save_at)
     }
 
-    /// Handles the end of a save. Returns whether this node now uses another history; `None` if the save was of another
+    /// Handles the end of a save. Returns whether this node now uses another lineage; `None` if the save was of another
     /// file.
     pub(super) fn handle_saved(
         &mut self,
@@ -483,11 +483,11 @@ impl Layouts {
         effect: EffectId,
         result: &Result<(), String>,
     ) -> Option<bool> {
-        let (_, history, bytes) = self.saving.take_if(|(saving, ..)| *saving == effect)?;
+        let (_, lineage, bytes) = self.saving.take_if(|(saving, ..)| *saving == effect)?;
         match result {
             Ok(()) => {
                 self.save_counts.1 = self.save_counts.0;
-                self.activate_history(history, bytes);
+                self.activate_lineage(lineage, bytes);
                 Some(true)
             }
             Err(reason) => {
@@ -502,7 +502,7 @@ impl Layouts {
         }
     }
 
-    /// The ring of the saved history.
+    /// The ring of the saved lineage.
     pub(super) fn build_ring(
         &mut self,
         mode: Consistency,

@@ -19,11 +19,11 @@ use crate::{
 pub type NewRoles = BTreeMap<NodeId, Option<Role>>;
 
 /// The staged roles of new storage nodes.
-pub(super) fn list_staged_newcomers(history: &Lineage) -> NewRoles {
+pub(super) fn list_staged_newcomers(lineage: &Lineage) -> NewRoles {
     let is_new = |(node, role): &(NodeId, Option<&Role>)| {
-        history.role(*node).is_none() && role.is_some_and(|role| role.capacity.is_some())
+        lineage.role(*node).is_none() && role.is_some_and(|role| role.capacity.is_some())
     };
-    history.staged().roles().filter(is_new).map(|(node, role)| (node, role.cloned())).collect()
+    lineage.staged().roles().filter(is_new).map(|(node, role)| (node, role.cloned())).collect()
 }
 
 /// The role of a node that is nobody's successor. `None` until it has reported its disks.
@@ -34,10 +34,10 @@ pub fn propose_role(node: &NodeStatus) -> Option<Role> {
 
 /// The places that new nodes inherit. A lost node that is back can have its own place again.
 fn list_vacancies(status: &Status) -> Vec<(NodeId, Role)> {
-    let mut absent = Vec::from_iter(list_staged_newcomers(&status.history).into_keys());
+    let mut absent = Vec::from_iter(list_staged_newcomers(&status.lineage).into_keys());
     absent.retain(|node| !status.is_up(*node));
-    let mut vacancies = status.history.list_vacancies(&absent);
-    vacancies.retain(|(node, _)| !(status.is_up(*node) && status.history.is_left_out(*node)));
+    let mut vacancies = status.lineage.list_vacancies(&absent);
+    vacancies.retain(|(node, _)| !(status.is_up(*node) && status.lineage.is_left_out(*node)));
     vacancies
 }
 
@@ -67,7 +67,7 @@ pub fn list_spare_nodes(status: &Status) -> NewRoles {
 /// The nodes on which a remedy may offer to store data: the spare ones, and those whose staged role has a capacity.
 pub(crate) fn list_candidates(status: &Status) -> BTreeSet<NodeId> {
     let mut candidates: BTreeSet<NodeId> = list_spare_nodes(status).into_keys().collect();
-    for (node, role) in status.history.staged().roles() {
+    for (node, role) in status.lineage.staged().roles() {
         if role.is_some_and(|role| role.capacity.is_some()) {
             candidates.insert(node);
         }
@@ -78,29 +78,29 @@ pub(crate) fn list_candidates(status: &Status) -> BTreeSet<NodeId> {
 /// [`list_spare_nodes`] if `leaving` gives up its place, too.
 pub fn list_successors(status: &Status, leaving: NodeId) -> NewRoles {
     let mut vacancies = list_vacancies(status);
-    if let Some(role) = status.history.role(leaving).filter(|role| role.capacity.is_some()) {
+    if let Some(role) = status.lineage.role(leaving).filter(|role| role.capacity.is_some()) {
         vacancies.insert(0, (leaving, role.clone()));
     }
     assign_spare_nodes(status, vacancies)
 }
 
 fn list_free_nodes(status: &Status) -> impl Iterator<Item = &NodeStatus> {
-    let history = &status.history;
+    let lineage = &status.lineage;
     status.nodes.iter().filter(|node| {
-        node.up && history.role(node.id).is_none() && !history.staged().has_change_for(node.id)
+        node.up && lineage.role(node.id).is_none() && !lineage.staged().has_change_for(node.id)
     })
 }
 
 fn assign_spare_nodes(status: &Status, mut vacancies: Vec<(NodeId, Role)>) -> NewRoles {
-    let history = &status.history;
-    let mut spare = list_staged_newcomers(history);
+    let lineage = &status.lineage;
+    let mut spare = list_staged_newcomers(lineage);
     spare.retain(|node, _| status.is_up(*node));
     let mut heirs = Vec::new();
     for node in list_free_nodes(status) {
-        let is_lost = history.is_left_out(node.id);
+        let is_lost = lineage.is_left_out(node.id);
         let has_handed_over =
-            node.handed_over >= history.lost_since(node.id) && node.unconfirmed_rows == 0;
-        match history.find_last_role(node.id) {
+            node.handed_over >= lineage.lost_since(node.id) && node.unconfirmed_rows == 0;
+        match lineage.find_last_role(node.id) {
             _ if is_lost && !has_handed_over => {}
             Some((_, role)) if is_lost && role.capacity.is_some() => {
                 spare.insert(node.id, Some(role.clone()));
@@ -128,9 +128,9 @@ fn assign_spare_nodes(status: &Status, mut vacancies: Vec<(NodeId, Role)>) -> Ne
 
 /// The running storage nodes that the operator has removed, with their last roles.
 pub fn list_leaving_nodes(status: &Status) -> NewRoles {
-    let removed = list_free_nodes(status).filter(|node| !status.history.is_left_out(node.id));
+    let removed = list_free_nodes(status).filter(|node| !status.lineage.is_left_out(node.id));
     let with_role = |node: &NodeStatus| {
-        let (_, role) = status.history.find_last_role(node.id)?;
+        let (_, role) = status.lineage.find_last_role(node.id)?;
         role.capacity?;
         Some((node.id, Some(role.clone())))
     };

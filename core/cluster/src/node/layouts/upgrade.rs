@@ -2,10 +2,10 @@
 //!
 //! The nodes that *count* are those with a role in any layout in force, and former storage nodes until they are drained
 //! or the operator forgets them. A node that is down may have gone back to its earlier release. So each of two steps
-//! needs all of them connected to this node, with its level and with its saved history:
+//! needs all of them connected to this node, with its level and with its saved lineage:
 //!
 //! 1. The *required level* rises. A node that has saved it disconnects all peers below it.
-//! 2. The level rises. By their histories, all nodes that count have taken the first step.
+//! 2. The level rises. By their lineages, all nodes that count have taken the first step.
 //!
 //! A node only raises the level to its own. So in a cluster of two later releases, the nodes of the older one raise it.
 
@@ -41,10 +41,10 @@ pub(in crate::node) struct Upgrade {
 impl Upgrade {
     /// The nodes that count, if the cluster is below the level of this node.
     pub(in crate::node) fn counted_nodes(&self, status: &Status) -> BTreeSet<NodeId> {
-        if status.history.level() >= self.own_level {
+        if status.lineage.level() >= self.own_level {
             return BTreeSet::new();
         }
-        let mut nodes = status.history.members();
+        let mut nodes = status.lineage.members();
         nodes.extend(status.former_holders().difference(&self.exempt));
         nodes
     }
@@ -53,7 +53,7 @@ impl Upgrade {
     /// first: the ones that need an upgrade, then the ones that are down.
     pub(in crate::node) fn find_obstacles(&self, status: &Status) -> Vec<UpgradeObstacle> {
         let counted = self.counted_nodes(status);
-        let members = status.history.members();
+        let members = status.lineage.members();
         let mut oldest = Vec::new();
         let mut down = Vec::new();
         let mut older = Vec::new();
@@ -72,7 +72,7 @@ impl Upgrade {
                     "was removed, and may have data to hand over; start it, or if it is gone for \
                      good, run `mews node forget {id}`"
                 ))),
-                Some(level) if level <= status.history.level() => oldest.push(outdated(level)),
+                Some(level) if level <= status.lineage.level() => oldest.push(outdated(level)),
                 _ if !node.up => down.push(obstacle("is down; start it first")),
                 Some(level) => older.push(outdated(level)),
                 None => {}
@@ -82,8 +82,8 @@ impl Upgrade {
     }
 
     /// Whether the cluster has a layout, and a lower level than this node.
-    pub(in crate::node) fn is_pending(&self, history: &Lineage) -> bool {
-        history.level() < self.own_level && history.version() > 0
+    pub(in crate::node) fn is_pending(&self, lineage: &Lineage) -> bool {
+        lineage.level() < self.own_level && lineage.version() > 0
     }
 
     /// Takes the next step towards the level of this node, if the other nodes allow it.
@@ -103,20 +103,20 @@ impl Upgrade {
         if obstacle != cluster.view.level_obstacle {
             cluster.view_mut().level_obstacle = obstacle;
         }
-        if cluster.view.level_obstacle.is_some() || !self.is_history_shared(status, cluster) {
+        if cluster.view.level_obstacle.is_some() || !self.is_lineage_shared(status, cluster) {
             return;
         }
-        let mut history = cluster.history().clone();
-        if history.required_level() < own {
-            history.raise_required_level(own);
+        let mut lineage = cluster.lineage().clone();
+        if lineage.required_level() < own {
+            lineage.raise_required_level(own);
         } else {
-            history.raise_level(own);
+            lineage.raise_level(own);
         }
-        cluster.layouts.replace(history);
+        cluster.layouts.replace(lineage);
     }
 
-    /// Whether this node has no unsaved change, and all others that count have saved the same history.
-    fn is_history_shared(&self, status: &Status, cluster: &ClusterState) -> bool {
+    /// Whether this node has no unsaved change, and all others that count have saved the same lineage.
+    fn is_lineage_shared(&self, status: &Status, cluster: &ClusterState) -> bool {
         let digest = cluster.layouts.summary().digest;
         let has_it = |node: &NodeId| {
             let peer = cluster.membership.peers.get(node);
@@ -128,7 +128,7 @@ impl Upgrade {
     /// Gives the first layout of a cluster the lowest level of its nodes at once: nothing is stored yet.
     pub(in crate::node) fn set_first_level(
         &self,
-        history: &mut Lineage,
+        lineage: &mut Lineage,
         me: NodeId,
         membership: &Membership,
     ) {
@@ -139,8 +139,8 @@ impl Upgrade {
             membership.peers.get(&node).filter(|peer| peer.is_admitted)?.level
         };
         // An unknown level is the lowest.
-        if let Some(lowest) = history.members().into_iter().map(find_level).min().flatten() {
-            history.raise_level(lowest);
+        if let Some(lowest) = lineage.members().into_iter().map(find_level).min().flatten() {
+            lineage.raise_level(lowest);
         }
     }
 }

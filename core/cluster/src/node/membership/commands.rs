@@ -26,7 +26,7 @@ impl Command for AskPeersToSync {
     type Answer = ();
 
     fn execute(self, node: &mut Node, _: Now) {
-        for member in node.history().members() {
+        for member in node.lineage().members() {
             node.cluster.membership.record_missed_write(member, 0);
         }
     }

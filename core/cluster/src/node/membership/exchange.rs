@@ -44,8 +44,8 @@ const FOREIGN_PEER_BACKOFF: Duration = Duration::from_secs(300);
 /// The result of a gossip message.
 pub(in crate::node) struct ReceivedGossip {
     pub(in crate::node) peer: NodeId,
-    /// The peer's history, if included.
-    pub(in crate::node) history: Bytes,
+    /// The peer's lineage, if included.
+    pub(in crate::node) lineage: Bytes,
     /// The first sign that this node has lost rows.
     pub(in crate::node) has_lost_rows: bool,
 }
@@ -61,8 +61,8 @@ impl Membership {
         chosen
     }
 
-    /// Sends a new history to all peers that do not have it: at once if some lack a layout, otherwise soon.
-    pub(in crate::node) fn broadcast_history(&mut self, now: Now, summary: &LineageSummary) {
+    /// Sends a new lineage to all peers that do not have it: at once if some lack a layout, otherwise soon.
+    pub(in crate::node) fn broadcast_lineage(&mut self, now: Now, summary: &LineageSummary) {
         let behind = self.gossip_peers().filter(|(_, peer)| peer.digest != Some(summary.digest));
         let (behind, lacks): (BTreeSet<NodeId>, Vec<bool>) =
             behind.map(|(id, peer)| (id, peer.layouts_hash != summary.layouts_hash)).unzip();
@@ -103,9 +103,9 @@ impl Membership {
         }
     }
 
-    /// Call this after merging a peer's history. If the peer lacks something that was not sent to it yet, it gets that
+    /// Call this after merging a peer's lineage. If the peer lacks something that was not sent to it yet, it gets that
     /// at once.
-    pub(in crate::node) fn push_history_if_behind(
+    pub(in crate::node) fn push_lineage_if_behind(
         &mut self,
         peer: NodeId,
         summary: &LineageSummary,
@@ -251,7 +251,7 @@ impl Membership {
             cluster: summary.cluster,
             peers: named.into_iter().filter_map(known).collect(),
             missed_write: self.peers.get(&to).is_some_and(|peer| peer.missed_write),
-            history_digest: summary.digest,
+            lineage_digest: summary.digest,
             layouts_hash: summary.layouts_hash,
             receiver_progress: self.peers.get(&to).map_or(0, |peer| peer.progress),
         };
@@ -260,7 +260,7 @@ impl Membership {
         if !is_brief {
             peer.lists_sent_at = now.mono;
         }
-        // Before the peer has sent its hash, send no history: usually, it has the same one.
+        // Before the peer has sent its hash, send no lineage: usually, it has the same one.
         if summary.digest.is_some() && peer.digest.is_some_and(|theirs| theirs != summary.digest) {
             peer.sent_digest = summary.digest;
             let same = summary.layouts_hash.is_some() && peer.layouts_hash == summary.layouts_hash;
@@ -276,7 +276,7 @@ impl Membership {
         now: Now,
         link: LinkId,
         gossip: Gossip,
-        history: Bytes,
+        lineage: Bytes,
         summary: &LineageSummary,
         effects: &mut Effects,
     ) -> Option<ReceivedGossip> {
@@ -289,7 +289,7 @@ impl Membership {
             return None;
         }
         if self.obeys_nobody() {
-            self.defer_gossip(peer, DeferredGossip { link, gossip, history });
+            self.defer_gossip(peer, DeferredGossip { link, gossip, lineage });
             return None;
         }
         if !self.receive_keyring(now, peer, &gossip, effects) {
@@ -368,11 +368,11 @@ impl Membership {
             entry.gossiped_at = None;
         }
         entry.foreign_cluster = None;
-        entry.digest = Some(gossip.history_digest);
+        entry.digest = Some(gossip.lineage_digest);
         entry.layouts_hash = gossip.layouts_hash;
         entry.own_duplicates = gossip.duplicates.into_iter().take(MACHINES_MAX).collect();
         let has_lost_rows = self.progress.handle_peer_report(gossip.receiver_progress);
-        Some(ReceivedGossip { peer, history, has_lost_rows })
+        Some(ReceivedGossip { peer, lineage, has_lost_rows })
     }
 
     fn reject_foreign_peer(&mut self, peer: NodeId, ours: ClusterId, theirs: ClusterId, now: Now) {
@@ -409,8 +409,8 @@ impl Membership {
         }
         let decoded =
             answer.and_then(|message| Ok((rpc::decode_reply(&message)?, message.payload)));
-        let (gossip, history) = match decoded {
-            Ok((Reply::Gossip(gossip), history)) => (*gossip, history),
+        let (gossip, lineage) = match decoded {
+            Ok((Reply::Gossip(gossip), lineage)) => (*gossip, lineage),
             Ok((other, _)) => {
                 log::warn!("unexpected answer of node {peer} to gossip: {other:?}");
                 return None;
@@ -434,7 +434,7 @@ impl Membership {
         // Half of the round trip is a guess, but good enough to detect wrong clocks.
         let theirs = gossip.clock.after(now.mono.since(sent_at) / 2);
         self.compare_clocks(peer, theirs, now);
-        let received = self.handle_gossip(now, link, gossip, history, summary, effects);
+        let received = self.handle_gossip(now, link, gossip, lineage, summary, effects);
         if received.is_none()
             && self.peers.get(&peer).is_some_and(|peer| peer.foreign_cluster.is_some())
         {

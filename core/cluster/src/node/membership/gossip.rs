@@ -22,7 +22,7 @@ use crate::{
     trust::Keyring,
 };
 
-/// One side of a gossip exchange. The payload contains the sender's layout history if the receiver lacks part of it.
+/// One side of a gossip exchange. The payload contains the sender's lineage if the receiver lacks part of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gossip {
     #[serde(rename = "c")]
@@ -39,10 +39,10 @@ pub struct Gossip {
     /// A write of the sender has not reached the receiver, which should sync.
     #[serde(rename = "m", default, skip_serializing_if = "std::ops::Not::not")]
     pub missed_write: bool,
-    /// The hash of the sender's layout history; `None` if that is empty.
+    /// The hash of the sender's lineage; `None` if that is empty.
     #[serde(rename = "l")]
-    pub history_digest: Option<LineageDigest>,
-    /// The hash of the layouts in that history. A receiver with the same layouts sends its history without them.
+    pub lineage_digest: Option<LineageDigest>,
+    /// The hash of the layouts in that lineage. A receiver with the same layouts sends its lineage without them.
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
     pub layouts_hash: Option<Hash>,
     /// The greatest [`NodeInfo::progress`] of the receiver that the sender knows. If the receiver's own is smaller, its

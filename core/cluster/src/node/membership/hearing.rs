@@ -40,7 +40,7 @@ pub(super) struct Hearing {
 pub(in crate::node) struct DeferredGossip {
     pub(in crate::node) link: LinkId,
     pub(in crate::node) gossip: Gossip,
-    pub(in crate::node) history: Bytes,
+    pub(in crate::node) lineage: Bytes,
 }
 
 impl Membership {

@@ -109,14 +109,14 @@ const FOREIGN_LINK_AGE: Duration = Duration::from_secs(5);
 /// The error of a connection attempt that has reached this node itself.
 const OWN_ADDRESS_ERROR: &str = "this is the address of this node itself";
 
-/// The layout history, prepared for gossip.
+/// The lineage, prepared for gossip.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LineageSummary {
     pub(super) cluster: Option<ClusterId>,
     pub(super) digest: Option<LineageDigest>,
-    /// The encoded history.
+    /// The encoded lineage.
     pub(super) bytes: Bytes,
-    /// The hash of the layouts in it, and the encoded history without them.
+    /// The hash of the layouts in it, and the encoded lineage without them.
     pub(super) layouts_hash: Option<Hash>,
     pub(super) delta: Bytes,
     /// All nodes with a role.

@@ -20,7 +20,7 @@ use crate::{
 /// Without news, a peer gets the exact figures this often, and its clock is compared.
 const IDLE_GOSSIP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The interval for peers on another side of a fork. Their histories always differ, so each exchange carries both.
+/// The interval for peers on another side of a fork. Their lineages always differ, so each exchange carries both.
 const FORK_GOSSIP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A smaller jump of a clock causes no gossip.

@@ -165,11 +165,11 @@ pub(in crate::node) struct PeerState {
     pub(in crate::node) lists_sent_at: Instant,
     /// It has asked for this node's options of the store.
     pub(in crate::node) lacks_options: bool,
-    /// The hash of its layout history, as last received; `None` before it has sent any.
+    /// The hash of its lineage, as last received; `None` before it has sent any.
     pub(in crate::node) digest: Option<Option<LineageDigest>>,
-    /// The hash of the layouts in its history.
+    /// The hash of the layouts in its lineage.
     pub(in crate::node) layouts_hash: Option<Hash>,
-    /// The hash of this node's history as last sent to it.
+    /// The hash of this node's lineage as last sent to it.
     pub(in crate::node) sent_digest: Option<LineageDigest>,
     /// The hash of its keyring, as last received through a present connection.
     pub(in crate::node) keyring_digest: Option<Hash>,

@@ -13,7 +13,7 @@ use crate::placement::lineage::Lineage;
 /// A peer that is down for this long has not just lost its connection a moment before the others.
 const OUTLASTED_AFTER: Duration = Duration::from_secs(30);
 
-/// The side of a connected peer, by its latest history.
+/// The side of a connected peer, by its latest lineage.
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) enum PeerSide {
     #[default]
@@ -25,7 +25,7 @@ pub(in crate::node) enum PeerSide {
     },
     Other {
         since: Instant,
-        history: Arc<Lineage>,
+        lineage: Arc<Lineage>,
     },
 }
 
@@ -66,18 +66,18 @@ impl Membership {
     }
 
     /// Records a peer that has not adopted a recovery yet. If that takes too long, it has refused it.
-    pub(in crate::node) fn record_lagging(&mut self, id: NodeId, history: Lineage, now: Now) {
+    pub(in crate::node) fn record_lagging(&mut self, id: NodeId, lineage: Lineage, now: Now) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         match peer.side {
             PeerSide::Unknown | PeerSide::Same => peer.side = PeerSide::Lagging { since: now.mono },
             PeerSide::Lagging { since } if now.mono < since.after(GOSSIP_TIMEOUT) => {}
             PeerSide::Lagging { .. } | PeerSide::Other { .. } => {
-                self.record_other_side(id, history, now);
+                self.record_other_side(id, lineage, now);
             }
         }
     }
 
-    pub(in crate::node) fn record_other_side(&mut self, id: NodeId, history: Lineage, now: Now) {
+    pub(in crate::node) fn record_other_side(&mut self, id: NodeId, lineage: Lineage, now: Now) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let since = if let PeerSide::Other { since, .. } = peer.side {
             since
@@ -88,11 +88,11 @@ impl Membership {
             );
             now.mono
         };
-        peer.side = PeerSide::Other { since, history: Arc::new(history) };
+        peer.side = PeerSide::Other { since, lineage: Arc::new(lineage) };
         self.update_admission(id, now);
     }
 
-    /// How long a peer has been connected with a history that this node does not merge.
+    /// How long a peer has been connected with a lineage that this node does not merge.
     pub(in crate::node) fn time_on_other_side(&self, id: NodeId, now: Now) -> Duration {
         match self.peers.get(&id).map(|peer| &peer.side) {
             Some(PeerSide::Other { since, .. }) => now.mono.since(*since),
@@ -120,13 +120,13 @@ impl Membership {
     }
 
     /// Records the members that this node does without, if it has a quorum.
-    pub(in crate::node) fn record_outlasted(&mut self, history: &Lineage, now: Now) {
+    pub(in crate::node) fn record_outlasted(&mut self, lineage: &Lineage, now: Now) {
         let is_gone = |id: &NodeId| {
             self.peers.get(id).is_some_and(|peer| peer.separation == Separation::None)
                 && self.downtime(*id, now) >= OUTLASTED_AFTER
         };
-        let gone: Vec<NodeId> = history.members().into_iter().filter(is_gone).collect();
-        if !gone.is_empty() && history.has_quorum_among(&self.list_own_side()) {
+        let gone: Vec<NodeId> = lineage.members().into_iter().filter(is_gone).collect();
+        if !gone.is_empty() && lineage.has_quorum_among(&self.list_own_side()) {
             for id in gone {
                 self.peers.entry(id).and_modify(|peer| peer.separation = Separation::Outlasted);
             }

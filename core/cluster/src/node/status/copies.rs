@@ -165,9 +165,9 @@ impl Reach<'_> {
         if replicas().any(|(_, node)| node.is_none_or(has_failed)) {
             return false;
         }
-        let history = &self.status.history;
+        let lineage = &self.status.lineage;
         let mut holders =
-            history.active().chain(history.retired()).flat_map(|it| it.replicas(partition));
+            lineage.active().chain(lineage.retired()).flat_map(|it| it.replicas(partition));
         replicas().any(|(version, node)| node.is_some_and(|it| it.filled_version >= version))
             || holders.all(|id| self.nodes.contains_key(&id))
     }
@@ -236,18 +236,18 @@ impl Status {
     /// The availability of the partitions that a node holds in any layout in force.
     pub(super) fn assess_holdings(&self, node: NodeId) -> Availability {
         let is_held = |partition: &usize| {
-            self.history.active().any(|layout| layout.replicas(*partition).contains(&node))
+            self.lineage.active().any(|layout| layout.replicas(*partition).contains(&node))
         };
         self.assess_partitions(self.list_partitions().filter(is_held), |_| true)
     }
 
     fn list_partitions(&self) -> Range<usize> {
-        0..self.history.current().map_or(0, |layout| layout.partitions())
+        0..self.lineage.current().map_or(0, |layout| layout.partitions())
     }
 
     /// A small cluster has few groups, which makes it cheap to assess many failures.
     fn group_partitions(&self, partitions: impl Iterator<Item = usize>) -> Vec<PartitionGroup> {
-        let layouts = Vec::from_iter(self.history.active().chain(self.history.retired()));
+        let layouts = Vec::from_iter(self.lineage.active().chain(self.lineage.retired()));
         let mut groups: BTreeMap<Vec<u16>, PartitionGroup> = BTreeMap::new();
         let mut replicas = Vec::new();
         for partition in partitions {
@@ -272,14 +272,14 @@ impl Status {
         partitions: impl Iterator<Item = usize>,
         is_reached: impl Fn(NodeId) -> bool,
     ) -> Availability {
-        let history = &self.history;
+        let lineage = &self.lineage;
         let groups = self.group_partitions(partitions);
         if groups.is_empty() {
             return Availability::default();
         }
         let reach = self.reach(is_reached);
-        let can_change_buckets = history.active().all(|layout| {
-            let storage: Vec<NodeId> = history.storage(layout).collect();
+        let can_change_buckets = lineage.active().all(|layout| {
+            let storage: Vec<NodeId> = lineage.storage(layout).collect();
             reach.judge_set(&storage, layout.storage.len()).can_commit
         });
         let mut total = Availability {
@@ -329,12 +329,12 @@ impl Status {
     }
 
     fn list_replica_sets(&self, partition: usize) -> Vec<(&Layout, Vec<NodeId>)> {
-        self.history.active().map(|it| (&**it, self.history.replicas(it, partition))).collect()
+        self.lineage.active().map(|it| (&**it, self.lineage.replicas(it, partition))).collect()
     }
 
     /// The storage nodes of all layouts in force.
     pub fn list_storage_nodes(&self) -> BTreeSet<NodeId> {
-        self.history.active().flat_map(|layout| self.history.storage(layout)).collect()
+        self.lineage.active().flat_map(|layout| self.lineage.storage(layout)).collect()
     }
 
     /// About how many bytes of recent writes exist only in a zone. Only one that acknowledges writes by itself has any.
@@ -348,7 +348,7 @@ impl Status {
 
     /// The greatest number of a partition's replicas that the newest layout places in a zone.
     pub fn count_most_replicas_in(&self, zone: &str) -> usize {
-        let Some(layout) = self.history.current() else { return 0 };
+        let Some(layout) = self.lineage.current() else { return 0 };
         let count = |partition| {
             layout.replicas(partition).iter().filter(|id| self.is_in_zone(**id, zone)).count()
         };
@@ -356,6 +356,6 @@ impl Status {
     }
 
     fn is_in_zone(&self, node: NodeId, zone: &str) -> bool {
-        self.history.role(node).is_some_and(|role| role.zone == zone)
+        self.lineage.role(node).is_some_and(|role| role.zone == zone)
     }
 }

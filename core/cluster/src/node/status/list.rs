@@ -45,7 +45,7 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
     });
     let mut nodes: Vec<NodeStatus> = peers.chain([me]).collect();
     // Members that this node has never met.
-    for member in cluster.history().members() {
+    for member in cluster.lineage().members() {
         if nodes.iter().all(|node| node.id != member) {
             nodes.push(NodeStatus { id: member, ..NodeStatus::default() });
         }

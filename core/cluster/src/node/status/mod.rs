@@ -44,7 +44,7 @@ pub struct Status {
     /// The queried node.
     pub node: NodeId,
     /// The layouts, the staged changes, and each node's progress.
-    pub history: Arc<Lineage>,
+    pub lineage: Arc<Lineage>,
     /// The parameters in force. Before the first layout, those that it gets unless others are staged.
     pub parameters: Parameters,
     /// The number of the save that brings this state to this node's disk, after which others get it.
@@ -101,7 +101,7 @@ impl Status {
 
     /// The nodes with a role in a layout in force that the queried node does not reach.
     pub fn list_down_members(&self) -> Vec<NodeId> {
-        self.history.members().into_iter().filter(|node| !self.is_up(*node)).collect()
+        self.lineage.members().into_iter().filter(|node| !self.is_up(*node)).collect()
     }
 
     pub fn is_locked_out(&self, node: NodeId) -> bool {
@@ -126,7 +126,7 @@ impl Status {
 
     /// The encryption keys of a node that no node of the newest layout has, and that objects may need.
     pub fn list_unshared_keys(&self, node: &NodeStatus) -> BTreeSet<u64> {
-        let members = || self.nodes.iter().filter(|node| self.history.role(node.id).is_some());
+        let members = || self.nodes.iter().filter(|node| self.lineage.role(node.id).is_some());
         let is_needed = |key: u64| {
             self.keys_in_use().any(|used| used == key)
                 || members().any(|member| !member.notices.are_keys_counted)
@@ -138,7 +138,7 @@ impl Status {
 
     /// Removed nodes do not count: their rows are on members, too, before they may leave.
     fn keys_in_use(&self) -> impl Iterator<Item = u64> {
-        let members = self.history.members();
+        let members = self.lineage.members();
         let nodes = self.nodes.iter().filter(move |node| members.contains(&node.id));
         nodes.flat_map(|node| node.notices.keys_in_use.iter().copied())
     }
@@ -147,7 +147,7 @@ impl Status {
     /// [complete](CopyProgress::is_complete), the nodes that held these blocks before may have the only copies.
     pub fn copy_progress(&self) -> CopyProgress {
         let mut copying = CopyProgress::default();
-        let Some(layout) = self.history.current() else { return copying };
+        let Some(layout) = self.lineage.current() else { return copying };
         for id in &layout.storage {
             let node = self.nodes.iter().find(|node| node.id == *id);
             match node.and_then(|node| node.missing.filter(|_| node.up)) {
@@ -175,18 +175,18 @@ impl Status {
         } else {
             missed.fold(0, u64::saturating_add)
         };
-        let stores = self.history.role(node.id).is_some_and(|role| role.capacity.is_some());
+        let stores = self.lineage.role(node.id).is_some_and(|role| role.capacity.is_some());
         if stores { missed.max(node.missing.map_or(0, |missing| missing.bytes)) } else { 0 }
     }
 
     /// Nodes that held data under an earlier layout, but hold none under the newest. Those that are gone for good are
     /// excluded, unless they are connected again. So are banned ones.
     pub fn former_holders(&self) -> BTreeSet<NodeId> {
-        let Some(current) = self.history.current() else { return BTreeSet::new() };
-        let before = self.history.active().chain(self.history.retired());
+        let Some(current) = self.lineage.current() else { return BTreeSet::new() };
+        let before = self.lineage.active().chain(self.lineage.retired());
         let storage = before.flat_map(|layout| {
             let is_gone = move |node| {
-                (self.history.is_lost(node, layout.version) || self.history.is_gone(node))
+                (self.lineage.is_lost(node, layout.version) || self.lineage.is_gone(node))
                     && !self.is_up(node)
             };
             layout.storage.iter().copied().filter(move |node| !is_gone(*node))
@@ -204,23 +204,23 @@ impl Status {
 
     /// Whether a former holder or a removed gateway has nothing left to do in a layout. `None` for any other node.
     pub fn has_finished_leaving(&self, node: &NodeStatus) -> Option<bool> {
-        let history = &self.history;
-        if history.role(node.id).is_some_and(|role| role.capacity.is_some()) {
+        let lineage = &self.lineage;
+        if lineage.role(node.id).is_some_and(|role| role.capacity.is_some()) {
             return None;
         }
         if self.former_holders().contains(&node.id) {
             return Some(self.is_drained(node));
         }
-        let (version, role) = history.find_last_role(node.id)?;
-        (role.capacity.is_none() && version < history.version()).then(|| version < history.oldest())
+        let (version, role) = lineage.find_last_role(node.id)?;
+        (role.capacity.is_none() && version < lineage.version()).then(|| version < lineage.oldest())
     }
 
     /// Whether a node that was lost has handed over its rows, and keeps them because objects have fewer copies than
     /// before.
     pub fn keeps_spare_copies(&self, node: &NodeStatus) -> bool {
         node.up
-            && node.handed_over >= self.history.lost_since(node.id)
-            && self.history.lacks_copies_without(node.id)
+            && node.handed_over >= self.lineage.lost_since(node.id)
+            && self.lineage.lacks_copies_without(node.id)
     }
 
     /// Whether a node is connected, but refused because it is on another side of a fork, or runs twice.
@@ -235,13 +235,13 @@ impl Status {
     /// Whether the present holders have everything that a [former one](Self::former_holders) had. One that was cut off
     /// may have the only copies, which it hands over first.
     pub fn is_drained(&self, node: &NodeStatus) -> bool {
-        self.history.waiting_for().is_empty()
+        self.lineage.waiting_for().is_empty()
             && self.copy_progress().is_complete()
             && !self.nodes.iter().any(|it| {
                 (it.is_catching_up() || it.has_unreadable_disk())
-                    && self.history.role(it.id).is_some()
+                    && self.lineage.role(it.id).is_some()
             })
-            && !self.history.lacks_copies_without(node.id)
+            && !self.lineage.lacks_copies_without(node.id)
             && node.unconfirmed_rows == 0
             && node.damaged_rows == 0
             && self.list_unshared_keys(node).is_empty()
@@ -250,12 +250,12 @@ impl Status {
 
     /// Whether a node has passed all its rows on since it last stored data.
     pub fn has_handed_over(&self, node: &NodeStatus) -> bool {
-        let layouts = self.history.active().chain(self.history.retired());
+        let layouts = self.lineage.active().chain(self.lineage.retired());
         let held = layouts.filter(|layout| layout.storage.contains(&node.id));
         let left = held.map(|layout| layout.version).max().unwrap_or(0);
         node.handed_over.is_some_and(|version| version > left)
             // The other side of a fork has had later versions of its own.
-            && node.handed_over >= self.history.lost_since(node.id)
+            && node.handed_over >= self.lineage.lost_since(node.id)
     }
 }
 

@@ -118,7 +118,7 @@ impl Status {
     /// For a node of which the queried one has heard nothing since its own start. If no other zone answers at all, and a
     /// gateway is down, then that gateway may have been the only way there.
     fn guess_lost_gateway(&self, id: NodeId) -> Option<NodeId> {
-        let find_zone = |node| self.history.role(node).map(|role| &role.zone);
+        let find_zone = |node| self.lineage.role(node).map(|role| &role.zone);
         let is_distant = |node: NodeId| find_zone(node) != find_zone(self.node);
         let reaches_other_zone = self.nodes.iter().any(|node| node.up && is_distant(node.id));
         let storage = self.list_storage_nodes();

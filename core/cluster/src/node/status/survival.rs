@@ -170,7 +170,7 @@ impl Status {
     ) -> Service {
         let running = self.nodes.iter().filter(|node| node.up && !off.contains(&node.id));
         let running: Vec<&NodeStatus> = running.collect();
-        let members = self.history.members();
+        let members = self.lineage.members();
         // Most nodes reach the same others.
         let mut by_reach: BTreeMap<BTreeSet<NodeId>, Availability> = BTreeMap::new();
         let mut service = BTreeMap::new();
@@ -191,7 +191,7 @@ impl Status {
     }
 
     fn find_zone(&self, node: NodeId) -> Option<&str> {
-        Some(&self.history.find_last_role(node)?.1.zone)
+        Some(&self.lineage.find_last_role(node)?.1.zone)
     }
 
     /// Tries the failure of each running node, and of each zone.
@@ -272,7 +272,7 @@ impl Status {
     /// and a node that never had a role comes last.
     fn sort_by_departure(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         let find_last_version =
-            |node| self.history.find_last_role(node).map_or(u64::MAX, |(version, _)| version);
+            |node| self.lineage.find_last_role(node).map_or(u64::MAX, |(version, _)| version);
         let mut nodes: Vec<NodeId> = nodes.collect();
         nodes.sort_by_key(|node| (find_last_version(*node), *node));
         nodes
@@ -288,7 +288,7 @@ impl Status {
         let running: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.up).collect();
         let mut others = running.clone();
         others.retain(|node| !off.contains(&node.id));
-        let members = self.history.members();
+        let members = self.lineage.members();
         let is_cut_from_member = |leaving: &NodeStatus| {
             others.iter().filter(|node| members.contains(&node.id)).any(|member| {
                 are_connected(leaving, member, &running) && !are_connected(leaving, member, &others)
@@ -347,8 +347,8 @@ impl Status {
     /// During a change, each request needs the quorums of all layouts in force.
     fn find_interruption(&self, draft: &Draft) -> Option<String> {
         let mut during = self.clone();
-        let history = Arc::make_mut(&mut during.history);
-        history.apply(draft.clone(), ClusterId::default(), self.now.wall).ok()?;
+        let lineage = Arc::make_mut(&mut during.lineage);
+        lineage.apply(draft.clone(), ClusterId::default(), self.now.wall).ok()?;
         // Reads use a new node only once it has its rows.
         let storage = self.list_storage_nodes();
         for node in &mut during.nodes {
@@ -371,8 +371,8 @@ impl Status {
     /// The state once only `layout` is in force, and all its nodes are up and sound. The other nodes are off, unless they
     /// are needed as relays.
     fn assume_finished(&self, layout: &Layout) -> Status {
-        let history = Arc::new(Lineage::new(ClusterId::default(), layout.clone()));
-        let mut after = Status { history, nodes: Vec::new(), ..self.clone() };
+        let lineage = Arc::new(Lineage::new(ClusterId::default(), layout.clone()));
+        let mut after = Status { lineage, nodes: Vec::new(), ..self.clone() };
         let running = self.nodes.iter().filter(|node| node.up).map(|node| node.id);
         for id in layout.roles.keys().copied().chain(running).collect::<BTreeSet<_>>() {
             let known = self.find_node(id).filter(|node| node.up);

@@ -28,7 +28,7 @@ fn create_node(replication_factor: u16, alone: bool) -> Node {
 fn stage_own_role(node: &mut Node, parameters: Option<ParametersChange>) -> Option<Parameters> {
     let roles = vec![(NodeId([7; 32]), Some(layouts::default_role(1 << 40)))];
     node.control(NOW, control::Stage { roles, parameters, force: false }).expect("a sound role");
-    node.history().staged().parameters()
+    node.lineage().staged().parameters()
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn assert_forked(net: &Net, sides: &[&[usize]], versions: &[u64]) {
         assert!(net.is_mesh(side), "{side:?}");
         for host in *side {
             let node = net.node(*host);
-            assert_eq!(node.history().version(), *version, "host {host}");
+            assert_eq!(node.lineage().version(), *version, "host {host}");
             let status = node.status(net.clock(*host));
             assert!(status.list_problems().iter().any(|it| it.is(code::FORK)), "host {host}");
             assert_eq!(status.fork.map(|it| it.sides.len()), Some(sides.len()), "host {host}");
@@ -96,8 +96,8 @@ fn assert_continued(net: &mut Net, members: &[usize], version: u64) {
     assert!(net.is_mesh(&running) && use_only_version(net, &running, version));
     for host in running {
         let node = net.node(host);
-        assert_eq!(node.history(), net.node(members[0]).history(), "host {host}");
-        assert_eq!(node.history().members(), members.iter().map(|it| host_id(*it)).collect());
+        assert_eq!(node.lineage(), net.node(members[0]).lineage(), "host {host}");
+        assert_eq!(node.lineage().members(), members.iter().map(|it| host_id(*it)).collect());
         assert_eq!((find_fork(node), node.view().recovering), (None, false), "host {host}");
         assert_eq!(node.view().ring.forced_version(), version);
     }
@@ -278,7 +278,7 @@ fn a_node_that_sees_both_sides_does_not_spread_the_recovery() {
     net.machines.extend(Net::new(5).machines.pop());
     recover_during_cut(&mut net);
     net.run_for(LONG);
-    assert_eq!([0, 1, 3].map(|host| net.node(host).history().version()), [2; 3]);
+    assert_eq!([0, 1, 3].map(|host| net.node(host).lineage().version()), [2; 3]);
     // A new node meets the recovery first.
     net.machines[4].bootstrap[0].address = "host-2:1".to_owned();
     set_cut(&mut net, &[4], &[0, 1, 3], true);
@@ -325,7 +325,7 @@ fn a_recovery_at_a_node_without_a_role_is_adopted_although_another_member_is_dow
     assert_eq!(recover_without(&mut net, 4, &[3]), Ok(3));
     net.run_until(SECOND * 10, |net| {
         assert!([0, 1, 4].iter().all(|host| find_fork(net.node(*host)).is_none()));
-        [0, 1].iter().all(|host| net.node(*host).history().version() == 3)
+        [0, 1].iter().all(|host| net.node(*host).lineage().version() == 3)
     });
 }
 
@@ -342,7 +342,7 @@ fn a_quorum_waits_before_it_adopts_the_recovery_of_a_member_that_was_cut_off() {
     net.stop(2);
     net.cut_pairs.clear();
     net.run_until(LONG, |net| find_fork(net.node(0)).is_some());
-    net.run_until(LONG, |net| net.node(0).history().version() == 3);
+    net.run_until(LONG, |net| net.node(0).lineage().version() == 3);
 }
 
 #[test]
@@ -361,5 +361,5 @@ fn a_fork_ends_in_a_cluster_of_an_earlier_level() {
     assert_forked(&net, &[&[0, 1], &[2]], &[2, 3]);
     continue_with(&mut net, 0, 2);
     assert_continued(&mut net, &[2], 4);
-    assert!(net.node(0).history().level() < Level(4));
+    assert!(net.node(0).lineage().level() < Level(4));
 }

@@ -28,7 +28,7 @@ fn run_beside_thief(net: &mut Net) {
     for _ in 0..1000 {
         net.run_for(SECOND / 100);
         assert_eq!(net.node(1).link_to(host_id(2)), None);
-        assert_eq!(net.node(1).history().version(), 2);
+        assert_eq!(net.node(1).lineage().version(), 2);
     }
 }
 
@@ -55,7 +55,7 @@ fn returning_node_obeys_no_rival_ban_until_the_operator_repeats_one() {
     ban_host(&mut net, 1, 2, &[0, 1]).unwrap();
     heal(&mut net);
     assert!(net.is_mesh(&[0, 1]) && !has_problem(&net, 1, code::RIVAL_BAN));
-    assert_eq!(net.node(0).history().version(), 2);
+    assert_eq!(net.node(0).lineage().version(), 2);
 }
 
 #[test]

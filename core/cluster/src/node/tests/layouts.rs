@@ -57,18 +57,18 @@ pub(super) fn start_quickstart_mesh(count: usize) -> Net {
 
 /// Applies a layout with exactly these hosts and this replication factor. Returns its version.
 pub(super) fn apply_layout(net: &mut Net, at: usize, hosts: &[usize], copies: u16) -> u64 {
-    let version = net.node(at).history().version() + 1;
+    let version = net.node(at).lineage().version() + 1;
     let result = net.with_node(at, |node, now| {
-        node.change_layout(now, |history| {
-            let gone = history
+        node.change_layout(now, |lineage| {
+            let gone = lineage
                 .members()
                 .into_iter()
                 .filter(|node| hosts.iter().all(|h| host_id(*h) != *node));
             for node in gone.collect::<Vec<_>>() {
-                history.stage_drain(node, now.wall).unwrap();
+                lineage.stage_drain(node, now.wall).unwrap();
             }
             for host in hosts {
-                history.stage_role(host_id(*host), Some(role_in_zone(*host)), now.wall).unwrap();
+                lineage.stage_role(host_id(*host), Some(role_in_zone(*host)), now.wall).unwrap();
             }
             let bits = Parameters::default().bits;
             let parameters = Parameters {
@@ -78,9 +78,9 @@ pub(super) fn apply_layout(net: &mut Net, at: usize, hosts: &[usize], copies: u1
                 primary_zone: None,
                 wanted: None,
             };
-            history.stage_parameters(parameters, now.wall).unwrap();
-            let draft = history.draft()?;
-            history.apply(draft, ClusterId([9; 16]), now.wall)
+            lineage.stage_parameters(parameters, now.wall).unwrap();
+            let draft = lineage.draft()?;
+            lineage.apply(draft, ClusterId([9; 16]), now.wall)
         })
     });
     result.unwrap();
@@ -142,10 +142,10 @@ fn assert_invariants(net: &Net) {
     let running = || (0..net.machines.len()).filter(|host| net.machines[*host].node.is_some());
     for host in running() {
         let node = net.node(host);
-        let history = node.cluster.layouts.saved();
+        let lineage = node.cluster.layouts.saved();
         for (other, machine) in net.machines.iter().enumerate() {
             for step in [Step::Ack, Step::Sync, Step::Read] {
-                let told = history.trackers().get(step, machine.id);
+                let told = lineage.trackers().get(step, machine.id);
                 let kept = saved[other].trackers().get(step, machine.id);
                 assert!(
                     told <= kept,
@@ -154,12 +154,12 @@ fn assert_invariants(net: &Net) {
             }
         }
         // Reads use only a version that all members write to.
-        for other in running().filter(|other| history.members().contains(&host_id(*other))) {
+        for other in running().filter(|other| lineage.members().contains(&host_id(*other))) {
             let version = net.node(other).view().ring.version();
             let ring = &node.view().ring;
             if ring.version() > 1 {
                 assert!(
-                    history.read_version() <= version.max(1),
+                    lineage.read_version() <= version.max(1),
                     "host {host} reads what host {other} does not write"
                 );
             }
@@ -200,7 +200,7 @@ fn sync_counts_only_for_a_layout_that_all_nodes_acknowledged() {
         node.handle_timeout(now);
     });
     net.run_for(SECOND * 5);
-    let claimed = |net: &Net| net.node(1).history().trackers().get(Step::Sync, host_id(0));
+    let claimed = |net: &Net| net.node(1).lineage().trackers().get(Step::Sync, host_id(0));
     assert!(claimed(&net) < version, "what is written now, it lacks");
     net.with_node(2, |node, now| node.end_request(now, held.origin()));
     run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], version));
@@ -221,10 +221,10 @@ fn a_quickstart_node_grows_to_three() {
     let took = run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
     assert!(took < SECOND * 4, "two of which are for fetching the data: {took:?}");
     for host in 0..3 {
-        let history = net.node(host).history();
-        assert_eq!(history.cluster(), Some(ClusterId([7; 16])), "still the same cluster");
-        assert_eq!(history.waiting_for(), []);
-        assert_eq!(history.retired().count(), 1);
+        let lineage = net.node(host).lineage();
+        assert_eq!(lineage.cluster(), Some(ClusterId([7; 16])), "still the same cluster");
+        assert_eq!(lineage.waiting_for(), []);
+        assert_eq!(lineage.retired().count(), 1);
         assert_eq!(net.node(host).view().ring.members().len(), 3);
     }
     // An idle cluster sends only a few small messages.
@@ -244,7 +244,7 @@ fn all_nodes_learn_which_have_offloaded() {
     }
     net.run_for(SECOND * 5);
     for (host, other) in [(0, 1), (1, 2), (2, 0)] {
-        let offloaded = net.node(host).history().trackers().get(Step::Offload, host_id(other));
+        let offloaded = net.node(host).lineage().trackers().get(Step::Offload, host_id(other));
         assert_eq!(offloaded, version, "{other}");
     }
 }
@@ -258,7 +258,7 @@ fn only_requests_with_an_older_view_delay_a_layout_change() {
     assert_eq!(old.layout, 2);
     apply_layout(&mut net, 0, &[0, 1, 2], 2);
     net.run_for(SECOND * 30);
-    let waiting = net.node(2).history().waiting_for();
+    let waiting = net.node(2).lineage().waiting_for();
     assert_eq!(
         (waiting[0].version, waiting[0].step, &waiting[0].nodes[..]),
         (3, Step::Ack, &[host_id(1)][..])
@@ -268,10 +268,10 @@ fn only_requests_with_an_older_view_delay_a_layout_change() {
     let new = net.with_node(1, |node, now| node.admit(Api::S3, now, request_head()).origin());
     assert_eq!(new.layout, 3);
     net.with_node(1, |node, now| node.end_request(now, old));
-    run_checked_until(&mut net, SECOND * 20, |net| net.node(0).history().read_version() == 3);
+    run_checked_until(&mut net, SECOND * 20, |net| net.node(0).lineage().read_version() == 3);
     // But it still reads by the old layout, so it delays the read step.
     net.run_for(SECOND * 20);
-    assert_eq!(net.node(0).history().waiting_for()[0].step, Step::Read);
+    assert_eq!(net.node(0).lineage().waiting_for()[0].step, Step::Read);
     net.with_node(1, |node, now| node.end_request(now, new));
     run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 3));
 }
@@ -329,7 +329,7 @@ fn a_dead_node_is_waited_for_until_it_is_skipped() {
     apply_layout(&mut net, 0, &[0, 1, 2], 3);
     net.run_for(SECOND * 60);
     assert_invariants(&net);
-    let waiting = net.node(1).history().waiting_for();
+    let waiting = net.node(1).lineage().waiting_for();
     assert_eq!((waiting[0].step, &waiting[0].nodes[..]), (Step::Ack, &[host_id(3)][..]));
     assert_eq!(skip_dead(&mut net, 1, 3, &[]), Ok(vec![host_id(3)]));
     net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 3));
@@ -350,7 +350,7 @@ pub(super) fn recover_without(
 ) -> Result<u64, CommandError> {
     let lost = lost.iter().map(|host| host_id(*host)).collect();
     net.with_node(at, |node, now| {
-        let draft = node.history().draft_without(lost).unwrap();
+        let draft = node.lineage().draft_without(lost).unwrap();
         let version = draft.layout.version;
         node.control(now, control::Apply(draft)).map(|_| version)
     })
@@ -438,7 +438,7 @@ fn layout_is_not_acknowledged_until_it_is_saved() {
         assert_invariants(&net);
     }
     assert_eq!(net.node(2).view().ring.version(), 1, "it goes by what it has saved");
-    assert_eq!(net.node(0).history().waiting_for()[0].nodes, [host_id(2)]);
+    assert_eq!(net.node(0).lineage().waiting_for()[0].nodes, [host_id(2)]);
     net.machines[2].disk_fails = false;
     run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
 }
@@ -460,9 +460,9 @@ fn conflicting_layouts_converge_after_a_network_partition() {
     net.run_until(SECOND * 60, |net| net.is_mesh(&[0, 1, 2, 3]));
     net.run_for(SECOND * 5);
     for host in 0..4 {
-        let history = net.node(host).history();
-        assert_eq!(history.current(), net.node(0).history().current(), "host {host}");
-        assert_eq!(history.conflicts().collect::<Vec<_>>(), [3]);
+        let lineage = net.node(host).lineage();
+        assert_eq!(lineage.current(), net.node(0).lineage().current(), "host {host}");
+        assert_eq!(lineage.conflicts().collect::<Vec<_>>(), [3]);
     }
     let version = apply_layout(&mut net, 1, &[0, 1, 2, 3], 3);
     net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 2, 3], version));
@@ -549,9 +549,9 @@ fn reordered_ring_equals_a_newly_built_one() {
     apply_layout(&mut net, 0, &[0, 1, 2, 3], 3);
     net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2, 3], 2));
     let far = |node: NodeId| (u64::from(node.0[0]), node);
-    let history = net.node(0).history();
-    let layouts: Vec<_> = history.active().map(|layout| &**layout).collect();
-    let retired: Vec<_> = history.retired().map(|layout| &**layout).collect();
+    let lineage = net.node(0).lineage();
+    let layouts: Vec<_> = lineage.active().map(|layout| &**layout).collect();
+    let retired: Vec<_> = lineage.retired().map(|layout| &**layout).collect();
     let ring = &net.node(0).view().ring;
     let new = Ring::new(&layouts, ring.read_version(), &retired, Consistency::Consistent, &far);
     assert_eq!(format!("{:?}", ring.reordered(&far)), format!("{new:?}"));

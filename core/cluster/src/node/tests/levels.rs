@@ -71,7 +71,7 @@ fn a_new_cluster_has_the_level_of_its_nodes_with_its_first_layout() {
     let mut net = Net::running(3);
     net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
     apply_layout(&mut net, 0, &[0, 1, 2], 3);
-    assert_eq!(net.node(0).history().level(), NEW_LEVEL);
+    assert_eq!(net.node(0).lineage().level(), NEW_LEVEL);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn first_layout_of_two_releases_has_the_level_of_the_older_one() {
     (0..3).for_each(|host| net.start(host));
     net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
     apply_layout(&mut net, 0, &[0, 1, 2], 3);
-    assert_eq!(net.node(0).history().level(), MIDDLE_LEVEL);
+    assert_eq!(net.node(0).lineage().level(), MIDDLE_LEVEL);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn node_of_an_older_active_layout_blocks_the_level_upgrade() {
     apply_layout(&mut net, 0, &[0, 1], 2);
     net.run_for(SECOND);
     install_release(&mut net, &[0, 1], NEW_LEVEL);
-    assert_eq!(net.node(0).history().active().count(), 2);
+    assert_eq!(net.node(0).lineage().active().count(), 2);
     assert!(read_refusal(&net, 0).contains(&name_host(2)));
 }
 
@@ -196,7 +196,7 @@ fn node_of_an_older_active_layout_blocks_the_level_upgrade() {
 fn remove_old_node() -> Net {
     let mut net = start_old_cluster(3);
     apply_layout(&mut net, 0, &[0, 1], 2);
-    net.run_until(30 * SECOND, |net| net.node(0).history().oldest() == 2);
+    net.run_until(30 * SECOND, |net| net.node(0).lineage().oldest() == 2);
     install_release(&mut net, &[0, 1], NEW_LEVEL);
     net
 }
@@ -258,7 +258,7 @@ fn try_to_join(net: &mut Net, host: usize, level: Level) -> String {
     net.machines[host].saved = Default::default();
     install_release(net, &[host], level);
     assert_eq!(net.node(0).link_to(host_id(host)), None);
-    assert_eq!(net.node(host).history().version(), 0, "it has got no layout");
+    assert_eq!(net.node(host).lineage().version(), 0, "it has got no layout");
     let status = net.node(0).status(net.clock(0));
     let node = status.nodes.iter().find(|node| node.id == host_id(host)).unwrap();
     assert_eq!((node.up, node.version.as_deref()), (false, Some(level.release())));

@@ -267,7 +267,7 @@ fn two_clusters_refuse_to_merge() {
     (0..4).for_each(|host| net.start(host));
     net.run_for(SECOND * 30);
     for (host, other) in [(0, 1), (1, 0)] {
-        let cluster = net.node(host).history().cluster();
+        let cluster = net.node(host).lineage().cluster();
         assert_eq!(cluster.unwrap().0[0], u8::try_from(host).unwrap() + 1);
         assert!(net.node(host).link_to(host_id(other)).is_none(), "not connected");
         assert!(net.node(host).view().peers.keys().all(|peer| *peer != host_id(other)));

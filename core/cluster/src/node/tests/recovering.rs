@@ -37,36 +37,36 @@ fn member_with_lost_rows_recovers_even_before_its_first_sync() {
 /// Node 1 has a role by versions 2 and 4, and none by version 3.
 #[test]
 fn member_that_regains_a_role_recovers_before_it_serves_reads() {
-    let mut history = Lineage::new(ClusterId([7; 16]), Layout::single(host_id(0), role_in_zone(0)));
-    let recovers = |history: &Lineage, node, complete| {
-        let loaded = Layouts::load(node, Level::CURRENT, Some(&history.encode()), complete, false);
+    let mut lineage = Lineage::new(ClusterId([7; 16]), Layout::single(host_id(0), role_in_zone(0)));
+    let recovers = |lineage: &Lineage, node, complete| {
+        let loaded = Layouts::load(node, Level::CURRENT, Some(&lineage.encode()), complete, false);
         loaded.map(|layouts| layouts.is_recovering())
     };
     for version in 2..=4 {
         for step in [Step::Ack, Step::Sync, Step::Read] {
-            history.members().into_iter().for_each(|node| {
-                history.record_step(step, node, version - 1);
+            lineage.members().into_iter().for_each(|node| {
+                lineage.record_step(step, node, version - 1);
             });
         }
-        history.retire_versions();
+        lineage.retire_versions();
         if version == 4 {
             let mut layouts =
-                Layouts::load(host_id(1), Level::CURRENT, Some(&history.encode()), 3, false)
+                Layouts::load(host_id(1), Level::CURRENT, Some(&lineage.encode()), 3, false)
                     .unwrap();
             layouts.record_sync(9, 9);
             assert_eq!(layouts.complete_version(), 3, "it holds nothing by a layout without it");
         }
         let new = (version != 3).then(|| role_in_zone(1));
-        history.stage_role(host_id(1), new, Timestamp(version)).unwrap();
-        let draft = history.draft().unwrap();
-        history.apply(draft, ClusterId([7; 16]), Timestamp(version)).unwrap();
+        lineage.stage_role(host_id(1), new, Timestamp(version)).unwrap();
+        let draft = lineage.draft().unwrap();
+        lineage.apply(draft, ClusterId([7; 16]), Timestamp(version)).unwrap();
         if version == 2 {
-            assert_eq!(recovers(&history, host_id(1), 0), Ok(false), "it is new");
+            assert_eq!(recovers(&lineage, host_id(1), 0), Ok(false), "it is new");
         }
     }
-    assert_eq!(history.oldest(), 3);
+    assert_eq!(lineage.oldest(), 3);
     for (node, complete, expected) in [(1, 2, true), (1, 3, true), (1, 4, false), (0, 3, false)] {
-        assert_eq!(recovers(&history, host_id(node), complete), Ok(expected), "{node} {complete}");
+        assert_eq!(recovers(&lineage, host_id(node), complete), Ok(expected), "{node} {complete}");
     }
 }
 
@@ -85,11 +85,11 @@ fn disk_loss_before_the_first_sync_starts_recovery() {
     let mut net = Net::running(3);
     net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
     apply_layout(&mut net, 0, &[0, 1, 2], 3);
-    let acked = |net: &Net| net.node(0).history().trackers().get(Step::Ack, host_id(1)) == 1;
+    let acked = |net: &Net| net.node(0).lineage().trackers().get(Step::Ack, host_id(1)) == 1;
     net.run_until(SECOND, |net| use_only_version(net, &[0, 1, 2], 1) && acked(net));
-    assert_eq!(net.node(0).history().trackers().get(Step::Sync, host_id(1)), 0);
+    assert_eq!(net.node(0).lineage().trackers().get(Step::Sync, host_id(1)), 0);
     lose_disk_and_recover(&mut net, 1);
-    assert_eq!(net.node(1).history().trackers().get(Step::Sync, host_id(1)), 1);
+    assert_eq!(net.node(1).lineage().trackers().get(Step::Sync, host_id(1)), 1);
 }
 
 /// A snapshot of its virtual machine is restored: the node's state is consistent, but a minute old.

@@ -195,16 +195,16 @@ fn store_grows_only_with_three_running_nodes_and_enough_space() {
         })
     };
     assert_eq!(add_node(&mut net, 1, Some(0)), Growth::NeedsThirdNode);
-    assert!(growth::spreads_only_copy(&net.node(0).status(net.clock(0)).history));
+    assert!(growth::spreads_only_copy(&net.node(0).status(net.clock(0)).lineage));
     assert_eq!(add_node(&mut net, 2, Some(1 << 40)), Growth::MayNotFit);
     assert_eq!(add_node(&mut net, 2, None), Growth::MayNotFit);
     net.set_cut(0, 1, true);
     assert_eq!(add_node(&mut net, 2, Some(0)), Growth::NodeDown);
     heal(&mut net);
-    assert_eq!(net.node(0).history().version(), 1);
+    assert_eq!(net.node(0).lineage().version(), 1);
     let Growth::Planned(draft) = add_node(&mut net, 2, Some(0)) else { panic!("no plan") };
     assert_eq!((draft.plan.replication, draft.plan.zones), (3, 3));
     net.with_node(0, |node, now| node.control(now, control::Apply(*draft))).unwrap();
-    assert!(net.node(0).history().staged().is_empty());
+    assert!(net.node(0).lineage().staged().is_empty());
     assert_eq!(add_node(&mut net, 3, Some(0)), Growth::NotAutomatic);
 }

@@ -149,28 +149,28 @@ mod tests {
     }
 
     /// One node for each letter, in that zone.
-    fn build_history(zones: &str, parameters: Parameters) -> Lineage {
+    fn build_lineage(zones: &str, parameters: Parameters) -> Lineage {
         let roles = zones.chars().enumerate().map(|(at, zone)| (node_id(at), build_role(zone)));
         let layout = solve::compute_layout(None, 1, roles.collect(), parameters).expect("a layout");
-        let mut history = Lineage::new(ClusterId([1; 16]), layout);
-        history.raise_level(Level::CURRENT);
-        finish_change(&mut history);
-        history
+        let mut lineage = Lineage::new(ClusterId([1; 16]), layout);
+        lineage.raise_level(Level::CURRENT);
+        finish_change(&mut lineage);
+        lineage
     }
 
-    fn finish_change(history: &mut Lineage) {
-        for node in history.members() {
+    fn finish_change(lineage: &mut Lineage) {
+        for node in lineage.members() {
             for step in [Step::Ack, Step::Sync, Step::Read] {
-                history.record_step(step, node, history.version());
+                lineage.record_step(step, node, lineage.version());
             }
         }
-        history.retire_versions();
+        lineage.retire_versions();
     }
 
-    fn apply_change(history: &mut Lineage, change: &Change) {
-        let draft = history.draft_change(change).expect("a layout");
-        history.apply(draft, ClusterId::default(), NOW).expect("it is the next version");
-        assert_eq!(Lineage::decode(&history.encode()).as_ref(), Ok(&*history));
+    fn apply_change(lineage: &mut Lineage, change: &Change) {
+        let draft = lineage.draft_change(change).expect("a layout");
+        lineage.apply(draft, ClusterId::default(), NOW).expect("it is the next version");
+        assert_eq!(Lineage::decode(&lineage.encode()).as_ref(), Ok(&*lineage));
     }
 
     fn lose_node(index: usize) -> Change {
@@ -190,18 +190,18 @@ mod tests {
             primary_zone,
             ..Parameters::default()
         };
-        let mut history = build_history("aab", chosen.clone());
-        apply_change(&mut history, &lose_node(2));
-        assert_eq!((history.copies(), history.wanted_copies()), (2, 3));
-        apply_change(&mut history, &add_node(3, 'b'));
-        assert_eq!(history.current().map(|it| &it.parameters), Some(&chosen));
+        let mut lineage = build_lineage("aab", chosen.clone());
+        apply_change(&mut lineage, &lose_node(2));
+        assert_eq!((lineage.copies(), lineage.wanted_copies()), (2, 3));
+        apply_change(&mut lineage, &add_node(3, 'b'));
+        assert_eq!(lineage.current().map(|it| &it.parameters), Some(&chosen));
     }
 
     #[test]
     fn only_a_replication_factor_ends_the_wish_for_copies() {
-        let mut history = build_history("abc", Parameters::default());
-        apply_change(&mut history, &lose_node(2));
-        let lowered = history.proposed().1;
+        let mut lineage = build_lineage("abc", Parameters::default());
+        apply_change(&mut lineage, &lose_node(2));
+        let lowered = lineage.proposed().1;
         let zones =
             ParametersChange { redundancy: Some(Redundancy::AtLeast(1)), ..Default::default() };
         let wanted = zones.apply_to(lowered.clone()).to_wanted();
@@ -214,180 +214,180 @@ mod tests {
         Change { roles: BTreeMap::from([(node_id(index), None)]), ..Change::default() }
     }
 
-    fn find_gap(history: &Lineage) -> Option<(usize, usize)> {
-        let ZoneGap { zones, wanted_zones, .. } = history.current()?.find_zone_gap()?;
+    fn find_gap(lineage: &Lineage) -> Option<(usize, usize)> {
+        let ZoneGap { zones, wanted_zones, .. } = lineage.current()?.find_zone_gap()?;
         Some((zones, wanted_zones))
     }
 
     #[test]
     fn a_lost_zone_stays_wanted_when_a_cluster_with_a_primary_zone_keeps_two_copies() {
         let chosen = Parameters { primary_zone: Some("a".to_owned()), ..Parameters::default() };
-        let mut history = build_history("aab", chosen);
-        apply_change(&mut history, &lose_node(2));
-        assert_eq!(find_gap(&history), Some((1, 2)));
-        apply_change(&mut history, &Change { wanted_copies: Some(2), ..Change::default() });
-        assert_eq!(find_gap(&history), Some((1, 2)));
+        let mut lineage = build_lineage("aab", chosen);
+        apply_change(&mut lineage, &lose_node(2));
+        assert_eq!(find_gap(&lineage), Some((1, 2)));
+        apply_change(&mut lineage, &Change { wanted_copies: Some(2), ..Change::default() });
+        assert_eq!(find_gap(&lineage), Some((1, 2)));
     }
 
     #[test]
     fn a_lost_zone_stays_wanted_until_a_node_is_in_a_third_zone_again() {
-        let mut history = build_history("aabc", Parameters::default());
-        apply_change(&mut history, &lose_node(3));
-        assert_eq!(find_gap(&history), Some((2, 3)));
-        assert_eq!(history.list_vacancies(&[]), [(node_id(3), build_role('c'))]);
-        apply_change(&mut history, &add_node(4, 'a'));
-        assert_eq!(find_gap(&history), Some((2, 3)));
-        apply_change(&mut history, &add_node(5, 'd'));
-        assert_eq!((find_gap(&history), history.list_vacancies(&[])), (None, vec![]));
+        let mut lineage = build_lineage("aabc", Parameters::default());
+        apply_change(&mut lineage, &lose_node(3));
+        assert_eq!(find_gap(&lineage), Some((2, 3)));
+        assert_eq!(lineage.list_vacancies(&[]), [(node_id(3), build_role('c'))]);
+        apply_change(&mut lineage, &add_node(4, 'a'));
+        assert_eq!(find_gap(&lineage), Some((2, 3)));
+        apply_change(&mut lineage, &add_node(5, 'd'));
+        assert_eq!((find_gap(&lineage), lineage.list_vacancies(&[])), (None, vec![]));
     }
 
     #[test]
     fn a_zone_that_the_operator_removes_is_no_longer_wanted() {
-        let mut history = build_history("aabc", Parameters::default());
-        apply_change(&mut history, &remove_node(3));
-        assert_eq!(find_gap(&history), None);
+        let mut lineage = build_lineage("aabc", Parameters::default());
+        apply_change(&mut lineage, &remove_node(3));
+        assert_eq!(find_gap(&lineage), None);
     }
 
     #[test]
     fn missing_copies_alone_are_no_gap_of_zones() {
-        let mut history = build_history("abc", Parameters::default());
-        apply_change(&mut history, &lose_node(2));
-        assert_eq!(find_gap(&history), None);
-        apply_change(&mut history, &add_node(3, 'a'));
-        assert_eq!(find_gap(&history), Some((2, 3)));
+        let mut lineage = build_lineage("abc", Parameters::default());
+        apply_change(&mut lineage, &lose_node(2));
+        assert_eq!(find_gap(&lineage), None);
+        apply_change(&mut lineage, &add_node(3, 'a'));
+        assert_eq!(find_gap(&lineage), Some((2, 3)));
     }
 
     #[test]
     fn staged_changes_start_from_the_wish() {
         let chosen = Parameters { redundancy: Redundancy::AtLeast(2), ..Parameters::default() };
-        let mut history = build_history("aaab", chosen.clone());
-        apply_change(&mut history, &lose_node(3));
-        assert_eq!(find_gap(&history), Some((1, 2)));
+        let mut lineage = build_lineage("aaab", chosen.clone());
+        apply_change(&mut lineage, &lose_node(3));
+        assert_eq!(find_gap(&lineage), Some((1, 2)));
         let copies = ParametersChange { replication: Some(3), ..Default::default() };
-        history.stage_parameters(copies.apply_to(history.proposed().1), NOW).expect("valid");
-        history.stage_role(node_id(4), Some(build_role('b')), NOW).expect("a valid role");
-        assert_eq!(history.draft().expect("a layout").layout.parameters, chosen);
+        lineage.stage_parameters(copies.apply_to(lineage.proposed().1), NOW).expect("valid");
+        lineage.stage_role(node_id(4), Some(build_role('b')), NOW).expect("a valid role");
+        assert_eq!(lineage.draft().expect("a layout").layout.parameters, chosen);
     }
 
     #[test]
     fn one_copy_stays_unchosen_when_the_store_moves() {
         let role = Role { zone: DEFAULT_ZONE.to_owned(), ..build_role('a') };
-        let mut history =
+        let mut lineage =
             Lineage::new(ClusterId([1; 16]), Layout::single(node_id(0), role.clone()));
-        history.raise_level(Level::CURRENT);
-        let find_holder = |history: &Lineage| Some(history.current()?.find_unchosen_holder()?.0);
+        lineage.raise_level(Level::CURRENT);
+        let find_holder = |lineage: &Lineage| Some(lineage.current()?.find_unchosen_holder()?.0);
         let roles = BTreeMap::from([(node_id(0), None), (node_id(1), Some(role))]);
-        apply_change(&mut history, &Change { roles, ..Change::default() });
-        assert_eq!(find_holder(&history), Some(node_id(1)));
-        apply_change(&mut history, &Change { wanted_copies: Some(1), ..Change::default() });
-        assert_eq!(find_holder(&history), None);
+        apply_change(&mut lineage, &Change { roles, ..Change::default() });
+        assert_eq!(find_holder(&lineage), Some(node_id(1)));
+        apply_change(&mut lineage, &Change { wanted_copies: Some(1), ..Change::default() });
+        assert_eq!(find_holder(&lineage), None);
     }
 
     #[test]
     fn a_cluster_below_level_5_stores_no_wish() {
-        let mut history = build_history("abc", Parameters::default());
-        history.cap_levels(Level(4));
-        let draft = history.draft_without(vec![node_id(2)]).expect("a layout");
+        let mut lineage = build_lineage("abc", Parameters::default());
+        lineage.cap_levels(Level(4));
+        let draft = lineage.draft_without(vec![node_id(2)]).expect("a layout");
         assert_eq!(draft.layout.parameters.wanted, None);
     }
 
     #[test]
     fn a_successor_gets_the_partitions_of_the_lost_node() {
-        let mut history = build_history("abcde", Parameters::default());
-        let list_partitions = |history: &Lineage, index| -> Vec<usize> {
-            let layout = history.current().expect("a layout");
+        let mut lineage = build_lineage("abcde", Parameters::default());
+        let list_partitions = |lineage: &Lineage, index| -> Vec<usize> {
+            let layout = lineage.current().expect("a layout");
             (0..256).filter(|at| layout.replicas(*at).contains(&node_id(index))).collect()
         };
-        let before = list_partitions(&history, 1);
-        apply_change(&mut history, &lose_node(1));
-        finish_change(&mut history);
-        apply_change(&mut history, &add_node(7, 'b'));
-        let after = list_partitions(&history, 7);
+        let before = list_partitions(&lineage, 1);
+        apply_change(&mut lineage, &lose_node(1));
+        finish_change(&mut lineage);
+        apply_change(&mut lineage, &add_node(7, 'b'));
+        let after = list_partitions(&lineage, 7);
         // Equal nodes differ by a partition, and the order of their IDs decides which have more.
         assert!(after.iter().filter(|at| !before.contains(at)).count() <= 1, "{after:?}");
     }
 
     #[test]
     fn a_loss_leaves_the_changes_of_others_staged() {
-        let mut history = build_history("abc", Parameters::default());
-        history.stage_drain(node_id(2), NOW).expect("it has a role");
-        history.stage_role(node_id(5), Some(build_role('x')), NOW).expect("a valid role");
-        apply_change(&mut history, &lose_node(2));
-        let staged: Vec<NodeId> = history.staged().roles().map(|(node, _)| node).collect();
-        assert_eq!((staged, history.role(node_id(5))), (vec![node_id(5)], None));
+        let mut lineage = build_lineage("abc", Parameters::default());
+        lineage.stage_drain(node_id(2), NOW).expect("it has a role");
+        lineage.stage_role(node_id(5), Some(build_role('x')), NOW).expect("a valid role");
+        apply_change(&mut lineage, &lose_node(2));
+        let staged: Vec<NodeId> = lineage.staged().roles().map(|(node, _)| node).collect();
+        assert_eq!((staged, lineage.role(node_id(5))), (vec![node_id(5)], None));
     }
 
     #[test]
     fn two_losses_in_a_row_count_as_one_write_quorum() {
-        let mut history = build_history("abc", Parameters::default());
-        assert!(!history.may_lose_writes_without(&[node_id(2)], &[]));
-        assert!(history.may_lose_writes_without(&[node_id(2)], &[node_id(1)]));
-        apply_change(&mut history, &lose_node(2));
-        assert!(history.may_lose_writes_without(&[node_id(1)], &[]));
-        finish_change(&mut history);
-        assert!(!history.may_lose_writes_without(&[node_id(1)], &[]), "each write needs both");
+        let mut lineage = build_lineage("abc", Parameters::default());
+        assert!(!lineage.may_lose_writes_without(&[node_id(2)], &[]));
+        assert!(lineage.may_lose_writes_without(&[node_id(2)], &[node_id(1)]));
+        apply_change(&mut lineage, &lose_node(2));
+        assert!(lineage.may_lose_writes_without(&[node_id(1)], &[]));
+        finish_change(&mut lineage);
+        assert!(!lineage.may_lose_writes_without(&[node_id(1)], &[]), "each write needs both");
     }
 
     #[test]
     fn reads_stay_with_a_leaving_node_if_the_others_are_lost_before_they_sync() {
-        let mut history = build_history("abc", Parameters::default());
-        apply_change(&mut history, &remove_node(0));
-        apply_change(&mut history, &add_node(3, 'd'));
-        apply_change(&mut history, &lose_node(1));
-        apply_change(&mut history, &lose_node(2));
-        assert_eq!(history.read_version(), 1);
-        finish_change(&mut history);
-        assert_eq!(history.read_version(), history.version());
+        let mut lineage = build_lineage("abc", Parameters::default());
+        apply_change(&mut lineage, &remove_node(0));
+        apply_change(&mut lineage, &add_node(3, 'd'));
+        apply_change(&mut lineage, &lose_node(1));
+        apply_change(&mut lineage, &lose_node(2));
+        assert_eq!(lineage.read_version(), 1);
+        finish_change(&mut lineage);
+        assert_eq!(lineage.read_version(), lineage.version());
     }
 
     #[test]
     fn new_nodes_answer_each_other_if_all_earlier_ones_are_lost() {
-        let mut history = build_history("a", Parameters { replication: 1, ..Default::default() });
-        apply_change(&mut history, &add_node(1, 'b'));
-        apply_change(&mut history, &add_node(2, 'c'));
-        apply_change(&mut history, &lose_node(0));
-        let active: Vec<&Layout> = history.active().map(AsRef::as_ref).collect();
-        let read = history.read_version();
+        let mut lineage = build_lineage("a", Parameters { replication: 1, ..Default::default() });
+        apply_change(&mut lineage, &add_node(1, 'b'));
+        apply_change(&mut lineage, &add_node(2, 'c'));
+        apply_change(&mut lineage, &lose_node(0));
+        let active: Vec<&Layout> = lineage.active().map(AsRef::as_ref).collect();
+        let read = lineage.read_version();
         let ring = Ring::new(&active, read, &[], Consistency::Consistent, &|node| (0, node))
-            .without_lost(&|node, version| history.is_lost(node, version), &history.members());
+            .without_lost(&|node, version| lineage.is_lost(node, version), &lineage.members());
         let view = View::single(node_id(1), 1, Config::default());
         assert!(View { ring, complete_version: 0, ..view }.vouches_for(read));
     }
 
     #[test]
     fn a_lost_node_makes_no_quorum_with_the_last_one() {
-        let mut history = build_history("abc", Parameters::default());
+        let mut lineage = build_lineage("abc", Parameters::default());
         let pair = [node_id(0), node_id(1)].into();
-        assert!(history.has_quorum_among(&pair));
-        apply_change(&mut history, &lose_node(1));
-        apply_change(&mut history, &lose_node(2));
-        assert!(!history.has_quorum_among(&pair));
+        assert!(lineage.has_quorum_among(&pair));
+        apply_change(&mut lineage, &lose_node(1));
+        apply_change(&mut lineage, &lose_node(2));
+        assert!(!lineage.has_quorum_among(&pair));
     }
 
     #[test]
     fn a_pruned_loss_is_no_fork() {
-        let mut history = build_history("abcd", Parameters::default());
-        apply_change(&mut history, &lose_node(3));
-        let lagging = history.clone();
+        let mut lineage = build_lineage("abcd", Parameters::default());
+        apply_change(&mut lineage, &lose_node(3));
+        let lagging = lineage.clone();
         for _ in 0..=RETIRED_MAX {
-            apply_change(&mut history, &Change::default());
-            finish_change(&mut history);
+            apply_change(&mut lineage, &Change::default());
+            finish_change(&mut lineage);
         }
-        assert_eq!((history.has_recovery(), history.forced_version()), (false, 0));
-        assert_eq!(history.compare(&lagging, node_id(0)), Relation::Same);
+        assert_eq!((lineage.has_recovery(), lineage.forced_version()), (false, 0));
+        assert_eq!(lineage.compare(&lagging, node_id(0)), Relation::Same);
     }
 
     #[test]
     fn a_drained_node_is_gone_until_it_has_a_role_again() {
-        let mut history = build_history("abcd", Parameters::default());
+        let mut lineage = build_lineage("abcd", Parameters::default());
         let roles = BTreeMap::from([(node_id(3), None)]);
-        apply_change(&mut history, &Change { roles, ..Change::default() });
-        history.record_drained(node_id(3));
-        assert!(!history.is_gone(node_id(3)), "its layout is still in force");
-        finish_change(&mut history);
-        history.record_drained(node_id(3));
-        assert!(history.is_gone(node_id(3)));
-        apply_change(&mut history, &add_node(3, 'd'));
-        assert!(!history.is_gone(node_id(3)));
+        apply_change(&mut lineage, &Change { roles, ..Change::default() });
+        lineage.record_drained(node_id(3));
+        assert!(!lineage.is_gone(node_id(3)), "its layout is still in force");
+        finish_change(&mut lineage);
+        lineage.record_drained(node_id(3));
+        assert!(lineage.is_gone(node_id(3)));
+        apply_change(&mut lineage, &add_node(3, 'd'));
+        assert!(!lineage.is_gone(node_id(3)));
     }
 }

@@ -1,7 +1,7 @@
-//! Forks: histories that must not be merged, because one has a recovery that the other lacks.
+//! Forks: lineages that must not be merged, because one has a recovery that the other lacks.
 //!
 //! A recovery calls nodes lost. If they were only cut off, there are two clusters now. [`Lineage::compare`] detects that
-//! before a merge. [`Fork::resolve`] makes the history that ends it: that of one side, with a further recovery that calls
+//! before a merge. [`Fork::resolve`] makes the lineage that ends it: that of one side, with a further recovery that calls
 //! the other side lost. This recovery is *confirmed*: the operator acknowledges it for the lost nodes, as for skipped
 //! ones. So a decision needs no field of its own, and a cluster of any level can store it.
 
@@ -12,7 +12,7 @@ use mews_base::id::NodeId;
 use super::{ApplyError, Change, Lineage};
 use crate::placement::{layout::Layout, trackers::Step};
 
-/// How another history stands to this one, by their recoveries.
+/// How another lineage stands to this one, by their recoveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     /// Both have the same recoveries.
@@ -30,8 +30,8 @@ pub enum Relation {
 /// Connected nodes that have the same recoveries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Side {
-    /// The newest of their histories.
-    pub history: Arc<Lineage>,
+    /// The newest of their lineages.
+    pub lineage: Arc<Lineage>,
     pub nodes: BTreeSet<NodeId>,
 }
 
@@ -44,8 +44,8 @@ pub struct Fork {
 /// The end of a fork, computed but not applied yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolution {
-    /// The history of the side that continues, with a new version.
-    pub history: Lineage,
+    /// The lineage of the side that continues, with a new version.
+    pub lineage: Lineage,
     /// The nodes that lose their roles, and hand over their rows.
     pub yielding: BTreeSet<NodeId>,
 }
@@ -136,7 +136,7 @@ impl Lineage {
         self.list_losses_unknown_to(other).any(|(_, since)| since <= acknowledged)
     }
 
-    /// Whether this history has a recovery or a layout that `other` lacks.
+    /// Whether this lineage has a recovery or a layout that `other` lacks.
     pub fn has_diverged_from(&self, other: &Self) -> bool {
         let is_known = |(version, layout): (&u64, &Arc<Layout>)| {
             other.layout(*version) == Some(layout) || other.conflicts.contains(version)
@@ -145,7 +145,7 @@ impl Lineage {
             || !self.layouts.range(other.oldest_kept..).all(is_known)
     }
 
-    /// How `theirs` stands to this history, which is that of node `me`.
+    /// How `theirs` stands to this lineage, which is that of node `me`.
     pub fn compare(&self, theirs: &Self, me: NodeId) -> Relation {
         // A node without a layout is on no side, and a merge refuses another cluster.
         if self.cluster.is_none() || self.cluster != theirs.cluster {
@@ -193,20 +193,20 @@ impl Lineage {
 }
 
 impl Fork {
-    /// Adds a connected node with this history to its side. The first side is complete already.
-    pub fn add_node(&mut self, node: NodeId, history: &Arc<Lineage>) {
+    /// Adds a connected node with this lineage to its side. The first side is complete already.
+    pub fn add_node(&mut self, node: NodeId, lineage: &Arc<Lineage>) {
         let mut others = self.sides.iter_mut().skip(1);
-        match others.find(|side| side.history.compare(history, node) == Relation::Same) {
+        match others.find(|side| side.lineage.compare(lineage, node) == Relation::Same) {
             Some(side) => {
                 side.nodes.insert(node);
-                if history.version() > side.history.version() {
-                    side.history = Arc::clone(history);
+                if lineage.version() > side.lineage.version() {
+                    side.lineage = Arc::clone(lineage);
                 }
             }
             None => {
-                let history = Arc::clone(history);
+                let lineage = Arc::clone(lineage);
                 let nodes = BTreeSet::from([node]);
-                self.sides.push(Side { history, nodes });
+                self.sides.push(Side { lineage, nodes });
             }
         }
     }
@@ -219,11 +219,11 @@ impl Fork {
     /// other sides then follow by themselves. Empty otherwise.
     pub fn list_undisputed_losses(&self) -> Vec<NodeId> {
         let is_ahead =
-            |side: &&Side| self.sides.iter().all(|it| !it.history.has_diverged_from(&side.history));
+            |side: &&Side| self.sides.iter().all(|it| !it.lineage.has_diverged_from(&side.lineage));
         let Some(ahead) = self.sides.iter().find(is_ahead) else { return Vec::new() };
         let mut lost = BTreeSet::new();
         for side in &self.sides {
-            lost.extend(ahead.history.list_losses_unknown_to(&side.history).map(|(node, _)| node));
+            lost.extend(ahead.lineage.list_losses_unknown_to(&side.lineage).map(|(node, _)| node));
         }
         let lost: Vec<NodeId> = lost.into_iter().collect();
         if lost.iter().any(|node| self.is_connected(*node)) { Vec::new() } else { lost }
@@ -232,7 +232,7 @@ impl Fork {
     /// A node that is a side of its own, and has nothing that another side lacks.
     pub fn find_lone_return(&self) -> Option<NodeId> {
         let is_behind = |side: &Side| {
-            self.sides.iter().any(|it| it != side && !side.history.has_diverged_from(&it.history))
+            self.sides.iter().any(|it| it != side && !side.lineage.has_diverged_from(&it.lineage))
         };
         let lone = self.sides.iter().find(|side| side.nodes.len() == 1 && is_behind(side))?;
         lone.nodes.first().copied()
@@ -243,19 +243,19 @@ impl Fork {
         if !self.is_connected(node) {
             return None;
         }
-        // If both sides have yielded at the same moment, each has the history in which the other one has roles.
-        let with_role = self.sides.iter().filter(|side| side.history.role(node).is_some());
+        // If both sides have yielded at the same moment, each has the lineage in which the other one has roles.
+        let with_role = self.sides.iter().filter(|side| side.lineage.role(node).is_some());
         with_role.min_by_key(|side| !side.nodes.contains(&node))
     }
 
     /// See [`Resolution::yielding`].
     fn list_yielding(&self, chosen: &Side) -> BTreeSet<NodeId> {
-        let staying = chosen.history.members();
+        let staying = chosen.lineage.members();
         let mut yielding = BTreeSet::new();
         for side in self.sides.iter().filter(|side| *side != chosen) {
-            let members = side.history.members();
+            let members = side.lineage.members();
             let is_on_side = |node: &NodeId| {
-                let has_followed = side.history.has_followed(*node, &chosen.history);
+                let has_followed = side.lineage.has_followed(*node, &chosen.lineage);
                 side.nodes.contains(node) || (has_followed && !self.is_connected(*node))
             };
             yielding.extend(members.union(&side.nodes).filter(|node| {
@@ -264,7 +264,7 @@ impl Fork {
         }
         // Gateways have no objects to hand over, so they keep their roles. But a recovery needs a lost node.
         let is_gateway =
-            |node: &NodeId| chosen.history.role(*node).is_some_and(|it| it.capacity.is_none());
+            |node: &NodeId| chosen.lineage.role(*node).is_some_and(|it| it.capacity.is_none());
         if !yielding.iter().all(is_gateway) {
             yielding.retain(|node| !is_gateway(node));
         }
@@ -275,29 +275,29 @@ impl Fork {
     pub fn keeps_storage(&self, node: NodeId) -> bool {
         let Some(chosen) = self.find_chosen_side(node) else { return false };
         let lost = self.list_yielding(chosen).into_iter().collect();
-        chosen.history.count_storage_after(&Change { lost, ..Change::default() }) > 0
+        chosen.lineage.count_storage_after(&Change { lost, ..Change::default() }) > 0
     }
 
-    /// Computes the history with which the side of `node` continues. Takes seconds with many nodes and partitions.
+    /// Computes the lineage with which the side of `node` continues. Takes seconds with many nodes and partitions.
     pub fn resolve(&self, node: NodeId) -> Result<Resolution, ForkError> {
         let chosen = self.find_chosen_side(node).ok_or(ForkError::NoSide(node))?;
         let yielding = self.list_yielding(chosen);
-        let mut history = Lineage::clone(&chosen.history);
+        let mut lineage = Lineage::clone(&chosen.lineage);
         for side in &self.sides {
             // Another side may have stored rows of a higher level.
-            history.raise_required_level(side.history.required_level);
-            history.raise_level(side.history.level);
+            lineage.raise_required_level(side.lineage.required_level);
+            lineage.raise_level(side.lineage.level);
         }
         // No node may go back to a lower version: its database records what it has done for each.
-        let newest = self.sides.iter().map(|side| side.history.version()).max().unwrap_or(0);
-        if newest - history.version() > REPEATED_LAYOUTS_MAX {
+        let newest = self.sides.iter().map(|side| side.lineage.version()).max().unwrap_or(0);
+        if newest - lineage.version() > REPEATED_LAYOUTS_MAX {
             return Err(ForkError::FarAhead(newest));
         }
-        history.confirm_loss(&yielding, newest + 1).map_err(ForkError::Layout)?;
-        history.check().map_err(|_| ForkError::FarAhead(newest))?;
-        Ok(Resolution { history, yielding })
+        lineage.confirm_loss(&yielding, newest + 1).map_err(ForkError::Layout)?;
+        lineage.check().map_err(|_| ForkError::FarAhead(newest))?;
+        Ok(Resolution { lineage, yielding })
     }
 }
 
-/// The maximum number of versions that only close the gap to the other side. A history must fit into a message.
+/// The maximum number of versions that only close the gap to the other side. A lineage must fit into a message.
 const REPEATED_LAYOUTS_MAX: u64 = 20;

@@ -50,7 +50,7 @@ pub struct Lineage {
     layouts: BTreeMap<u64, Arc<Layout>>,
     /// The oldest version in force; older ones are retired. 0 before the first layout.
     oldest_active: u64,
-    /// Lower versions are pruned from the history.
+    /// Lower versions are pruned from the lineage.
     oldest_kept: u64,
     /// Versions with two different layouts.
     conflicts: BTreeSet<u64>,
@@ -92,7 +92,7 @@ impl MergeChanges {
     }
 }
 
-/// The other history belongs to another cluster.
+/// The other lineage belongs to another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("belongs to cluster {theirs}, not to {ours}; clusters cannot be merged")]
 pub struct ClusterMismatch {
@@ -111,7 +111,7 @@ pub struct PendingStep {
 }
 
 impl Lineage {
-    /// The history of a new cluster with this first layout.
+    /// The lineage of a new cluster with this first layout.
     pub fn new(cluster: ClusterId, layout: Layout) -> Self {
         let version = layout.version;
         Self {
@@ -167,7 +167,7 @@ impl Lineage {
         &self.trackers
     }
 
-    /// Whether the other history has the same layouts. Cheaper than comparing their [hashes](Self::layouts_hash).
+    /// Whether the other lineage has the same layouts. Cheaper than comparing their [hashes](Self::layouts_hash).
     pub fn has_layouts_of(&self, other: &Self) -> bool {
         self.layouts == other.layouts
     }

@@ -161,7 +161,7 @@ impl Lineage {
         (roles, parameters)
     }
 
-    /// Computes the next version and its consequences. Nodes with the same history get the same result. Takes seconds
+    /// Computes the next version and its consequences. Nodes with the same lineage get the same result. Takes seconds
     /// with many nodes and partitions.
     pub fn draft(&self) -> Result<Draft, ApplyError> {
         if self.staged.is_empty() && self.conflicts().next().is_none() {

@@ -1,4 +1,4 @@
-//! Encoding of histories.
+//! Encoding of lineages.
 
 use std::{
     borrow::Cow,
@@ -22,14 +22,14 @@ use crate::{
     },
 };
 
-/// The first byte of an encoded history.
+/// The first byte of an encoded lineage.
 const FORMAT: u8 = 1;
 
 /// The greatest version to accept. At one version per second, it takes millions of years to reach, and it is far from
 /// an overflow.
 const VERSION_MAX: u64 = 1 << 48;
 
-/// The maximum number of layouts to accept in a history. A node keeps a few less; see
+/// The maximum number of layouts to accept in a lineage. A node keeps a few less; see
 /// [`ACTIVE_MAX`](super::ACTIVE_MAX) and [`RETIRED_MAX`](super::RETIRED_MAX).
 pub(super) const LAYOUTS_MAX: usize = 32;
 
@@ -43,13 +43,13 @@ impl Lineage {
         self.encode_with(layouts.collect(), None)
     }
 
-    /// The hash of all layouts in this history.
+    /// The hash of all layouts in this lineage.
     pub fn layouts_hash(&self) -> Hash {
         let layouts: Vec<&Layout> = self.layouts.values().map(AsRef::as_ref).collect();
         Hash::of(&append_encoded(Vec::new(), &layouts))
     }
 
-    /// The encoded history without its layouts, for a receiver with the same layouts. `hash` is their
+    /// The encoded lineage without its layouts, for a receiver with the same layouts. `hash` is their
     /// [hash](Self::layouts_hash). Layouts are by far the largest part, and change least.
     pub fn encode_delta(&self, hash: Hash) -> Vec<u8> {
         self.encode_with(Vec::new(), Some(hash))
@@ -75,13 +75,13 @@ impl Lineage {
         append_encoded(vec![FORMAT], &stored)
     }
 
-    /// Decodes and checks a history: a peer or a disk may return anything.
+    /// Decodes and checks a lineage: a peer or a disk may return anything.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let history = Self::decode_delta(bytes, |_| None)?;
-        history.ok_or_else(|| "layout history: its layouts are not in it".to_owned())
+        let lineage = Self::decode_delta(bytes, |_| None)?;
+        lineage.ok_or_else(|| "layout history: its layouts are not in it".to_owned())
     }
 
-    /// The same for a history that may come [without its layouts](Self::encode_delta). `known` returns a history with
+    /// The same for a lineage that may come [without its layouts](Self::encode_delta). `known` returns a lineage with
     /// layouts of this hash. `None` if there is none.
     pub fn decode_delta<'a>(
         bytes: &[u8],
@@ -95,11 +95,11 @@ impl Lineage {
                 None => return Ok(None),
             },
         };
-        let checked = stored.into_history(layouts);
+        let checked = stored.into_lineage(layouts);
         checked.map(Some).map_err(|error| format!("layout history: {error}"))
     }
 
-    /// Passes the fields of an encoded history to a serializer. With this, the simulator checks their levels.
+    /// Passes the fields of an encoded lineage to a serializer. With this, the simulator checks their levels.
     pub fn serialize_encoded<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
         StoredHistory::decode(bytes).map_err(serde::ser::Error::custom)?.serialize(to)
     }
@@ -182,7 +182,7 @@ struct StoredHistory<'a> {
     loss_version: u64,
     #[serde(rename = "d", default, skip_serializing_if = "BTreeMap::is_empty")]
     drained: BTreeMap<NodeId, u64>,
-    /// Histories are compared by their hashes. So at level 2, they must have the bytes that release 0.2.0 writes.
+    /// Lineages are compared by their hashes. So at level 2, they must have the bytes that release 0.2.0 writes.
     #[serde(rename = "q", default, skip_serializing_if = "is_default")]
     required_level: Level,
     #[serde(rename = "v", default, skip_serializing_if = "is_default")]
@@ -204,8 +204,8 @@ impl StoredHistory<'_> {
         }
     }
 
-    /// The history, checked. `known` are its layouts, if they were omitted.
-    fn into_history(self, known: Option<BTreeMap<u64, Arc<Layout>>>) -> Result<Lineage, String> {
+    /// The lineage, checked. `known` are its layouts, if they were omitted.
+    fn into_lineage(self, known: Option<BTreeMap<u64, Arc<Layout>>>) -> Result<Lineage, String> {
         let mut layouts = known.unwrap_or_default();
         for layout in self.layouts {
             let version = layout.version;
@@ -215,7 +215,7 @@ impl StoredHistory<'_> {
             }
         }
         self.staged.check()?;
-        let history = Lineage {
+        let lineage = Lineage {
             cluster: self.cluster,
             layouts,
             oldest_active: self.floor,
@@ -230,8 +230,8 @@ impl StoredHistory<'_> {
             required_level: self.required_level,
             level: self.level,
         };
-        history.check()?;
-        Ok(history)
+        lineage.check()?;
+        Ok(lineage)
     }
 }
 
@@ -254,31 +254,31 @@ mod tests {
         Layout { version, ..Layout::single(NODE, test_role()) }
     }
 
-    /// A history with these versions, all in force.
-    fn build_history(versions: &[u64]) -> Lineage {
-        let mut history = Lineage::new(ClusterId([9; 16]), build_layout(versions[0]));
+    /// A lineage with these versions, all in force.
+    fn build_lineage(versions: &[u64]) -> Lineage {
+        let mut lineage = Lineage::new(ClusterId([9; 16]), build_layout(versions[0]));
         for version in versions {
-            history.layouts.insert(*version, Arc::new(build_layout(*version)));
+            lineage.layouts.insert(*version, Arc::new(build_layout(*version)));
         }
-        history
+        lineage
     }
 
-    fn decode_error(history: &Lineage) -> String {
-        Lineage::decode(&history.encode()).expect_err("it must not be believed")
+    fn decode_error(lineage: &Lineage) -> String {
+        Lineage::decode(&lineage.encode()).expect_err("it must not be believed")
     }
 
     #[test]
     fn decode_accepts_only_consecutive_bounded_versions() {
-        let good = build_history(&[3, 4, 5]);
+        let good = build_lineage(&[3, 4, 5]);
         assert_eq!(Lineage::decode(&good.encode()), Ok(good));
         assert_eq!(Lineage::decode(&Lineage::default().encode()), Ok(Lineage::default()));
-        assert!(decode_error(&build_history(&[1, 4, 6])).contains("version 2 is missing"));
-        assert!(decode_error(&build_history(&[u64::MAX])).contains("no cluster gets"));
-        assert!(decode_error(&build_history(&(1..40).collect::<Vec<_>>())).contains("39 versions"));
-        let mut gap = build_history(&[4]);
+        assert!(decode_error(&build_lineage(&[1, 4, 6])).contains("version 2 is missing"));
+        assert!(decode_error(&build_lineage(&[u64::MAX])).contains("no cluster gets"));
+        assert!(decode_error(&build_lineage(&(1..40).collect::<Vec<_>>())).contains("39 versions"));
+        let mut gap = build_lineage(&[4]);
         gap.oldest_kept = 2;
         assert!(decode_error(&gap).contains("version 2 is missing"));
-        let mut bits = build_history(&[1, 2]);
+        let mut bits = build_lineage(&[1, 2]);
         let mut other = build_layout(2);
         other.parameters.bits = 9;
         other.assignment = vec![0; 512];
@@ -307,14 +307,14 @@ mod tests {
 
     #[test]
     fn delta_encoding_omits_shared_layouts() {
-        let mut ours = build_history(&[1, 2, 3]);
-        let old = build_history(&[1, 2]);
+        let mut ours = build_lineage(&[1, 2, 3]);
+        let old = build_lineage(&[1, 2]);
         let bytes = ours.encode_delta(ours.layouts_hash());
         ours.trackers.raise(Step::Ack, NODE, 2);
         let claims = ours.encode_delta(ours.layouts_hash());
         assert!(bytes.len() < ours.encode().len() / 4, "{} bytes", bytes.len());
         let known = |hash| [&old, &ours].into_iter().find(|known| known.layouts_hash() == hash);
-        assert_eq!(Lineage::decode_delta(&bytes, known), Ok(Some(build_history(&[1, 2, 3]))));
+        assert_eq!(Lineage::decode_delta(&bytes, known), Ok(Some(build_lineage(&[1, 2, 3]))));
         assert_eq!(Lineage::decode_delta(&claims, known), Ok(Some(ours.clone())));
         assert_eq!(Lineage::decode_delta(&bytes, |_| None), Ok(None), "nobody has them");
         assert!(Lineage::decode(&bytes).is_err(), "nothing is saved so");
@@ -322,33 +322,33 @@ mod tests {
 
     #[test]
     fn decode_rejects_trackers_and_conflicts_of_unknown_versions() {
-        let mut claims = build_history(&[1]);
+        let mut claims = build_lineage(&[1]);
         claims.trackers.raise(Step::Read, NODE, 7);
         assert!(decode_error(&claims).contains("version 7"));
-        let mut conflict = build_history(&[1]);
+        let mut conflict = build_lineage(&[1]);
         conflict.conflicts.insert(9);
         assert!(decode_error(&conflict).contains("version 9"));
     }
 
     #[test]
     fn decode_rejects_invalid_staged_changes() {
-        let mut bits = build_history(&[1]);
+        let mut bits = build_lineage(&[1]);
         let parameters = Parameters { bits: 200, ..Parameters::default() };
         bits.staged.stage_parameters(parameters, Timestamp(1));
         assert!(decode_error(&bits).contains("2^200"));
-        let mut zone = build_history(&[1]);
+        let mut zone = build_lineage(&[1]);
         zone.staged.stage(NODE, Some(Role { zone: String::new(), ..test_role() }), Timestamp(1));
         assert!(decode_error(&zone).contains("zone"));
-        let mut late = build_history(&[1]);
+        let mut late = build_lineage(&[1]);
         late.staged.clear(Timestamp(u64::MAX >> 16));
         assert!(decode_error(&late).contains("clock"));
     }
 
     #[test]
     fn staged_partition_count_is_ignored_once_a_layout_exists() {
-        let mut history = build_history(&[1]);
+        let mut lineage = build_lineage(&[1]);
         let parameters = Parameters { replication: 1, bits: 12, ..Parameters::default() };
-        history.staged.stage_parameters(parameters.clone(), Timestamp(1));
-        assert_eq!(history.proposed().1, Parameters { bits: 8, ..parameters });
+        lineage.staged.stage_parameters(parameters.clone(), Timestamp(1));
+        assert_eq!(lineage.proposed().1, Parameters { bits: 8, ..parameters });
     }
 }

@@ -35,7 +35,7 @@ fn list_down(status: &Status, nodes: BTreeSet<NodeId>) -> Vec<NodeId> {
 }
 
 fn find_no_layout(status: &Status) -> Option<Problem> {
-    if status.history.version() > 0 {
+    if status.lineage.version() > 0 {
         return None;
     }
     let errors: Vec<String> = status.contacts.iter().filter_map(ContactStatus::failure).collect();
@@ -75,8 +75,8 @@ fn find_unreachable_blocks(status: &Status, availability: Availability) -> Optio
 }
 
 fn find_missing_copies(status: &Status) -> Option<Problem> {
-    let copies = status.history.copies();
-    let wanted = status.history.wanted_copies();
+    let copies = status.lineage.copies();
+    let wanted = status.lineage.wanted_copies();
     if copies >= wanted {
         return None;
     }
@@ -85,7 +85,7 @@ fn find_missing_copies(status: &Status) -> Option<Problem> {
 }
 
 fn find_missing_zones(status: &Status) -> Option<Problem> {
-    let layout = status.history.current()?;
+    let layout = status.lineage.current()?;
     let gap = layout.find_zone_gap()?;
     let mut sentences = Vec::new();
     if gap.zones < gap.wanted_zones {
@@ -103,12 +103,12 @@ fn find_missing_zones(status: &Status) -> Option<Problem> {
     }
     // After a repair, the same gap comes back by a later loss. That is a new problem.
     let extent =
-        format!("{} {:?} {}", gap.zones, gap.primary_zone, status.history.last_loss_version());
+        format!("{} {:?} {}", gap.zones, gap.primary_zone, status.lineage.last_loss_version());
     Some(code::MISSING_ZONES.report(Subject::Cluster, sentences.join(" ")).acceptable(extent))
 }
 
 fn find_unreplicated_writes(status: &Status) -> Option<Problem> {
-    let roles = status.history.current()?.roles.values();
+    let roles = status.lineage.current()?.roles.values();
     let zones: BTreeSet<&str> = roles.map(|role| role.zone.as_str()).collect();
     let describe = |zone: &&str| {
         let bytes = status.count_bytes_only_in(zone);
@@ -120,10 +120,10 @@ fn find_unreplicated_writes(status: &Status) -> Option<Problem> {
 }
 
 fn find_staged_layout(status: &Status) -> Option<Problem> {
-    let staged = Some(status.history.staged()).filter(|staged| !staged.is_empty())?;
+    let staged = Some(status.lineage.staged()).filter(|staged| !staged.is_empty())?;
     let nodes: Vec<NodeId> = staged.roles().map(|(node, _)| node).collect();
     let roles = (!nodes.is_empty()).then(|| format!("roles of {}", format_ids(&nodes)));
-    let present = status.history.current().map(|layout| layout.parameters.replication);
+    let present = status.lineage.current().map(|layout| layout.parameters.replication);
     let parameters = staged.parameters().as_ref().map(|new| match new.replication {
         copies if Some(copies) == present => "parameters".to_owned(),
         copies => format!("replication factor {copies}"),
@@ -136,7 +136,7 @@ fn find_staged_layout(status: &Status) -> Option<Problem> {
 }
 
 fn find_blocked_layout(status: &Status) -> Option<Problem> {
-    let waiting = status.history.waiting_for().into_iter().flat_map(|step| step.nodes);
+    let waiting = status.lineage.waiting_for().into_iter().flat_map(|step| step.nodes);
     let down = list_down(status, waiting.filter(|node| !status.is_locked_out(*node)).collect());
     (!down.is_empty()).then(|| {
         code::BLOCKED_LAYOUT.report(
@@ -147,7 +147,7 @@ fn find_blocked_layout(status: &Status) -> Option<Problem> {
 }
 
 fn find_layout_conflict(status: &Status) -> Option<Problem> {
-    let version = status.history.conflicts().last()?;
+    let version = status.lineage.conflicts().last()?;
     Some(code::LAYOUT_CONFLICT.report(
         Subject::Cluster,
         format!("Two different layouts were applied as version {version}, and one has won."),

@@ -133,7 +133,7 @@ impl CheckedNode<'_> {
     fn find_missing_key(&self) -> Option<Problem> {
         let Self { status, node, name, .. } = self;
         let missing = status.list_missing_keys(node);
-        if !missing.is_empty() && status.history.role(node.id).is_some() {
+        if !missing.is_empty() && status.lineage.role(node.id).is_some() {
             return Some(code::MISSING_KEY.report(
                 Subject::Node,
                 format!(

@@ -46,7 +46,7 @@ fn find_only_relay(status: &Status) -> Option<Problem> {
 
 /// One problem for each node that has a relay to a later node of its zone.
 fn find_relayed_neighbours(status: &Status) -> Vec<Problem> {
-    let find_zone = |node| Some(&status.history.role(node)?.zone);
+    let find_zone = |node| Some(&status.lineage.role(node)?.zone);
     let found = status.list_relayed_pairs().into_iter().filter_map(|([first, second], relay)| {
         let zone = find_zone(first).filter(|zone| Some(*zone) == find_zone(second))?;
         let [one, other, relay] = [first, second, relay].map(format_id);

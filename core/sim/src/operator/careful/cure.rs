@@ -383,7 +383,7 @@ impl CarefulOperator<'_> {
         let cluster = &self.operator.stress.cluster;
         let status = cluster.hosts[host].status(&cluster.world)?;
         let running = status.nodes.iter().filter(|node| node.up).map(|node| node.id).collect();
-        Some((status.history.version(), running))
+        Some((status.lineage.version(), running))
     }
 
     /// Reads the plan, and acts on it, unless the operator is called away.
@@ -555,7 +555,7 @@ impl CarefulOperator<'_> {
         if answered.any(|problem| raising.contains(&problem.code.as_str())) {
             let cluster = &self.operator.stress.cluster;
             let status = cluster.hosts[host].status(&cluster.world);
-            let raised = status.map_or(0, |status| status.history.wanted_copies());
+            let raised = status.map_or(0, |status| status.lineage.wanted_copies());
             let wishes = self.wish.copies.iter().map(|copies| raised.max(*copies));
             let wishes: Vec<u16> = wishes.collect();
             if self.is_whole() && !self.may_have_forked {

@@ -171,9 +171,9 @@ impl CarefulOperator<'_> {
         let can_survive = |host: &usize| {
             let node = hosts[*host].node;
             let world = &self.operator.stress.cluster.world;
-            let mut histories = hosts.iter().filter_map(|it| Some(it.status(world)?.history));
+            let mut lineages = hosts.iter().filter_map(|it| Some(it.status(world)?.lineage));
             let tables = [Table::Bucket, Table::AccessKey];
-            histories.all(|it| it.current().is_some_and(|it| it.storage.contains(&node)))
+            lineages.all(|it| it.current().is_some_and(|it| it.storage.contains(&node)))
                 && tables
                     .iter()
                     .all(|it| hosts[*host].peek(|rows| has_row(rows, *it)) == Some(true))

@@ -52,8 +52,8 @@ impl CarefulOperator<'_> {
         let mut layouts = Vec::new();
         for host in self.list_machines(Machine::Running) {
             let status = cluster.hosts[host].status(&cluster.world).ok_or("a host is down")?;
-            let layout = status.history.current().ok_or(format!("host {host} has no layout"))?;
-            if status.history.read_version() != layout.version {
+            let layout = status.lineage.current().ok_or(format!("host {host} has no layout"))?;
+            if status.lineage.read_version() != layout.version {
                 return Err(format!("host {host} still reads by an earlier layout"));
             }
             layouts.push(layout.clone());

@@ -32,7 +32,7 @@ impl CarefulOperator<'_> {
     /// The newest one of a host.
     pub(super) fn read_layout(&self, host: usize) -> Option<Arc<Layout>> {
         let cluster = &self.operator.stress.cluster;
-        cluster.hosts[host].status(&cluster.world)?.history.current().cloned()
+        cluster.hosts[host].status(&cluster.world)?.lineage.current().cloned()
     }
 
     /// The zone of each storage node.
