@@ -84,7 +84,7 @@ pub fn describe_object(key: &[u8], row: &ObjectRow, bucket: &BucketRow) -> Objec
     });
     let headers =
         meta.headers.iter().map(|(name, value)| (name.clone(), HeaderRecord::from_bytes(value)));
-    let acl = effective_acl(bucket, row.marks.acl.value);
+    let acl = effective_acl(bucket, row.attrs.acl.value);
     let lock = row.lock.unwrap_or_default();
     ObjectRecord {
         size: meta.size,
@@ -93,7 +93,7 @@ pub fn describe_object(key: &[u8], row: &ObjectRow, bucket: &BucketRow) -> Objec
         checksum: describe_checksum(meta).filter(|_| encryption != Some(ObjectRecord::SSE_C)),
         encryption: encryption.map(str::to_owned),
         headers: headers.collect(),
-        tags: row.marks.tags.value.clone(),
+        tags: row.attrs.tags.value.clone(),
         acl: (acl != Acl::Private).then(|| canned_name(acl).to_owned()),
         retention: lock.retention.map(|retention| RetentionRecord {
             mode: mode_name(retention.mode).to_owned(),

@@ -134,7 +134,7 @@ async fn promote_newest(
             Some(newest) => {
                 let found = read_successor(cx, position, row_key, newest).await?;
                 let Some((
-                    ObjectRow { version, content, marks, slot, lock, written_at, date, .. },
+                    ObjectRow { version, content, attrs, slot, lock, written_at, date, .. },
                     inline,
                 )) = found
                 else {
@@ -144,7 +144,7 @@ async fn promote_newest(
                 // The null version has another place than its own row, and must not replace that one.
                 let lock = lock.filter(|_| slot == Some(VersionSlot::Id));
                 let lock = lock.map(|lock| Lock { ballot: None, ..lock });
-                (ObjectRow { marks, slot, lock, written_at, date, ..row }, inline)
+                (ObjectRow { attrs, slot, lock, written_at, date, ..row }, inline)
             }
         };
         let found = ObjectReply { row: table::encode(&row), inline, blocks: Vec::new() };

@@ -88,7 +88,7 @@ pub(crate) async fn get_bucket_acl(cx: &Cx, call: &S3Call) -> Result<Response, S
 pub(crate) async fn get_object_acl(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, false).await?;
-    let response = build_response(call, &call.bucket().row, stored.row.marks.acl.value)?;
+    let response = build_response(call, &call.bucket().row, stored.row.attrs.acl.value)?;
     Ok(version::add_read_id(response, &target, &stored.row))
 }
 
@@ -110,7 +110,7 @@ pub(crate) async fn put_object_acl(cx: &Cx, call: &S3Call) -> Result<Response, S
     let call = &authorize_document(cx, call, acl)?;
     check_acl_allowed(&call.bucket().row, acl)?;
     let row =
-        tags_and_acl::update_marks(cx, call, None, |marks, now| marks.acl.set(acl, now)).await?;
+        tags_and_acl::update_attrs(cx, call, None, |attrs, now| attrs.acl.set(acl, now)).await?;
     Ok(version::add_read_id(Response::empty(200), &call.target(), &row))
 }
 

@@ -366,7 +366,7 @@ fn postdate_tags(op: &mut Op) {
         && row.copy_source.is_some()
     {
         let later = row.version.stamp().wall().after(Duration::from_secs(1));
-        row.marks.tags.at = row.marks.tags.at.max(Stamp::from_wall(later));
+        row.attrs.tags.at = row.attrs.tags.at.max(Stamp::from_wall(later));
         *value = table::encode(&row);
     }
 }

@@ -241,7 +241,7 @@ fn tombstone_is_collected_if_tagging_races_with_expiration() {
     let meta = Meta { size: 2, ..Meta::default() };
     let object = ObjectRow::new(id_at(10), Content::Inline(meta));
     let tags = Tags::from([("k".to_owned(), "v".to_owned())]);
-    let tagged = ObjectRow { marks: MutableAttrs::new(Stamp(12), tags.into()), ..object.clone() };
+    let tagged = ObjectRow { attrs: MutableAttrs::new(Stamp(12), tags.into()), ..object.clone() };
     let tombstone = ObjectRow::self_copy(&object, id_at(11), Content::Deleted);
     let expire = Op::merge(row_key(), &tombstone);
     for order in [[expire.clone(), inline(&tagged)], [inline(&tagged), expire]] {
@@ -250,7 +250,7 @@ fn tombstone_is_collected_if_tagging_races_with_expiration() {
         order.into_iter().for_each(|op| apply_ops(&mut store, vec![op]));
         let stored = store.get(Table::Object, &row_key()).expect("in memory").expect("a row");
         let row: ObjectRow = table::decode(Table::Object, &stored).expect("sound");
-        assert_eq!((row.content, row.marks), (Content::Deleted, tagged.marks.clone()));
+        assert_eq!((row.content, row.attrs), (Content::Deleted, tagged.attrs.clone()));
         let queued = store.rows(Table::Queue).any(|(_, item)| {
             let item: QueueItem = table::decode(Table::Queue, item).expect("sound");
             matches!(item, QueueItem::Collect { value, .. } if stored.equals(&value))

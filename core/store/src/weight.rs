@@ -17,7 +17,7 @@ pub fn weigh_object(row_key: &[u8], row: &ObjectRow) -> i64 {
         Content::Marker | Content::Inline(_) | Content::Blocks(..) => 0,
     };
     let headers = row.content.meta().map_or(&[][..], |meta| &meta.headers);
-    weigh_row(row_key, headers, &row.marks.tags.value) + i64::from(ROW) * i64::from(parts)
+    weigh_row(row_key, headers, &row.attrs.tags.value) + i64::from(ROW) * i64::from(parts)
 }
 
 /// Without its parts.

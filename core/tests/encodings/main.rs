@@ -25,7 +25,7 @@ use mews_core::{
         lifecycle::{Expiration, LifecycleRule, Noncurrent, RuleFilter},
         lock::{DefaultRetention, Lock, ObjectLock, Period, Retention, RetentionMode},
         object::{
-            BlockListRef, Content, ManifestRef, MarkValues, Meta, MutableAttrs, ObjectRow, Sse,
+            AttrValues, BlockListRef, Content, ManifestRef, Meta, MutableAttrs, ObjectRow, Sse,
             SseKey, Tags, VersionSlot,
         },
         public::{Acl, Ownership, PublicAccessBlock},
@@ -145,14 +145,14 @@ fn check_object_rows(samples: &mut EncodingSamples) {
     let copy =
         ObjectRow { copy_source: Some(version_id(5)), ..row(Content::Inline(Meta::default())) };
     check_row(samples, object, "object.copy", &copy);
-    let marks = MutableAttrs::new(Stamp(1 << 33), sample_tags().into());
-    let tagged = ObjectRow { marks, ..row(Content::Inline(Meta::default())) };
+    let attrs = MutableAttrs::new(Stamp(1 << 33), sample_tags().into());
+    let tagged = ObjectRow { attrs, ..row(Content::Inline(Meta::default())) };
     check_row(samples, object, "object.tags", &tagged);
-    let marks = MutableAttrs::new(
+    let attrs = MutableAttrs::new(
         Stamp(1 << 33),
-        MarkValues { acl: Acl::PublicRead, ..Default::default() },
+        AttrValues { acl: Acl::PublicRead, ..Default::default() },
     );
-    let public = ObjectRow { marks, ..row(Content::Inline(Meta::default())) };
+    let public = ObjectRow { attrs, ..row(Content::Inline(Meta::default())) };
     check_row(samples, object, "object.acl", &public);
     for (name, key) in [
         ("object.sse", SseKey::Cluster([1; 8])),

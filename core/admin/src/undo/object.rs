@@ -19,7 +19,7 @@ use mews_domain::{
 use mews_s3::undo::{Restoration, RestoreOutcome, SeenRow, UndoWriter, convert_error};
 use mews_store::table::{
     access::BucketRow,
-    object::{MarkValues, Meta, ObjectRow, VersionSlot},
+    object::{AttrValues, Meta, ObjectRow, VersionSlot},
 };
 
 use super::{bucket::UndoTarget, cursor::Cursor, overwrite};
@@ -104,7 +104,7 @@ struct TargetState {
 }
 
 enum Plan {
-    Write { marks: MarkValues, is_made_private: bool, seen: SeenRow },
+    Write { attrs: AttrValues, is_made_private: bool, seen: SeenRow },
     Skip(ObjectOutcome),
 }
 
@@ -153,12 +153,12 @@ impl ObjectUndo<'_> {
             // A dry run has the settings that a new bucket will get only in its own row.
             Some(_) | None => &self.target.row,
         };
-        let (marks, is_made_private, seen) = match self.plan_object(wanted, bucket, &state) {
-            Plan::Write { marks, is_made_private, seen } => (marks, is_made_private, seen),
+        let (attrs, is_made_private, seen) = match self.plan_object(wanted, bucket, &state) {
+            Plan::Write { attrs, is_made_private, seen } => (attrs, is_made_private, seen),
             Plan::Skip(outcome) => return Ok(Some(outcome)),
         };
         let writer = writer.expect("a change has created its target");
-        let progress = self.write_object(writer, wanted, marks, seen).await;
+        let progress = self.write_object(writer, wanted, attrs, seen).await;
         Ok(progress.map(|progress| ObjectOutcome::Accepted { is_made_private, progress }))
     }
 
@@ -217,7 +217,7 @@ impl ObjectUndo<'_> {
             now: self.rule.now,
         };
         let judgement = judge_candidate(&wanted.candidate, &arrival);
-        let Judgement::Accepted { marks, is_made_private } = judgement else {
+        let Judgement::Accepted { attrs, is_made_private } = judgement else {
             return Plan::Skip(ObjectOutcome::Rejected(judgement));
         };
         let skip = |progress| Plan::Skip(ObjectOutcome::Accepted { is_made_private, progress });
@@ -231,7 +231,7 @@ impl ObjectUndo<'_> {
             Some(_) => return skip(Progress::Failed(Omission::changed())),
             None => SeenRow::Missing,
         };
-        Plan::Write { marks, is_made_private, seen }
+        Plan::Write { attrs, is_made_private, seen }
     }
 
     /// `None` if the bucket has changed.
@@ -239,7 +239,7 @@ impl ObjectUndo<'_> {
         &self,
         writer: &mut UndoWriter,
         wanted: &WantedObject<'_>,
-        marks: MarkValues,
+        attrs: AttrValues,
         seen: SeenRow,
     ) -> Option<Progress> {
         let sighting = &wanted.candidate.sighting;
@@ -256,7 +256,7 @@ impl ObjectUndo<'_> {
             key: &wanted.record.key,
             candidate: &wanted.candidate,
             reader,
-            marks,
+            attrs,
             seen,
             upload: wanted.upload,
             deadline: wanted.deadline,

@@ -265,7 +265,7 @@ impl Tally<'_> {
     /// A public ACL counts also without `allowAccess`, because the operator may allow it after the plan.
     fn is_public(&self, wanted: &WantedObject<'_>) -> bool {
         let bucket = &self.undo.target.row;
-        effective_acl(bucket, wanted.candidate.sighting.row.marks.acl.value) != Acl::Private
+        effective_acl(bucket, wanted.candidate.sighting.row.attrs.acl.value) != Acl::Private
             || is_key_public(bucket, &wanted.record.key, &self.undo.cx.view().config)
     }
 

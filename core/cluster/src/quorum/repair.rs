@@ -166,7 +166,7 @@ async fn plan_object_repair(
     let mut asked = nodes.iter().zip(answers);
     let agreed = is_fully_replicated(view, row.changed_at(), now)
         && asked.all(|(node, answer)| has_it(answer) || !readable.contains(node));
-    // The merged row may have the version of one replica and the marks of another.
+    // The merged row may have the version of one replica and the attributes of another.
     let has_version = |answer: &Answer| {
         matches!(answer, Answer::Object(Some(found))
             if is_same_version(found, &row))
@@ -247,7 +247,7 @@ fn ignore_full_disk(error: PeerError) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Whether a replica has this version of an object, regardless of its marks.
+/// Whether a replica has this version of an object, regardless of its attributes.
 fn is_same_version(found: &ObjectReply, row: &ObjectRow) -> bool {
     let theirs = table::decode::<ObjectRow>(Table::Object, &found.row);
     theirs.is_ok_and(|theirs| theirs.is_same_version(row))
@@ -344,7 +344,7 @@ impl RowSource<'_> {
     }
 }
 
-/// The changes that write an object row with new marks. Everything that was committed with the row goes along, because
+/// The changes that write an object row with new attributes. Everything that was committed with the row goes along, because
 /// some replicas may lack it.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use mews_store::{
     Guard, Table, key_use,
     table::{
         lock::Lock,
-        object::{Content, MarkValues, Meta, ObjectRow, VersionSlot},
+        object::{AttrValues, Content, Meta, ObjectRow, VersionSlot},
     },
 };
 
@@ -116,7 +116,7 @@ async fn copy_content(
     let whole = 0..new.size;
     let options = DigestOptions::default();
     let guards = vec![Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() }];
-    let write = |content| ObjectWrite::new(content, MarkValues::default(), guards);
+    let write = |content| ObjectWrite::new(content, AttrValues::default(), guards);
     let Some(slices) = BlockSlices::of_object(position, stored, whole.clone()) else {
         let (bytes, _) = recode.convert_inline(stored, &whole, options)?;
         return Ok(ObjectWrite { inline: Some(bytes), ..write(Content::Inline(new)) });

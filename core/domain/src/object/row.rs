@@ -19,7 +19,7 @@ use mews_store::{
         self,
         access::BucketRow,
         lock::Lock,
-        object::{Content, MarkValues, MutableAttrs, ObjectRow, VersionSlot},
+        object::{AttrValues, Content, MutableAttrs, ObjectRow, VersionSlot},
         upload::ManifestRow,
     },
 };
@@ -128,7 +128,7 @@ fn decode_object(answer: Answer) -> Result<Option<StoredObject>, StoreError> {
 #[derive(Clone, Debug)]
 pub struct ObjectWrite {
     pub content: Content,
-    pub marks: MarkValues,
+    pub attrs: AttrValues,
     /// For [`Content::Inline`].
     pub inline: Option<Bytes>,
     pub guards: Vec<Guard>,
@@ -145,12 +145,12 @@ pub struct ObjectWrite {
 
 impl ObjectWrite {
     /// A write without a payload, other changes or a condition.
-    pub fn new(content: Content, marks: MarkValues, guards: Vec<Guard>) -> Self {
+    pub fn new(content: Content, attrs: AttrValues, guards: Vec<Guard>) -> Self {
         let ops = Vec::new();
         let manifest = Vec::new();
         Self {
             content,
-            marks,
+            attrs,
             inline: None,
             guards,
             ops,
@@ -257,7 +257,7 @@ pub async fn write_self_copy(
     let version = cx.new_version_after(Stamp(base.row.stamp().0.saturating_add(1)));
     let mut row = ObjectRow::self_copy(&base.row, version, write.content.clone());
     row.date = cx.view().choose_date(version.stamp(), cx.now());
-    row.marks.set(write.marks.clone(), cx.now().wall);
+    row.attrs.set(write.attrs.clone(), cx.now().wall);
     commit_self_copy(cx, target, &row, write, base.read_at).await
 }
 
@@ -477,7 +477,7 @@ fn build_batch(
     let row = attempt.row(target, write.content.clone());
     let version = attempt.version;
     let mut row = row.with_local_request_id(write.invocation_id);
-    row.marks = MutableAttrs::new(version.stamp(), write.marks.clone());
+    row.attrs = MutableAttrs::new(version.stamp(), write.attrs.clone());
     let mut ops = Vec::new();
     if let (Content::Parts(_, parts), false) = (&mut row.content, write.manifest.is_empty()) {
         let pages = parts.mark_completion(target.position, version, &write.manifest);

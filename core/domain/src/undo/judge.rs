@@ -4,7 +4,7 @@ use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
 use mews_store::table::{
     access::BucketRow,
-    object::{MarkValues, Meta, Sse, SseKey},
+    object::{AttrValues, Meta, Sse, SseKey},
     public::Acl,
 };
 
@@ -45,7 +45,7 @@ pub struct Arrival<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Judgement {
     Accepted {
-        marks: MarkValues,
+        attrs: AttrValues,
         /// Its ACL was public, and the operator has not allowed that.
         is_made_private: bool,
     },
@@ -60,7 +60,7 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
     let Arrival { key, target, config, .. } = *arrival;
     let row = &candidate.sighting.row;
     let meta = candidate.meta();
-    let tags = &row.marks.tags.value;
+    let tags = &row.attrs.tags.value;
     let item = LifecycleItem {
         kind: ItemKind::Current,
         key,
@@ -101,7 +101,7 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
         }
     }
     // A public ACL that the bucket ignores today is dropped. Otherwise, enabling ACLs later would make the object public.
-    let mut acl = effective_acl(target, row.marks.acl.value);
+    let mut acl = effective_acl(target, row.attrs.acl.value);
     if target.public_access_block.value.is_some_and(|block| block.block_acls) {
         acl = Acl::Private;
     }
@@ -109,5 +109,5 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
     if is_made_private {
         acl = Acl::Private;
     }
-    Judgement::Accepted { marks: MarkValues { tags: tags.clone(), acl }, is_made_private }
+    Judgement::Accepted { attrs: AttrValues { tags: tags.clone(), acl }, is_made_private }
 }

@@ -412,9 +412,9 @@ impl Rule<'_> {
         });
         let mut sighting = best.unwrap_or(chosen).clone();
 
-        let marks = &mut sighting.row.marks;
-        marks.tags = self.choose_value(copies().map(|copy| &copy.row.marks.tags));
-        marks.acl = self.choose_value(copies().map(|copy| &copy.row.marks.acl));
+        let attrs = &mut sighting.row.attrs;
+        attrs.tags = self.choose_value(copies().map(|copy| &copy.row.attrs.tags));
+        attrs.acl = self.choose_value(copies().map(|copy| &copy.row.attrs.acl));
 
         let audience = match self.choose_snapshot(record.list_snapshots_with(version)) {
             Some(index) => Audience::Snapshot(index),
@@ -425,9 +425,9 @@ impl Rule<'_> {
             Audience::Snapshot(index) => copy.origin == Origin::Snapshot(index),
             Audience::Present | Audience::Unknown => true,
         });
-        let last_tags = seen_by_audience.map(|copy| &copy.row.marks.tags).max_by_key(|it| it.at);
+        let last_tags = seen_by_audience.map(|copy| &copy.row.attrs.tags).max_by_key(|it| it.at);
         let has_outdated_tags =
-            last_tags.is_some_and(|last| last.at > marks.tags.at && last.value != marks.tags.value);
+            last_tags.is_some_and(|last| last.at > attrs.tags.at && last.value != attrs.tags.value);
         Box::new(Candidate { sighting, audience, has_outdated_tags })
     }
 

@@ -9,7 +9,7 @@ use mews_store::{
     table::{
         access::{BucketRow, Lww, PublicRead, Versioning, Website},
         lifecycle::{Expiration, LifecycleRule},
-        object::{Content, MarkValues, Meta, ObjectRow, Sse, SseKey, VersionSlot},
+        object::{AttrValues, Content, Meta, ObjectRow, Sse, SseKey, VersionSlot},
         public::{Acl, Ownership},
         reshard::{KeyBound, Reshard},
     },
@@ -252,7 +252,7 @@ fn a_conditional_version_outranks_the_version_row_of_its_base() {
 fn tags_and_readers_are_those_from_before_the_time() {
     let set_acl = |time, acl| {
         let mut row = put_at(10);
-        row.marks.set(MarkValues { acl, ..MarkValues::default() }, Timestamp(time));
+        row.attrs.set(AttrValues { acl, ..AttrValues::default() }, Timestamp(time));
         row
     };
     let case = Case::new(vec![
@@ -261,18 +261,18 @@ fn tags_and_readers_are_those_from_before_the_time() {
         (Snapshot(2), set_acl(60, Acl::PublicRead)),
     ]);
     let candidate = case.find_candidate();
-    assert_eq!(candidate.sighting.row.marks.acl.value, Acl::AuthenticatedRead);
+    assert_eq!(candidate.sighting.row.attrs.acl.value, Acl::AuthenticatedRead);
     assert_eq!(candidate.audience, Audience::Snapshot(1));
 }
 
 #[test]
 fn acl_from_a_fast_clock_hides_no_later_tags() {
     let mut untagged = put_at(10);
-    untagged.marks.acl.set(Acl::PublicRead, Timestamp(30));
+    untagged.attrs.acl.set(Acl::PublicRead, Timestamp(30));
     let mut tagged = untagged.clone();
-    tagged.marks.tags.set([("kind".to_owned(), "photo".to_owned())].into(), Timestamp(20));
+    tagged.attrs.tags.set([("kind".to_owned(), "photo".to_owned())].into(), Timestamp(20));
     let case = Case::new(vec![(Snapshot(1), tagged.clone()), (Snapshot(0), untagged)]);
-    assert_eq!(case.find_candidate().sighting.row.marks, tagged.marks);
+    assert_eq!(case.find_candidate().sighting.row.attrs, tagged.attrs);
 }
 
 fn open_prefix(prefix: &str) -> BucketRow {
@@ -321,7 +321,7 @@ fn only_settings_that_the_object_has_not_had_open_it() {
 #[test]
 fn the_target_decides_whether_and_how_a_version_returns() {
     let mut public = Case::new(vec![(Snapshot(1), put_at(10))]).find_candidate();
-    public.sighting.row.marks.acl = set(Acl::PublicRead);
+    public.sighting.row.attrs.acl = set(Acl::PublicRead);
     let mut encrypted = public.clone();
     let sse = Some(Sse { key: SseKey::Cluster([9; 8]), salt: [0; 16] });
     encrypted.sighting.row.content = Content::Inline(Meta { sse, ..Meta::default() });
@@ -366,8 +366,8 @@ fn the_target_decides_whether_and_how_a_version_returns() {
     ];
     for (index, (candidate, arrival, expected)) in cases.into_iter().enumerate() {
         let judged = match judge_candidate(candidate, &arrival) {
-            Judgement::Accepted { marks, is_made_private } => {
-                format!("{:?}, {is_made_private}", marks.acl)
+            Judgement::Accepted { attrs, is_made_private } => {
+                format!("{:?}, {is_made_private}", attrs.acl)
             }
             Judgement::Expired => "expired".to_owned(),
             Judgement::Exposed(_) => "exposed".to_owned(),

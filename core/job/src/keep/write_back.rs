@@ -117,7 +117,7 @@ fn place_row<'a>(
     };
     let lock = old.lock.filter(|_| row.slot == Some(VersionSlot::Id));
     let row = ObjectRow {
-        marks: old.marks.clone(),
+        attrs: old.attrs.clone(),
         lock: lock.map(|lock| Lock { ballot: None, ..lock }),
         written_at: Some(old.written_at.unwrap_or(old.version.stamp())),
         date: old.date,

@@ -379,7 +379,7 @@ impl LifecycleBucket {
             kind: *kind,
             key: key::parse_object_key(current.as_ref().unwrap_or(row_key)),
             size: meta.map(|meta| meta.size),
-            tags: meta.map(|_| &row.marks.tags.value),
+            tags: meta.map(|_| &row.attrs.tags.value),
             since: *since,
         };
         find_due_rule(&self.row.lifecycle.value, &item).is_some_and(|due| due.at <= now)

@@ -131,7 +131,7 @@ impl AccessCheck<'_> {
             }
             Err(error) => return Err(error),
         };
-        let tags = KnownTags::Read(Some(&stored.row.marks.tags.value));
+        let tags = KnownTags::Read(Some(&stored.row.attrs.tags.value));
         let document = KnownTags::Read(document);
         let decision = self.evaluate_policy(tags, document);
         match decision {
@@ -139,7 +139,7 @@ impl AccessCheck<'_> {
             Decision::NoMatch | Decision::NeedsTags
                 if allowed == AccessGrant::Website
                     || self.is_granted()
-                    || others::object_acl_allows(self, stored.row.marks.acl.value) =>
+                    || others::object_acl_allows(self, stored.row.attrs.acl.value) =>
             {
                 Ok(stored)
             }

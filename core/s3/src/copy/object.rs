@@ -28,7 +28,7 @@ use mews_domain::{
 use mews_store::{
     Guard, Op, Stored, Table,
     table::{
-        object::{Content, MarkValues, Meta, ObjectRow, Tags, VersionSlot},
+        object::{AttrValues, Content, Meta, ObjectRow, Tags, VersionSlot},
         public::Acl,
     },
 };
@@ -236,11 +236,11 @@ async fn try_copy(
     let new = Meta { headers: options.headers(&meta), checksum, sse, ..meta };
     let compute =
         options.algorithm_to_compute(&new).or(compute.filter(|_| options.algorithm.is_none()));
-    let tags = options.tags.as_ref().unwrap_or(&stored.row.marks.tags.value);
-    let marks = MarkValues { tags: tags.clone(), acl: options.acl };
+    let tags = options.tags.as_ref().unwrap_or(&stored.row.attrs.tags.value);
+    let attrs = AttrValues { tags: tags.clone(), acl: options.acl };
     let condition = condition.as_ref();
     let copy =
-        ObjectCopy { cx, call, target, base, condition, marks, guards, recode, promised: None };
+        ObjectCopy { cx, call, target, base, condition, attrs, guards, recode, promised: None };
     let add_known_headers = |response: Response| {
         // Unlike an upload, a copy announces a null version.
         let response = match target.slot {
@@ -292,7 +292,7 @@ struct ObjectCopy<'a> {
     /// The source, if it is also the target.
     base: Option<&'a SelfCopyBase>,
     condition: Option<&'a WriteCondition>,
-    marks: MarkValues,
+    attrs: AttrValues,
     guards: Vec<Guard>,
     recode: &'a Reencryption,
     /// The version that an early answer has announced.
@@ -301,9 +301,9 @@ struct ObjectCopy<'a> {
 
 impl ObjectCopy<'_> {
     async fn write(self, content: Content, inline: Option<Bytes>, ops: Vec<Op>) -> WriteReport {
-        let Self { cx, call, target, base, condition, marks, guards, promised, .. } = self;
+        let Self { cx, call, target, base, condition, attrs, guards, promised, .. } = self;
         let write =
-            ObjectWrite { inline, ops, promised, ..ObjectWrite::new(content, marks, guards) };
+            ObjectWrite { inline, ops, promised, ..ObjectWrite::new(content, attrs, guards) };
         let result = match (condition, base) {
             (Some(condition), _) => {
                 let name = &call.bucket().name;

@@ -69,7 +69,7 @@ pub(super) fn check_tags(
     from: &ResolvedSource,
     stored: &StoredObject,
 ) -> Result<(), S3Error> {
-    let tags = &stored.row.marks.tags.value;
+    let tags = &stored.row.attrs.tags.value;
     if tags.is_empty() {
         return Ok(());
     }

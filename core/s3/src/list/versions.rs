@@ -411,11 +411,11 @@ pub fn order_versions(current: Option<&ObjectRow>, mut versions: Vec<ObjectRow>)
     if let Some(current) = current.filter(|row| row.content.meta().is_some()) {
         let name = Version::of(current);
         match versions.iter_mut().find(|row| Version::of(row) == name) {
-            // Only the version row has the present lock, and the object row may have later marks.
+            // Only the version row has the present lock, and the object row may have later attributes.
             Some(kept) if kept.version == current.version => {
-                let marks = std::mem::take(&mut kept.marks).merge(current.marks.clone());
+                let attrs = std::mem::take(&mut kept.attrs).merge(current.attrs.clone());
                 let base = if name == Version::Null { current } else { &*kept };
-                *kept = ObjectRow { marks, lock: kept.lock, ..base.clone() };
+                *kept = ObjectRow { attrs, lock: kept.lock, ..base.clone() };
             }
             // The current null version replaces an older one, or has no version row yet.
             Some(older) => *older = current.clone(),

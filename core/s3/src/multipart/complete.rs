@@ -33,7 +33,7 @@ use mews_domain::{
 use mews_store::{
     Guard, Stored, Table,
     table::{
-        object::{BlockListRef, Content, ManifestRef, MarkValues, Meta, ObjectRow, Sse},
+        object::{AttrValues, BlockListRef, Content, ManifestRef, Meta, ObjectRow, Sse},
         upload::{IntentRow, ManifestPart, PartRow, RowRef, UploadOptions, UploadRow},
     },
 };
@@ -86,10 +86,10 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
     let condition = WriteCondition::from_headers(call);
     let mut early = EarlyAnswer::default();
     for _ in 0..ATTEMPTS_MAX {
-        let (headers, marks, kind, sse) = match row {
+        let (headers, attrs, kind, sse) = match row {
             UploadRow::Open(UploadOptions { headers, tags, acl, checksum, lock, sse, .. }) => {
                 upload.target = lock::target_with_lock(cx, call, upload.target, lock).await?;
-                (headers, MarkValues { tags, acl }, checksum, sse)
+                (headers, AttrValues { tags, acl }, checksum, sse)
             }
             UploadRow::Closed { etag } => {
                 return handle_retry(cx, call, &upload, etag, &listed).await;
@@ -149,10 +149,10 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
         check_quota(cx, call, &upload).await?;
         let response = Response::xml(200, result_xml(call, &meta, chosen.len())?);
         let response =
-            expiration::add_header(response, call, meta.size, &marks.tags, cx.now().wall);
+            expiration::add_header(response, call, meta.size, &attrs.tags, cx.now().wall);
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
         meta.checksum = encrypt_checksum(cx.view(), encryptor.as_ref(), &meta.etag, meta.checksum);
-        let mut write = build_write(cx, call, &upload, (meta, marks), chosen, &stored);
+        let mut write = build_write(cx, call, &upload, (meta, attrs), chosen, &stored);
         write.promised = early.take_version();
         let name = &call.bucket().name;
         let target = &upload.target;
@@ -278,7 +278,7 @@ pub(crate) fn build_write(
     cx: &Cx,
     call: &S3Call,
     upload: &Upload,
-    (meta, marks): (Meta, MarkValues),
+    (meta, attrs): (Meta, AttrValues),
     mut chosen: Vec<ManifestPart>,
     stored: &StoredParts,
 ) -> ObjectWrite {
@@ -313,7 +313,7 @@ pub(crate) fn build_write(
     }
     let has_own_pages = view.supports(Feature::CompletionManifests);
     let parts = ManifestRef { upload: upload.id, count, pages, completion: None, has_own_pages };
-    ObjectWrite { ops, manifest, ..ObjectWrite::new(Content::Parts(meta, parts), marks, guards) }
+    ObjectWrite { ops, manifest, ..ObjectWrite::new(Content::Parts(meta, parts), attrs, guards) }
 }
 
 /// Parts by number: the decoded and the encoded row.
@@ -370,7 +370,7 @@ async fn handle_retry(
     let meta = &Meta { checksum: object_checksum(decryptor.as_ref(), meta), ..meta.clone() };
     let response = Response::xml(200, result_xml(call, meta, listed.len())?);
     let response = version::add_new_id(response, &upload.target, row.version);
-    let tags = &row.marks.tags.value;
+    let tags = &row.attrs.tags.value;
     let response = expiration::add_header(response, call, meta.size, tags, row.last_modified());
     Ok(sse::add_headers(response, call, meta.sse.as_ref()))
 }

@@ -10,7 +10,7 @@ use mews_http::RequestHead;
 use mews_store::{
     Batch, Outcome,
     table::{
-        object::MarkValues,
+        object::AttrValues,
         upload::{UploadOptions, UploadRow},
     },
 };
@@ -39,7 +39,7 @@ struct CreatedXml<'a> {
 pub(crate) async fn create_multipart_upload(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let checksum = parse_checksum_algorithm_and_type(&call.request.head)?;
-    let ObjectOptions { headers, marks: MarkValues { tags, acl } } =
+    let ObjectOptions { headers, attrs: AttrValues { tags, acl } } =
         ObjectOptions::from_request(call)?;
     let sse = sse::new_encryptor(cx, call)?.map(|encryptor| encryptor.stored);
     let lock = parse_lock_headers(cx, &call.request)?;

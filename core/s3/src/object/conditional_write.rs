@@ -427,7 +427,7 @@ impl ConsensusWrite<'_> {
     }
 
     fn build_proposal(&self, base: Option<&ObjectRow>, ballot: VersionId) -> Proposal {
-        let ObjectWrite { mut content, marks, inline: payload, manifest: pages, .. } =
+        let ObjectWrite { mut content, attrs, inline: payload, manifest: pages, .. } =
             self.write.clone();
         let mut manifest = Vec::new();
         if let Content::Parts(_, parts) = &mut content {
@@ -436,7 +436,7 @@ impl ConsensusWrite<'_> {
         let oldest = self.register.oldest_place_time(ballot);
         let row = ObjectRow::conditional(self.id, content, base, ballot, oldest);
         let mut row = row.with_request_id(self.condition.invocation_id);
-        row.marks = MutableAttrs::new(self.id.stamp(), marks);
+        row.attrs = MutableAttrs::new(self.id.stamp(), attrs);
         row.slot = self.register.target.slot;
         row.lock = self.register.target.lock;
         row.date = self.register.cx.view().choose_date(self.id.stamp(), self.register.cx.now());

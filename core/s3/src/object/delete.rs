@@ -9,7 +9,7 @@ use mews_domain::{
     object::row::{self, ObjectWrite, StoredObject, WriteOutcome},
     version::promote_newest_version,
 };
-use mews_store::table::object::{Content, MarkValues, VersionSlot};
+use mews_store::table::object::{AttrValues, Content, VersionSlot};
 
 use crate::{
     call::{Response, S3Call},
@@ -86,7 +86,7 @@ pub(super) async fn delete_current(
             return Ok(None);
         }
     }
-    let write = ObjectWrite::new(Content::Deleted, MarkValues::default(), Vec::new());
+    let write = ObjectWrite::new(Content::Deleted, AttrValues::default(), Vec::new());
     let written = match condition {
         Some(condition) => {
             Box::pin(conditional_write::write(cx, &call.bucket().name, target, condition, write))

@@ -173,7 +173,7 @@ async fn build_response(
         let value = range::content_range(&selection.range, meta.size);
         head = head.header("content-range", value);
     }
-    let tags = stored.row.marks.tags.value.len();
+    let tags = stored.row.attrs.tags.value.len();
     if tags > 0 && call.signer.is_some() && call.access(cx).may_read_property("GetObjectTagging") {
         head = head.header("x-amz-tagging-count", tags.to_string());
     }
@@ -189,7 +189,7 @@ async fn build_response(
     if target.version.is_some() {
         return Ok(response);
     }
-    Ok(expiration::add_header(response, call, meta.size, &stored.row.marks.tags.value, modified))
+    Ok(expiration::add_header(response, call, meta.size, &stored.row.attrs.tags.value, modified))
 }
 
 /// The requested bytes.

@@ -4,7 +4,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::{checksum::Checksum, date, time::Timestamp};
 use mews_domain::limits::STORAGE_CLASSES;
 use mews_http::{ResponseHead, is_token_byte};
-use mews_store::table::object::{MarkValues, Meta};
+use mews_store::table::object::{AttrValues, Meta};
 use serde_bytes::ByteBuf;
 
 use crate::{
@@ -105,7 +105,7 @@ pub fn parse_redirect(request: &Request) -> Result<Option<&[u8]>, S3Error> {
 pub struct ObjectOptions {
     /// Header fields to store.
     pub headers: Vec<(String, ByteBuf)>,
-    pub marks: MarkValues,
+    pub attrs: AttrValues,
 }
 
 impl ObjectOptions {
@@ -113,7 +113,7 @@ impl ObjectOptions {
         let headers = stored_headers(&call.request)?;
         let tags = tagging::parse_header(&call.request)?;
         let acl = parse_new_acl(&call.request, &call.bucket().row)?;
-        Ok(Self { headers, marks: MarkValues { tags, acl } })
+        Ok(Self { headers, attrs: AttrValues { tags, acl } })
     }
 }
 

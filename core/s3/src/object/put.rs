@@ -64,7 +64,7 @@ pub(crate) async fn put_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
     call.wait_for_uplink(cx, target.position).await;
 
     let form = call.request.form.as_deref();
-    let tags = options.marks.tags.clone();
+    let tags = options.attrs.tags.clone();
     let mut put = ObjectPut {
         view,
         bucket,
@@ -253,12 +253,12 @@ impl ObjectPut<'_> {
         content: impl FnOnce(Meta) -> Content,
     ) -> ObjectWrite {
         let Self { view, bucket, target, encryptor, .. } = *self;
-        let ObjectOptions { headers, marks } = std::mem::take(&mut self.options);
+        let ObjectOptions { headers, attrs } = std::mem::take(&mut self.options);
         let etag = self.etag.map_or_else(|| to_hex(&summary.md5), str::to_owned);
         let checksum = encrypt_checksum(view, encryptor, &etag, summary.checksum.clone());
         let sse = encryptor.map(|encryptor| encryptor.stored);
         let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
-        ObjectWrite::new(content, marks, vec![bucket.exists_guard(view, target.position)])
+        ObjectWrite::new(content, attrs, vec![bucket.exists_guard(view, target.position)])
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads and updates an object's *marks*: its tags and ACL, which change without a new version.
+//! Reads and updates an object's *attributes*: its tags and ACL, which change without a new version.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{quorum, task::Cx};
@@ -21,12 +21,12 @@ use crate::{
     request::tagging::{OBJECT_TAGS_MAX, parse_tags, to_xml},
 };
 
-/// Rewrites the row of the object's current version with other marks, and returns it. `tags` are those of the request's
-/// document. If a newer version has replaced it since the read, that version wins, as if the marks had been set before.
+/// Rewrites the row of the object's current version with other attributes, and returns it. `tags` are those of the request's
+/// document. If a newer version has replaced it since the read, that version wins, as if the attributes had been set before.
 ///
 /// The batch has a deadline, because a tombstone that replaced the version may be collected a day later. The row would
 /// then restore the deleted object.
-pub(crate) async fn update_marks(
+pub(crate) async fn update_attrs(
     cx: &Cx,
     call: &S3Call,
     tags: Option<&Tags>,
@@ -43,23 +43,23 @@ pub(crate) async fn update_marks(
     let deadline = read_at.after(view.config.tombstone_delay / 2);
     let mut row_key = target.row_key.clone();
     if let Some(version) = target.version {
-        // The object row has the marks of this version only while it is the current one.
+        // The object row has the attributes of this version only while it is the current one.
         match row::read(cx, &target, true).await? {
             Some(current) if current.row.version == stored.row.version => stored = current,
             Some(_) | None => row_key = target.version_key(version),
         }
     }
-    let mut marks = stored.row.marks.clone();
-    change(&mut marks, cx.now().wall);
-    call.access(cx).check_may_share(&stored.row.marks, &marks)?;
+    let mut attrs = stored.row.attrs.clone();
+    change(&mut attrs, cx.now().wall);
+    call.access(cx).check_may_share(&stored.row.attrs, &attrs)?;
     if tags.is_some_and(|tags| !tags.is_empty()) {
         QuotaCheck::load(cx, call).await?.check_metadata(cx).await?;
     }
-    // The row that keeps the version may be locked. It only takes marks from a row with a lock.
+    // The row that keeps the version may be locked. It only takes attributes from a row with a lock.
     let is_locked =
         call.bucket().row.lock.value.is_some() && stored.row.slot == Some(VersionSlot::Id);
     let lock = stored.row.lock.or(is_locked.then(Lock::default));
-    let row = ObjectRow { marks, lock, ..stored.row };
+    let row = ObjectRow { attrs, lock, ..stored.row };
     let found = ObjectReply { row: table::encode(&row), inline: stored.inline, blocks: Vec::new() };
     let ops = quorum::build_object_ops(cx, target.position, &row_key, &found).await?;
     let guards =
@@ -79,7 +79,7 @@ pub(crate) async fn update_marks(
 pub(crate) async fn get_object_tagging(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, false).await?;
-    let response = Response::xml(200, to_xml(&stored.row.marks.tags.value)?);
+    let response = Response::xml(200, to_xml(&stored.row.attrs.tags.value)?);
     Ok(version::add_read_id(response, &target, &stored.row))
 }
 
@@ -97,5 +97,5 @@ pub(crate) async fn delete_object_tagging(cx: &Cx, call: &S3Call) -> Result<Resp
 
 async fn set_object_tags(cx: &Cx, call: &S3Call, tags: Tags) -> Result<ObjectRow, S3Error> {
     let new = tags.clone();
-    update_marks(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
+    update_attrs(cx, call, Some(&tags), |attrs, now| attrs.tags.set(new, now)).await
 }

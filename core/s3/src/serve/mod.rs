@@ -234,7 +234,7 @@ async fn authorize_object(cx: &Cx, call: &mut S3Call) -> Result<(), S3Error> {
         *call = moved;
     }
     if op == Operation::DeleteObjectTagging {
-        call.access(cx).check_may_share(&stored.row.marks, &MutableAttrs::default())?;
+        call.access(cx).check_may_share(&stored.row.attrs, &MutableAttrs::default())?;
     }
     call.object = Some(Box::new(CheckedObject { stored, read_at }));
     Ok(())

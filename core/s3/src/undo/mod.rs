@@ -30,7 +30,7 @@ use mews_domain::{
 };
 use mews_store::table::{
     access::{BucketRow, Permissions, Quotas},
-    object::{BlockListRef, Content, MarkValues},
+    object::{AttrValues, BlockListRef, Content},
 };
 
 use crate::{
@@ -52,7 +52,7 @@ pub struct Restoration<'a> {
     pub key: &'a [u8],
     pub candidate: &'a Candidate,
     pub reader: SourceReader<'a>,
-    pub marks: MarkValues,
+    pub attrs: AttrValues,
     /// The state that the key must still have in the target.
     pub seen: SeenRow,
     /// For an object with parts: the upload that an earlier page has left unfinished.
@@ -195,7 +195,7 @@ async fn write_object(
     let target = lock::target_with_lock(cx, call, call.bucket().target(key), None).await?;
     let old = &candidate.sighting.row;
     let guards = vec![call.bucket().exists_guard(cx.view(), target.position)];
-    let build_write = |content| ObjectWrite::new(content, restoration.marks.clone(), guards);
+    let build_write = |content| ObjectWrite::new(content, restoration.attrs.clone(), guards);
     let result = match &old.content {
         Content::Inline(meta) => {
             admit_object(cx, call, &target, meta.size, meta.size).await?;

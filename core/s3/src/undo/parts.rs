@@ -68,7 +68,7 @@ pub(super) async fn upload_again(
     for part in &mut parts {
         part.part.clone_from(&stored[&part.number].0);
     }
-    let object = (meta.clone(), restoration.marks.clone());
+    let object = (meta.clone(), restoration.attrs.clone());
     let write = build_write(cx, call, &upload, object, parts, &stored);
     let report = write_row(cx, call, target, restoration.seen, write).await;
     if report.is_data_unused {

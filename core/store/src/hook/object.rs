@@ -104,7 +104,7 @@ pub(crate) fn on_object_merged(
         }
     }
     let Some(before) = before else { return Ok(()) };
-    trash::hook::keep_former_marks(applier, row_key, before, after)?;
+    trash::hook::keep_former_attrs(applier, row_key, before, after)?;
     let (loser, inline, kept) = match before.write_order().cmp(&incoming.write_order()) {
         Ordering::Equal => return Ok(()),
         // Its data may be gone, so it is kept only if every replica keeps it.

@@ -41,14 +41,14 @@ impl Row for ObjectRow {
             return if ours > theirs { self } else { other };
         }
         // An object's tags may change while it is copied onto itself: neither change is lost.
-        let marks = self.marks.clone().merge(other.marks.clone());
-        let unmarked = |row: Self| Self { marks: MutableAttrs::default(), ..row };
+        let attrs = self.attrs.clone().merge(other.attrs.clone());
+        let without_attrs = |row: Self| Self { attrs: MutableAttrs::default(), ..row };
         let row = match ours.cmp(&theirs) {
             std::cmp::Ordering::Greater => self,
             std::cmp::Ordering::Less => other,
-            std::cmp::Ordering::Equal => max_by_encoding(unmarked(self), unmarked(other)),
+            std::cmp::Ordering::Equal => max_by_encoding(without_attrs(self), without_attrs(other)),
         };
-        Self { marks, ..row }
+        Self { attrs, ..row }
     }
 }
 
@@ -397,7 +397,7 @@ pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> 
 }
 
 /// Merges two replicas' versions of an object. Payload and blocks belong to the version that wins, not to the latest
-/// marks. Of one version, each replica may have blocks that the other lacks.
+/// attributes. Of one version, each replica may have blocks that the other lacks.
 fn merge_object_replies(a: ObjectReply, b: ObjectReply) -> Result<ObjectReply, StoreError> {
     let row = merge_encoded(Table::Object, a.row.clone(), b.row.clone())?;
     let (ours, theirs) = if a.row == b.row {

@@ -66,7 +66,7 @@ fn any_object() -> impl Strategy<Value = ObjectRow> {
         }),
     ];
     let tags = any_lww(btree_map("[ab]", "[ab]?", 0..3));
-    let marks = (tags, any_lww(any_acl())).prop_map(|(tags, acl)| MutableAttrs { tags, acl });
+    let attrs = (tags, any_lww(any_acl())).prop_map(|(tags, acl)| MutableAttrs { tags, acl });
     let cas_order = option::of((any_version(), any_version())).prop_map(|place| {
         let (onto, ballot) = place?;
         let copy_source = ObjectRow::new(onto, Content::Deleted);
@@ -78,15 +78,15 @@ fn any_object() -> impl Strategy<Value = ObjectRow> {
     let lock = lock.prop_map(|lock| {
         lock.map(|(ballot, legal_hold)| Lock { ballot, legal_hold, retention: None })
     });
-    let row = (any_version(), option::of(any_version()), cas_order, content, marks, slot, lock);
-    row.prop_map(|(version, copy_source, cas_order, content, marks, slot, lock)| ObjectRow {
+    let row = (any_version(), option::of(any_version()), cas_order, content, attrs, slot, lock);
+    row.prop_map(|(version, copy_source, cas_order, content, attrs, slot, lock)| ObjectRow {
         written_at: None,
         date: None,
         version,
         copy_source,
         cas_order,
         content,
-        marks,
+        attrs,
         slot,
         lock,
     })
@@ -481,7 +481,7 @@ fn merged_replica_answers_have_the_latest_tags() {
     let copy = ObjectRow::self_copy(&old, VersionId::new(Stamp(2), [0; 8]), content());
     let tagged = |row: &ObjectRow| {
         let tags = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
-        ObjectRow { marks: MutableAttrs::new(Stamp(3), tags.into()), ..row.clone() }
+        ObjectRow { attrs: MutableAttrs::new(Stamp(3), tags.into()), ..row.clone() }
     };
     let answer = |row: &ObjectRow, payload: &'static [u8]| {
         let row = encode(row);

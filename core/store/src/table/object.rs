@@ -33,7 +33,7 @@ pub struct ObjectRow {
     pub cas_order: Option<CasOrder>,
     /// Tags and ACL, which change without a new version.
     #[serde(rename = "m", default, skip_serializing_if = "MutableAttrs::is_unset")]
-    pub marks: MutableAttrs,
+    pub attrs: MutableAttrs,
     /// In a bucket with versioning: where this version is kept when another one replaces it. See
     /// [`ObjectRow::to_version_row`].
     #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
@@ -108,24 +108,24 @@ pub type Tags = BTreeMap<String, String>;
 
 /// The values of [`MutableAttrs`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MarkValues {
+pub struct AttrValues {
     pub tags: Tags,
     pub acl: Acl,
 }
 
-impl From<Tags> for MarkValues {
+impl From<Tags> for AttrValues {
     fn from(tags: Tags) -> Self {
         Self { tags, ..Self::default() }
     }
 }
 
 impl MutableAttrs {
-    /// The marks of an object that is stored with these values.
-    pub fn new(at: Stamp, values: MarkValues) -> Self {
+    /// The attributes of an object that is stored with these values.
+    pub fn new(at: Stamp, values: AttrValues) -> Self {
         Self { tags: Lww::initial(at, values.tags), acl: Lww::initial(at, values.acl) }
     }
 
-    pub fn set(&mut self, values: MarkValues, now: Timestamp) {
+    pub fn set(&mut self, values: AttrValues, now: Timestamp) {
         self.tags.set(values.tags, now);
         self.acl.set(values.acl, now);
     }
@@ -184,7 +184,7 @@ impl ObjectRow {
             content,
             copy_source: None,
             cas_order: None,
-            marks: MutableAttrs::default(),
+            attrs: MutableAttrs::default(),
             slot: None,
             lock: None,
             written_at: None,
@@ -290,17 +290,17 @@ impl ObjectRow {
         Self { cas_order, ..self }
     }
 
-    /// The row of a copy of `source` onto itself, with the marks of `source`. Its place is directly after that of
+    /// The row of a copy of `source` onto itself, with the attributes of `source`. Its place is directly after that of
     /// `source`. So it never replaces a write unknown to the copy, because every such write is later than `source`.
     pub fn self_copy(source: &Self, version: VersionId, content: Content) -> Self {
-        let Self { cas_order, ref marks, slot, .. } = *source;
+        let Self { cas_order, ref attrs, slot, .. } = *source;
         let copy_source = Some(source.write_order().at);
         Self {
             version,
             content,
             copy_source,
             cas_order,
-            marks: marks.clone(),
+            attrs: attrs.clone(),
             slot,
             lock: None,
             written_at: None,
@@ -330,14 +330,14 @@ impl ObjectRow {
         Some((key::version(row_key, id), kept))
     }
 
-    /// Whether the rows differ in their marks and locks at most.
+    /// Whether the rows differ in their attributes and locks at most.
     pub fn is_same_version(&self, other: &Self) -> bool {
         let Self {
             version,
             content,
             copy_source,
             cas_order,
-            marks: _,
+            attrs: _,
             slot: _,
             lock: _,
             written_at: _,
@@ -370,7 +370,7 @@ impl ObjectRow {
     /// When the row was written or last changed.
     pub fn changed_at(&self) -> Stamp {
         let locked = self.lock.and_then(|lock| lock.ballot).map_or(Stamp(0), VersionId::stamp);
-        self.stamp().max(self.marks.changed_at()).max(locked)
+        self.stamp().max(self.attrs.changed_at()).max(locked)
     }
 
     /// Orders the versions of an object. That is their ID, except for a conditional write or a copy from before versioning:

@@ -164,13 +164,13 @@ pub(crate) fn keep_loser(
 }
 
 /// Runs after a merge. An undo restores the tags and the ACL from before its time, and these change without a new version.
-pub(crate) fn keep_former_marks(
+pub(crate) fn keep_former_attrs(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     before: &ObjectRow,
     after: &ObjectRow,
 ) -> Result<(), StoreError> {
-    if before.version != after.version || before.marks == after.marks {
+    if before.version != after.version || before.attrs == after.attrs {
         return Ok(());
     }
     let Some(trash) = Trash::open(applier)? else { return Ok(()) };

@@ -111,7 +111,7 @@ fn replaced_late_and_collected_rows_are_kept_but_forgotten_ones_are_not() {
 #[test]
 fn row_of_a_snapshot_is_kept_only_with_new_tags_or_a_wrong_clock() {
     let mut tagged = build_row(2);
-    tagged.marks.tags.set([("a".to_owned(), "b".to_owned())].into(), Timestamp(60));
+    tagged.attrs.tags.set([("a".to_owned(), "b".to_owned())].into(), Timestamp(60));
     let all = [(1, Some(2)), (2, None), (2, Some(70))];
     for (keeps_from, kept) in [(50, &all[2..]), (NOW.0 + 1, &all[..])] {
         let mut store = create_store(1 << 20, keeps_from);
