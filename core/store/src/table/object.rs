@@ -218,7 +218,7 @@ impl ObjectRow {
     /// Has no effect on a plain write.
     #[must_use]
     pub fn with_request_id(self, request_id: Option<u64>) -> Self {
-        Self { cas_order: self.cas_order.map(|behind| CasOrder { request_id, ..behind }), ..self }
+        Self { cas_order: self.cas_order.map(|order| CasOrder { request_id, ..order }), ..self }
     }
 
     /// The tombstone that replaces `base`, the last version of an object in a bucket with versioning, after its deletion
@@ -226,35 +226,33 @@ impl ObjectRow {
     pub fn final_tombstone(base: Option<&Self>, ballot: VersionId, oldest: Timestamp) -> Self {
         let row = Self::conditional(ballot, Content::Deleted, base, ballot, oldest);
         Self {
-            cas_order: row
-                .cas_order
-                .map(|behind| CasOrder { deletes_last_version: true, ..behind }),
+            cas_order: row.cas_order.map(|order| CasOrder { deletes_last_version: true, ..order }),
             ..row
         }
     }
 
     /// Whether this tombstone replaces an object's last version. It is no version itself, and deletes only that one.
     pub fn is_final_tombstone(&self) -> bool {
-        self.cas_order.is_some_and(|behind| behind.deletes_last_version)
+        self.cas_order.is_some_and(|order| order.deletes_last_version)
     }
 
     /// Whether this is an older version that is current again, because the one after it was deleted.
     pub fn is_restored(&self) -> bool {
-        self.cas_order.is_some_and(|behind| self.version < behind.after)
+        self.cas_order.is_some_and(|order| self.version < order.after)
     }
 
     /// Records the request of a conditional write that a single replica has checked. No other write comes in between.
     #[must_use]
     pub fn with_local_request_id(self, request: Option<u64>) -> Self {
         let after = self.write_order().at;
-        let behind = |request| CasOrder {
+        let build_order = |request| CasOrder {
             after,
             ballot: after,
             base_version: None,
             request_id: Some(request),
             deletes_last_version: false,
         };
-        Self { cas_order: request.map(behind).or(self.cas_order), ..self }
+        Self { cas_order: request.map(build_order).or(self.cas_order), ..self }
     }
 
     /// Whether this is a conditional write, and no copy of one.
@@ -263,17 +261,17 @@ impl ObjectRow {
     }
 
     pub fn ballot(&self) -> Option<VersionId> {
-        self.cas_order.map(|behind| behind.ballot).max(self.lock.and_then(|lock| lock.ballot))
+        self.cas_order.map(|order| order.ballot).max(self.lock.and_then(|lock| lock.ballot))
     }
 
     /// The version on which the condition of a conditional write held.
     pub fn base_version(&self) -> Option<VersionId> {
-        self.cas_order.and_then(|behind| behind.base_version)
+        self.cas_order.and_then(|order| order.base_version)
     }
 
     /// The request of a conditional write.
     pub fn request_id(&self) -> Option<u64> {
-        self.cas_order.and_then(|behind| behind.request_id)
+        self.cas_order.and_then(|order| order.request_id)
     }
 
     /// The same conditional write, or change of a lock, under a later ballot.
@@ -384,8 +382,8 @@ impl ObjectRow {
 
     pub fn write_order(&self) -> WriteOrder {
         let at =
-            self.copy_source.or(self.cas_order.map(|behind| behind.after)).unwrap_or(self.version);
-        let ballot = self.cas_order.map(|behind| behind.ballot);
+            self.copy_source.or(self.cas_order.map(|order| order.after)).unwrap_or(self.version);
+        let ballot = self.cas_order.map(|order| order.ballot);
         let locked = self.lock.and_then(|lock| lock.ballot);
         let revision = self.copy_source.map(|_| self.version).max(locked);
         WriteOrder { is_protected: locked.is_some(), at, ballot, revision }
