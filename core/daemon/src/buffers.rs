@@ -24,12 +24,12 @@ pub const UNSENT_BYTES_MAX: u32 = 64 << 10;
 /// part at once. The client would then wait for its answer without any sign of progress, and time out.
 pub const SLOW_UPLINK_RECV_BUFFER: usize = 64 << 10;
 
-/// The block of an upload is [parked](Buffers::park_block) if its client needs longer than this to fill it. Fast clients
+/// The block of an upload is [lent](Buffers::lend_block) if its client needs longer than this to fill it. Fast clients
 /// stay within the working memory: more of their blocks would only queue for the disk or the uplink.
-pub fn select_parking_delay(urgency: Urgency) -> Duration {
+pub fn select_lending_delay(urgency: Urgency) -> Duration {
     match urgency {
         Urgency::Normal | Urgency::Urgent => Duration::from_millis(250),
-        // Each parked block admits a further patient upload, which can time out from then on. Wi-Fi or a busy processor
+        // Each lent block admits a further patient upload, which can time out from then on. Wi-Fi or a busy processor
         // must not admit them all before the first blocks have shown that the uplink is slow.
         Urgency::Deferred | Urgency::Admitted => Duration::from_secs(5),
     }
@@ -67,7 +67,7 @@ const SMALL_REQUEST_MAX: usize = 256 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientId(pub u64);
 
-/// Identifies a request for memory, or a parked block.
+/// Identifies a request for memory, or a lent block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
@@ -111,7 +111,7 @@ pub struct MemoryRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
     pub total: usize,
-    /// The part for blocks that are not [parked](Buffers::park_block): they are being loaded or stored, or are prefetched.
+    /// The part for blocks that are not [lent](Buffers::lend_block): they are being loaded or stored, or are prefetched.
     pub working: usize,
 }
 
@@ -130,8 +130,8 @@ pub struct Buffers {
     /// The unused part of [`Capacity::total`].
     free: usize,
     /// The oldest first.
-    parked: BTreeMap<Ticket, ParkedBlock>,
-    parked_bytes: usize,
+    lent: BTreeMap<Ticket, LentBlock>,
+    lent_bytes: usize,
     clients: BTreeMap<ClientId, ClientUsage>,
     /// The tenants of these clients.
     tenants: BTreeMap<Tenant, TenantUsage>,
@@ -151,10 +151,10 @@ struct Waiter {
 }
 
 #[derive(Debug)]
-struct ParkedBlock {
+struct LentBlock {
     client: ClientId,
     bytes: usize,
-    /// Together with the client's prefetched blocks. A download prefetches before it parks.
+    /// Together with the client's prefetched blocks. A download prefetches before it lends its block.
     held_bytes: usize,
     /// Set once its download must shrink: the bytes that it may keep.
     shrink_to: Option<usize>,
@@ -172,7 +172,7 @@ struct ClientUsage {
     tenant: Tenant,
     blocks: usize,
     bytes: usize,
-    parked_bytes: usize,
+    lent_bytes: usize,
     pace: ClientPace,
     evicted: bool,
 }
@@ -184,8 +184,8 @@ impl Buffers {
             direction,
             capacity,
             free: capacity.total,
-            parked: BTreeMap::new(),
-            parked_bytes: 0,
+            lent: BTreeMap::new(),
+            lent_bytes: 0,
             clients: BTreeMap::new(),
             tenants: BTreeMap::new(),
             queue: VecDeque::new(),
@@ -259,30 +259,30 @@ impl Buffers {
         }
     }
 
-    /// Releases all but `bytes` of a granted request that is not parked.
+    /// Releases all but `bytes` of a granted request that is not lent.
     pub fn reduce_grant(&mut self, request: &mut MemoryRequest, bytes: usize) {
         self.release(*request);
         request.bytes = request.bytes.min(bytes);
         self.allocate(request);
     }
 
-    /// Takes a granted block out of the working memory, while its client sends or reads it. Unpark it before its release.
-    pub fn park_block(&mut self, request: MemoryRequest) -> Ticket {
+    /// Takes a granted block out of the working memory, while its client sends or reads it. Take it back before its release.
+    pub fn lend_block(&mut self, request: MemoryRequest) -> Ticket {
         let MemoryRequest { client, bytes, .. } = request;
         let ticket = self.issue_ticket();
         let usage = self.clients.get_mut(&client).expect("it holds the block");
-        usage.parked_bytes += bytes;
-        self.parked_bytes += bytes;
-        let block = ParkedBlock { client, bytes, held_bytes: usage.bytes, shrink_to: None };
-        self.parked.insert(ticket, block);
+        usage.lent_bytes += bytes;
+        self.lent_bytes += bytes;
+        let block = LentBlock { client, bytes, held_bytes: usage.bytes, shrink_to: None };
+        self.lent.insert(ticket, block);
         ticket
     }
 
     /// Never waits, so it may overdraw the working memory. New requests then wait until that has drained.
-    pub fn unpark_block(&mut self, ticket: Ticket) {
-        if let Some(ParkedBlock { client, bytes, .. }) = self.parked.remove(&ticket) {
-            self.parked_bytes -= bytes;
-            self.clients.get_mut(&client).expect("it holds the block").parked_bytes -= bytes;
+    pub fn take_back_block(&mut self, ticket: Ticket) {
+        if let Some(LentBlock { client, bytes, .. }) = self.lent.remove(&ticket) {
+            self.lent_bytes -= bytes;
+            self.clients.get_mut(&client).expect("it holds the block").lent_bytes -= bytes;
         }
     }
 
@@ -345,11 +345,11 @@ impl Buffers {
 
     /// The bytes that are free within both limits.
     fn count_spare_bytes(&self) -> usize {
-        let working = self.capacity.total - self.free - self.parked_bytes;
+        let working = self.capacity.total - self.free - self.lent_bytes;
         self.capacity.working.saturating_sub(working).min(self.free)
     }
 
-    /// Makes room for the next request, and returns the parked blocks whose downloads must now shrink. These are the oldest
+    /// Makes room for the next request, and returns the lent blocks whose downloads must now shrink. These are the oldest
     /// ones of downloads that exceed their share. A fast client's block is always young.
     pub fn shrink_downloads(&mut self) -> Vec<Ticket> {
         if self.direction != Direction::Download {
@@ -363,7 +363,7 @@ impl Buffers {
         let kept = share - share / 16;
         let mut expected_free = self.free;
         let mut chosen = Vec::new();
-        for (ticket, block) in &mut self.parked {
+        for (ticket, block) in &mut self.lent {
             if expected_free >= needed {
                 break;
             }
@@ -377,9 +377,9 @@ impl Buffers {
         chosen
     }
 
-    /// The bytes that the download of a parked block may keep, if it must shrink.
-    pub fn find_shrink_target(&self, parked: Ticket) -> Option<usize> {
-        self.parked.get(&parked)?.shrink_to
+    /// The bytes that the download of a lent block may keep, if it must shrink.
+    pub fn find_shrink_target(&self, lent: Ticket) -> Option<usize> {
+        self.lent.get(&lent)?.shrink_to
     }
 
     /// Whether a client without any memory waits for some.
@@ -412,7 +412,7 @@ impl Buffers {
         self.clients.get(&client).is_some_and(|usage| usage.evicted)
     }
 
-    /// Evicts stalled uploads, the slowest first. Of those with a parked block, it evicts only as many as hold the memory
+    /// Evicts stalled uploads, the slowest first. Of those with a lent block, it evicts only as many as hold the memory
     /// for the waiting requests and some headroom.
     pub fn evict_stalled_uploads(&mut self, now: Instant) -> Vec<ClientId> {
         // A client that already holds memory can release it itself, so its requests evict no other client.
@@ -437,7 +437,7 @@ impl Buffers {
         for (_, client) in slow {
             let usage = self.clients.get_mut(&client).expect("found there");
             // A stalled document takes working memory, however much else is free.
-            if deficit > 0 || usage.parked_bytes == 0 {
+            if deficit > 0 || usage.lent_bytes == 0 {
                 usage.evicted = true;
                 deficit = deficit.saturating_sub(usage.bytes);
                 chosen.push(client);

@@ -13,9 +13,9 @@ mod format;
 mod journaled;
 mod journaled_blocks;
 mod migration;
-mod parked_blocks;
 pub mod salvage;
 mod sectors;
+mod stashed_blocks;
 mod tables;
 
 use std::{

@@ -101,16 +101,16 @@ struct PoolState {
     buffers: Buffers,
     /// Tasks that wait for memory; `None` once it is reserved.
     memory_waiters: BTreeMap<Ticket, Option<Waker>>,
-    /// Downloads that wait for their clients, by their parked block.
+    /// Downloads that wait for their clients, by their lent block.
     shrink_waiters: BTreeMap<Ticket, Waker>,
     /// Uploads that hold memory, and wait for their clients.
     client_waiters: BTreeMap<ClientId, Waker>,
 }
 
 impl PoolState {
-    fn unpark_block(&mut self, parked: Ticket) {
-        self.shrink_waiters.remove(&parked);
-        self.buffers.unpark_block(parked);
+    fn take_back_block(&mut self, lent: Ticket) {
+        self.shrink_waiters.remove(&lent);
+        self.buffers.take_back_block(lent);
     }
 
     /// Assigns free memory to waiting tasks, and asks downloads for the rest. Wake the returned wakers after releasing the lock.
@@ -119,8 +119,8 @@ impl PoolState {
         while let Some(ticket) = self.buffers.grant_next() {
             wakers.extend(self.memory_waiters.insert(ticket, None).flatten());
         }
-        for parked in self.buffers.shrink_downloads() {
-            wakers.extend(self.shrink_waiters.remove(&parked));
+        for lent in self.buffers.shrink_downloads() {
+            wakers.extend(self.shrink_waiters.remove(&lent));
         }
         wakers
     }
@@ -329,53 +329,53 @@ impl Drop for ReserveFuture {
 pub struct MemoryPermit {
     client: PoolClient,
     request: MemoryRequest,
-    parked: Option<Ticket>,
+    lent: Option<Ticket>,
 }
 
 impl MemoryPermit {
     fn new(client: PoolClient, request: MemoryRequest) -> Self {
         client.0.held_bytes.fetch_add(request.bytes, Ordering::Relaxed);
-        Self { client, request, parked: None }
+        Self { client, request, lent: None }
     }
 
     pub fn size(&self) -> usize {
         self.request.bytes
     }
 
-    pub fn is_parked(&self) -> bool {
-        self.parked.is_some()
+    pub fn is_lent(&self) -> bool {
+        self.lent.is_some()
     }
 
-    /// See [`Buffers::park_block`].
-    pub fn park_block(&mut self) {
-        if self.parked.is_none() {
+    /// See [`Buffers::lend_block`].
+    pub fn lend_block(&mut self) {
+        if self.lent.is_none() {
             let pool = &self.client.0.pool;
-            pool.update_state(|state| self.parked = Some(state.buffers.park_block(self.request)));
+            pool.update_state(|state| self.lent = Some(state.buffers.lend_block(self.request)));
         }
     }
 
-    /// See [`Buffers::unpark_block`].
-    pub fn unpark_block(&mut self) {
-        if let Some(parked) = self.parked.take() {
-            self.client.0.pool.lock().unpark_block(parked);
+    /// See [`Buffers::take_back_block`].
+    pub fn take_back_block(&mut self) {
+        if let Some(lent) = self.lent.take() {
+            self.client.0.pool.lock().take_back_block(lent);
         }
     }
 
-    /// Ready once the download of this parked block must shrink, with the bytes that it may keep.
+    /// Ready once the download of this lent block must shrink, with the bytes that it may keep.
     pub fn poll_shrink_target(&self, cx: &Context<'_>) -> Poll<usize> {
-        let Some(parked) = self.parked else { return Poll::Pending };
+        let Some(lent) = self.lent else { return Poll::Pending };
         let mut state = self.client.0.pool.lock();
-        state.shrink_waiters.insert(parked, cx.waker().clone());
-        state.buffers.find_shrink_target(parked).map_or(Poll::Pending, Poll::Ready)
+        state.shrink_waiters.insert(lent, cx.waker().clone());
+        state.buffers.find_shrink_target(lent).map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Unparks the block, and releases all but `bytes`.
+    /// Takes the block back, and releases all but `bytes`.
     fn reduce_size(&mut self, bytes: usize) {
         let ClientState { pool, held_bytes, .. } = &*self.client.0;
         held_bytes.fetch_sub(self.request.bytes.saturating_sub(bytes), Ordering::Relaxed);
         pool.update_state(|state| {
-            if let Some(parked) = self.parked.take() {
-                state.unpark_block(parked);
+            if let Some(lent) = self.lent.take() {
+                state.take_back_block(lent);
             }
             state.buffers.reduce_grant(&mut self.request, bytes);
         });
@@ -387,8 +387,8 @@ impl Drop for MemoryPermit {
         let ClientState { pool, held_bytes, .. } = &*self.client.0;
         held_bytes.fetch_sub(self.request.bytes, Ordering::Relaxed);
         pool.update_state(|state| {
-            if let Some(parked) = self.parked {
-                state.unpark_block(parked);
+            if let Some(lent) = self.lent {
+                state.take_back_block(lent);
             }
             state.buffers.release(self.request);
         });
@@ -561,7 +561,7 @@ mod tests {
         let mut held = woken.poll(&mut client.reserve(10, Claim::default())).expect("all is free");
         let mut next = pool.new_client().reserve(10, Claim::default());
         assert!(woken.poll(&mut next).is_none());
-        held.park_block();
+        held.lend_block();
         let kept = woken.poll(&mut std::future::poll_fn(|cx| held.poll_shrink_target(cx)));
         let response = ResponseMemory::new(client);
         response.shrink_reservations(held, kept.expect("it exceeds its share"));

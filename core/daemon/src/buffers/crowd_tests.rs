@@ -10,7 +10,7 @@ const MIB: usize = 1 << 20;
 /// The memory of a node, and the host's part of the protocol.
 struct Crowd {
     buffers: Buffers,
-    parked: BTreeMap<Ticket, MemoryRequest>,
+    lent: BTreeMap<Ticket, MemoryRequest>,
     shrunk: Vec<ClientId>,
 }
 
@@ -19,7 +19,7 @@ impl Crowd {
         let capacity = Capacity { total: total_mib * MIB, working: 12 * MIB };
         Self {
             buffers: Buffers::new(direction, capacity),
-            parked: BTreeMap::new(),
+            lent: BTreeMap::new(),
             shrunk: Vec::new(),
         }
     }
@@ -31,10 +31,10 @@ impl Crowd {
         assert_eq!(self.buffers.shrink_downloads(), [], "enough memory is about to return");
         for ticket in chosen {
             let kept = self.buffers.find_shrink_target(ticket).unwrap();
-            let mut held = self.parked.remove(&ticket).unwrap();
-            self.buffers.unpark_block(ticket);
+            let mut held = self.lent.remove(&ticket).unwrap();
+            self.buffers.take_back_block(ticket);
             self.buffers.reduce_grant(&mut held, kept);
-            self.parked.insert(self.buffers.park_block(held), held);
+            self.lent.insert(self.buffers.lend_block(held), held);
             self.shrunk.push(held.client);
         }
         self.buffers.grant_next().is_some()
@@ -45,7 +45,7 @@ impl Crowd {
             let bytes = self.buffers.clamp_size(block_mib * MIB);
             let request = MemoryRequest { bytes, ..signed_request(client) };
             assert!(self.try_reserve(request), "client {client} waits");
-            self.parked.insert(self.buffers.park_block(request), request);
+            self.lent.insert(self.buffers.lend_block(request), request);
         }
     }
 }
@@ -62,7 +62,7 @@ fn downloads_shrink_only_on_demand_and_the_oldest_first() {
     crowd.add_slow_clients(127..128, 1);
     assert_eq!(crowd.shrunk, [0, 1, 2, 3].map(ClientId));
     crowd.add_slow_clients(128..500, 1);
-    assert!(crowd.parked.values().all(|held| held.bytes > MIB / 6));
+    assert!(crowd.lent.values().all(|held| held.bytes > MIB / 6));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn full_or_overdrawn_memory_locks_out_no_other_key() {
         let mut crowd = Crowd::new(Direction::Upload, 32);
         crowd.add_slow_clients(0..31, 1);
         if is_overdrawn {
-            crowd.parked.keys().for_each(|ticket| crowd.buffers.unpark_block(*ticket));
+            crowd.lent.keys().for_each(|ticket| crowd.buffers.take_back_block(*ticket));
         }
         assert!(!crowd.try_reserve(block_request(31)));
         assert!(
@@ -108,7 +108,7 @@ fn full_or_overdrawn_memory_locks_out_no_other_key() {
 }
 
 #[test]
-fn lack_of_working_memory_closes_a_stalled_document_but_no_parked_upload() {
+fn lack_of_working_memory_closes_a_stalled_document_but_no_lent_upload() {
     let mut crowd = Crowd::new(Direction::Upload, 128);
     crowd.add_slow_clients(0..1, 1);
     assert!(!(1..20).all(|client| crowd.try_reserve(block_request(client))));

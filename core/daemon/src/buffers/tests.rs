@@ -20,7 +20,7 @@ fn stalled_buffers(blocks: u64) -> Buffers {
     for client in 1..=blocks {
         buffers.enqueue(at_millis(0), signed_request(client));
         assert!(buffers.grant_next().is_some());
-        buffers.park_block(signed_request(client));
+        buffers.lend_block(signed_request(client));
         buffers.wait_for_client(at_millis(client), ClientId(client));
     }
     buffers

@@ -63,9 +63,9 @@ pub enum Step {
     OpenBlocks {
         used_before: bool,
     },
-    /// Writes the blocks of the journal to their files. If no directory takes them, it `may_park` them in the database.
+    /// Writes the blocks of the journal to their files. If no directory takes them, it `may_stash` them in the database.
     RewriteBlocks {
-        may_park: bool,
+        may_stash: bool,
     },
     /// Sets [`Findings::has_missing_blocks`], by [`has_missing_blocks`].
     SearchBlocks,
@@ -301,9 +301,11 @@ impl Planner<'_> {
             // The journal must not end if its blocks went to a wrong disk, or to a mount point.
             self.check_owners(id)?;
             // A restore sets this database aside, so the blocks must stay in the journal instead.
-            let may_park = self.count_copies() > 1 && facts.purpose != Purpose::Restore;
-            self.steps
-                .extend([Step::OpenBlocks { used_before: true }, Step::RewriteBlocks { may_park }]);
+            let may_stash = self.count_copies() > 1 && facts.purpose != Purpose::Restore;
+            self.steps.extend([
+                Step::OpenBlocks { used_before: true },
+                Step::RewriteBlocks { may_stash },
+            ]);
             // After a refusal, the operator may bring back the old directory, which needs these blocks, too.
             self.check_data_dirs(&db.rows)?;
         }

@@ -57,7 +57,7 @@ impl Host {
             Some(if now.mono.since(due).as_secs() > 1 { now.mono } else { due });
         process.dirs.hung_call.take_if(|(dir, _)| disk.find_dir_fault(dir).is_none());
         if let Database::Redb(db) = &process.db
-            && let Err(error) = db.write_parked_blocks()
+            && let Err(error) = db.write_stashed_blocks()
         {
             world.trace.record(world.now, format_args!("blocks stay parked: {error}"));
         }

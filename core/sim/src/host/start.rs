@@ -325,10 +325,10 @@ impl Host {
             }
             Step::RewriteBlocks { .. }
                 if self.options.fault == Some(PlantedFault::NoBlockReplay) => {}
-            Step::RewriteBlocks { may_park } => {
+            Step::RewriteBlocks { may_stash } => {
                 let blocks = std::mem::take(&mut opened.journaled_blocks);
                 let kept = match (opened.files().rewrite_blocks(&blocks), opened.redb()) {
-                    (Err(_), Some(db)) if may_park => db.park_blocks(&blocks).map_err(Into::into),
+                    (Err(_), Some(db)) if may_stash => db.stash_blocks(&blocks).map_err(Into::into),
                     (written, _) => written,
                 };
                 kept.map_err(|e| messages::unwritable_journaled_blocks(&e.to_string()))?;

@@ -233,7 +233,7 @@ impl Stress {
         if self.disks.rng.one_in(3) {
             tables = vec![Table::Object, Table::Inline];
         }
-        // Some of its rows exist nowhere else, such as parked blocks.
+        // Some of its rows exist nowhere else, such as stashed blocks.
         tables.retain(|table| is_first || *table != Table::Meta);
         let planned = self.cluster.hosts[host].plan_damage(fault, &tables, &mut self.disks.rng)?;
         let Some(planned) = planned else { return Ok(()) };

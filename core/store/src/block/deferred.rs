@@ -1,7 +1,7 @@
 //! Deferred syncs: the journal has the bytes of a small block, so its file needs no sync until the next checkpoint.
 //!
 //! The file is written and renamed before its rows are committed, as any other. So reads find it, and a full or dead disk
-//! fails the request. After each crash, it is written again from the journal. A checkpoint that cannot sync it in time parks it
+//! fails the request. After each crash, it is written again from the journal. A checkpoint that cannot sync it in time stashes it
 //! in the database.
 
 use std::{

@@ -101,7 +101,7 @@ pub struct BlockStore {
     pub(super) block_size: u32,
     /// Makes the names of temporary files unique.
     pub(super) next_tmp_id: AtomicU64,
-    /// False while the database has parked blocks.
+    /// False while the database has stashed blocks.
     pub(super) may_defer: AtomicBool,
     metrics: Arc<Metrics>,
 }

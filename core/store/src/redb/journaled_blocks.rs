@@ -1,4 +1,4 @@
-//! The blocks in the journal: a checkpoint makes their files durable, or parks them.
+//! The blocks in the journal: a checkpoint makes their files durable, or stashes them.
 
 use std::{
     collections::BTreeSet,
@@ -23,10 +23,10 @@ use crate::{
 pub type SyncRunner = fn(Box<dyn FnOnce() + Send>);
 
 impl Db {
-    /// Sets the block store whose deferred blocks this database commits. Writes the parked blocks, whose files a crash may have torn.
+    /// Sets the block store whose deferred blocks this database commits. Writes the stashed blocks, whose files a crash may have torn.
     pub fn set_block_store(&mut self, files: Arc<BlockStore>) {
         self.files = Some(files);
-        if let Err(error) = self.write_parked_blocks() {
+        if let Err(error) = self.write_stashed_blocks() {
             log::warn!("the database keeps some blocks until a data directory takes them: {error}");
         }
     }
@@ -65,7 +65,7 @@ impl Db {
     /// Makes the files of all committed blocks durable, so that the rows of an earlier snapshot no longer need the journal.
     pub(crate) fn sync_committed_blocks(&self) -> Result<(), StoreError> {
         self.checkpoint()?;
-        self.write_parked_blocks().map_err(|error| {
+        self.write_stashed_blocks().map_err(|error| {
             StoreError::Engine(format!(
                 "no data directory takes the blocks in its journal: {error}"
             ))
@@ -73,7 +73,7 @@ impl Db {
     }
 
     /// Makes the files of the journal's blocks durable, and those of `fresh` ones, which are in no record. A block whose
-    /// sync is uncertain or late is parked, so the journal is needed until `transaction` is durable.
+    /// sync is uncertain or late is stashed, so the journal is needed until `transaction` is durable.
     pub(super) fn sync_blocks(
         &self,
         journal: Option<&Journal>,
@@ -105,7 +105,7 @@ impl Db {
             );
             files.allow_deferring(false);
         }
-        self.park_in(transaction, &blocks)
+        self.stash_in(transaction, &blocks)
     }
 
     /// Reads these blocks from the journal, except those that were reaped since.

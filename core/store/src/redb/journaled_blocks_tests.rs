@@ -227,11 +227,11 @@ fn failed_sync_is_never_repeated_without_writing_again() {
     let data = &node.disks.data;
     data.fail_at_step(data.steps(), true);
     node.db.checkpoint().unwrap();
-    assert!(node.db.write_parked_blocks().is_err());
+    assert!(node.db.write_stashed_blocks().is_err());
     assert_eq!((0..3600).try_for_each(|_| node.db.tick_journal(0)), Ok(()), "an idle node waits");
     // The disk recovers, and its cache still shows the files.
     data.kill();
-    node.db.write_parked_blocks().unwrap();
+    node.db.write_stashed_blocks().unwrap();
     assert_eq!(node.files.store_or_defer(&[test_block(4)], u32::MAX), [Ok(None)]);
     node.assert_files_are_durable(0..5);
 }
@@ -269,7 +269,7 @@ fn checkpoint_restores_damaged_and_missing_files_but_no_reaped_ones() {
     node.disks.data.unlink(&node.disks.find_file(1)).unwrap();
     node.reap(2);
     node.db.checkpoint().unwrap();
-    node.db.write_parked_blocks().unwrap();
+    node.db.write_stashed_blocks().unwrap();
     assert_eq!(node.files.load(test_block(2).hash()), Err(PeerError::Missing));
     node.assert_files_are_durable(0..2);
 }
@@ -298,7 +298,7 @@ fn checkpoint_that_does_not_wait_for_the_data_disk_loses_no_block() {
             [Ok(Some(_))]
         ));
         let steps = node.disks.data.steps();
-        node.db.write_parked_blocks().unwrap();
+        node.db.write_stashed_blocks().unwrap();
         assert_eq!(node.disks.data.steps(), steps, "they are written once");
         node.assert_files_are_durable(1..12);
     }

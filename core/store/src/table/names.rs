@@ -142,7 +142,7 @@ key_table! {
         /// A reaped block that may still have a file, by its hash.
         Unlink = "unlink/",
         /// A block of the journal whose file is not durable yet, by its hash.
-        ParkedBlock = "parked-block/",
+        StashedBlock = "parked-block/",
         /// The block that a folder has received last, by folder.
         NewestBlock = "newest-block/",
         /// The hold of a snapshot on its blocks, by its time.

@@ -31,7 +31,7 @@ use crate::{
 /// With `metadata_fsync = false`, how long a change waits for its sync at most.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a checkpoint waits for the data disks, before it parks their blocks.
+/// How long a checkpoint waits for the data disks, before it stashes their blocks.
 const DATA_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The file does not grow, but a copy-on-write file system needs space for each write.

@@ -104,10 +104,10 @@ impl DiskMonitor {
             snapshots.close_idle();
         })?;
         let db = Arc::clone(&self.db);
-        repeat("parked-blocks", CHECK_INTERVAL, move || {
+        repeat("stashed-blocks", CHECK_INTERVAL, move || {
             // The state of the disk tells the operator.
-            if let Err(error) = db.write_parked_blocks() {
-                log::debug!("cannot write the parked blocks: {error}");
+            if let Err(error) = db.write_stashed_blocks() {
+                log::debug!("cannot write the stashed blocks: {error}");
             }
         })?;
         let mut stalled_until = Instant::now();

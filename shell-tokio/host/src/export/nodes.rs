@@ -301,7 +301,7 @@ impl StoppedNodes {
             self.unfiled_blocks.extend(blocks.into_iter().map(|block| (block.hash(), block)));
         };
         keep(blocks);
-        db.list_parked_blocks().map(keep).map_err(|error| error.to_string())
+        db.list_stashed_blocks().map(keep).map_err(|error| error.to_string())
     }
 
     /// The facts about each database, with the damage that was met so far.

@@ -5,7 +5,7 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 use bytes::Bytes;
 use mews_core::{
     daemon::{
-        buffers::{Urgency, select_parking_delay},
+        buffers::{Urgency, select_lending_delay},
         chunker::{ChunkContent, Chunker, ChunkerStep},
     },
     effect::{Chunk, PulledChunk},
@@ -27,10 +27,10 @@ pub struct BodyReader<R: Runtime> {
     body: IncomingBody<R>,
     chunker: Chunker,
     permit: Option<UploadBuffer>,
-    /// When the block of `permit` is parked, unless it is full by then.
-    park_at: Instant,
-    parking_timer: Deadline<R>,
-    /// Whether the last block took that long. The next one is then parked at once.
+    /// When the block of `permit` is lent, unless it is full by then.
+    lend_at: Instant,
+    lending_timer: Deadline<R>,
+    /// Whether the last block took that long. The next one is then lent at once.
     was_slow: bool,
     /// That of the next block.
     urgency: Urgency,
@@ -43,14 +43,14 @@ impl<R: Runtime> BodyReader<R> {
             chunker.end(Vec::new());
         }
         let urgency = if is_patient { Urgency::Deferred } else { Urgency::Normal };
-        let parking_timer = Deadline::new(host.clock);
+        let lending_timer = Deadline::new(host.clock);
         Self {
             host,
             body,
             chunker,
             permit: None,
-            park_at: Instant::default(),
-            parking_timer,
+            lend_at: Instant::default(),
+            lending_timer,
             was_slow: false,
             urgency,
         }
@@ -99,24 +99,24 @@ impl<R: Runtime> BodyReader<R> {
         }
     }
 
-    /// Waits for the next bytes of a block, and parks the block if its client is slow.
+    /// Waits for the next bytes of a block, and lends the block if its client is slow.
     async fn fill_block(&mut self) {
-        let parking = poll_fn(|cx| {
+        let lending = poll_fn(|cx| {
             if let Some(buffer) = &mut self.permit
-                && !buffer.permit.is_parked()
-                && (self.was_slow || self.parking_timer.has_passed(cx, self.park_at))
+                && !buffer.permit.is_lent()
+                && (self.was_slow || self.lending_timer.has_passed(cx, self.lend_at))
             {
-                buffer.permit.park_block();
+                buffer.permit.lend_block();
             }
             Poll::Pending
         });
-        race(self.body.feed_chunker(&mut self.chunker), parking).await;
+        race(self.body.feed_chunker(&mut self.chunker), lending).await;
     }
 
     fn take_filled_buffer(&mut self) -> Option<UploadBuffer> {
         let mut buffer = self.permit.take()?;
-        buffer.permit.unpark_block();
-        self.was_slow = self.host.clock.mono() >= self.park_at;
+        buffer.permit.take_back_block();
+        self.was_slow = self.host.clock.mono() >= self.lend_at;
         Some(buffer)
     }
 
@@ -163,7 +163,7 @@ impl<R: Runtime> BodyReader<R> {
         let claim = Claim { tenant, urgency };
         let buffer = self.host.blocks.reserve_upload_buffer(self.body.memory(), bytes, claim);
         self.permit = Some(buffer.await);
-        self.park_at = self.host.clock.mono().after(select_parking_delay(self.urgency));
+        self.lend_at = self.host.clock.mono().after(select_lending_delay(self.urgency));
         self.chunker.grant(bytes);
     }
 }

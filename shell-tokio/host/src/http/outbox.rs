@@ -67,7 +67,7 @@ pub async fn send_shared_piece(
         end.await.map_err(|_| ClientGone)?;
         Ok::<_, ClientGone>(None)
     };
-    permit.park_block();
+    permit.lend_block();
     let shrunk = async {
         let kept = poll_fn(|cx| permit.poll_shrink_target(cx)).await;
         let taken = std::mem::take(&mut *rest.lock());

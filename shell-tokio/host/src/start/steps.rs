@@ -225,11 +225,11 @@ impl<'a> Starter<'a> {
             Step::OpenBlocks { used_before } => {
                 self.files = Some(dir.data.lock().open_blocks(setup, used_before)?);
             }
-            Step::RewriteBlocks { may_park } => {
+            Step::RewriteBlocks { may_stash } => {
                 let blocks = std::mem::take(&mut self.journaled_blocks);
                 let kept = match self.files().rewrite_blocks(&blocks) {
                     // The node tries again at once, and logs the cause.
-                    Err(_) if may_park => self.db().park_blocks(&blocks).map_err(Into::into),
+                    Err(_) if may_stash => self.db().stash_blocks(&blocks).map_err(Into::into),
                     written => written,
                 };
                 kept.map_err(|error| {
