@@ -16,7 +16,7 @@ use mews_domain::{
         source::SourceReader,
     },
 };
-use mews_s3::undo::{Restoration, RestoreOutcome, SeenRow, UndoWriter, convert_error};
+use mews_s3::undo::{RestoreAttempt, RestoreOutcome, SeenRow, UndoWriter, convert_error};
 use mews_store::table::{
     access::BucketRow,
     object::{AttrValues, Meta, ObjectRow, VersionSlot},
@@ -59,9 +59,9 @@ pub(super) struct WantedObject<'a> {
     pub is_fallback: bool,
     /// Why the candidate is not the version that the key had at the time.
     pub shortfall: Option<Omission>,
-    /// See [`Restoration::upload`].
+    /// See [`RestoreAttempt::upload`].
     pub upload: Option<VersionId>,
-    /// See [`Restoration::deadline`].
+    /// See [`RestoreAttempt::deadline`].
     pub deadline: Option<Instant>,
 }
 
@@ -252,7 +252,7 @@ impl ObjectUndo<'_> {
             origin: sighting.origin,
             position: Position::of_shard(self.source, sighting.shard),
         };
-        let restoration = Restoration {
+        let attempt = RestoreAttempt {
             key: &wanted.record.key,
             candidate: &wanted.candidate,
             reader,
@@ -261,7 +261,7 @@ impl ObjectUndo<'_> {
             upload: wanted.upload,
             deadline: wanted.deadline,
         };
-        match writer.restore_object(self.cx, restoration).await {
+        match writer.restore_object(self.cx, attempt).await {
             RestoreOutcome::Restored => Some(Progress::Restored),
             RestoreOutcome::Unfinished(upload) => Some(Progress::Unfinished(upload)),
             RestoreOutcome::Omitted(omission) => Some(Progress::Failed(omission)),

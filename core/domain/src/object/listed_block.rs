@@ -26,7 +26,7 @@ pub struct ListedBlock {
 
 /// The result of an attempt to restore a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restoration {
+pub enum ReferenceOutcome {
     /// The reference exists, or its data needs none.
     Skipped,
     Done,
@@ -40,14 +40,14 @@ impl ListedBlock {
         self,
         cx: &Cx,
         may_be_written: bool,
-    ) -> Result<Restoration, PeerError> {
+    ) -> Result<ReferenceOutcome, PeerError> {
         let Self { position, data, offset, block } = self;
         let at = Position::of_block(block);
         let read = Read::Get(vec![(Table::BlockRef, key::block_ref(block, data))]);
         let value = quorum::read(cx, at, read).await?.into_values().pop().flatten();
         let reference: Option<BlockRefRow> = table::decode_optional(Table::BlockRef, value)?;
         if reference.is_some_and(BlockRefRow::is_live) {
-            return Ok(Restoration::Skipped);
+            return Ok(ReferenceOutcome::Skipped);
         }
         // References are dropped before the list. If the list still exists, the data is not being dropped.
         let keys = vec![
@@ -55,19 +55,19 @@ impl ListedBlock {
             (Table::Intent, key::intent(position, data)),
         ];
         let rows = quorum::read(cx, position, Read::Get(keys)).await?.into_values();
-        let [Some(_), intent] = &rows[..] else { return Ok(Restoration::Skipped) };
+        let [Some(_), intent] = &rows[..] else { return Ok(ReferenceOutcome::Skipped) };
         let intent: Option<IntentRow> = table::decode_optional(Table::Intent, intent.as_ref())?;
         let has_writer = may_be_written && matches!(intent, Some(IntentRow::Writing { .. }));
         if has_writer || intent.is_some_and(|intent| intent.is_abandoned_or_dropped()) {
-            return Ok(Restoration::Skipped);
+            return Ok(ReferenceOutcome::Skipped);
         }
         if reference.is_some() {
-            return Ok(Restoration::Blocked);
+            return Ok(ReferenceOutcome::Blocked);
         }
         let batch = Batch::new(cx.now().wall, vec![block_ref_op(position, data, block)]);
         quorum::write(cx, at, batch).await.map(Outcome::assert_applied)?;
         log::warn!("restored the missing reference of data {data} to block {block}");
-        Ok(Restoration::Done)
+        Ok(ReferenceOutcome::Done)
     }
 
     /// For a block of `len` bytes that no holder has provided. Makes the holders fetch or report the block, and meanwhile

@@ -8,11 +8,11 @@ mod counts;
 pub mod encryption_keys;
 mod files;
 mod lookup;
+mod missing_refs;
 mod objects;
 mod orphaned_data;
 mod quarantine;
 mod refs;
-mod restoration;
 mod rows;
 pub mod unclaimed;
 
@@ -166,7 +166,7 @@ fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<
 /// Continues the launched repairs in turn, until one has used up its time slice.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     launch_due(cx).await?;
-    restoration::launch_requested_pass(cx).await?;
+    missing_refs::launch_requested_pass(cx).await?;
     counts::launch_due_recount(cx).await?;
     if read_damage_count(cx).await? == Some(0) {
         launch(cx, Repair::Tables).await?;

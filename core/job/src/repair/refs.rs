@@ -19,7 +19,7 @@ use mews_store::{
 use super::{
     RepairRun, is_first_holder, is_old,
     lookup::{Lookup, confirm_items, order_by_reach},
-    restoration::REQUESTED_PASS,
+    missing_refs::REQUESTED_PASS,
     unclaimed::StepError,
 };
 use crate::{

@@ -48,7 +48,7 @@ use crate::{
 pub use crate::{object::conditional_write::SeenRow, quota::count_freed_bytes};
 
 /// One attempt to bring a version back.
-pub struct Restoration<'a> {
+pub struct RestoreAttempt<'a> {
     pub key: &'a [u8],
     pub candidate: &'a Candidate,
     pub reader: SourceReader<'a>,
@@ -121,17 +121,17 @@ impl UndoWriter {
     pub fn restore_object<'a>(
         &'a mut self,
         cx: &'a Cx,
-        restoration: Restoration<'a>,
+        attempt: RestoreAttempt<'a>,
     ) -> BoxFuture<'a, RestoreOutcome> {
         Box::pin(async move {
             let new_upload = cx.new_version_after(Stamp(0));
-            let outcome = Box::pin(write_object(cx, &self.call, &restoration, new_upload)).await;
+            let outcome = Box::pin(write_object(cx, &self.call, &attempt, new_upload)).await;
             let has_failed = outcome.as_ref().is_err_and(|it| it.kind == OmissionKind::Unavailable);
-            let refreshed = Box::pin(self.refresh_row(cx, restoration.key, has_failed)).await;
+            let refreshed = Box::pin(self.refresh_row(cx, attempt.key, has_failed)).await;
             match (refreshed, outcome) {
                 (Ok(true), _) => {
-                    if matches!(restoration.candidate.sighting.row.content, Content::Parts(..)) {
-                        let key = restoration.key;
+                    if matches!(attempt.candidate.sighting.row.content, Content::Parts(..)) {
+                        let key = attempt.key;
                         Box::pin(self.abandon_attempt(cx, key, new_upload)).await;
                     }
                     RestoreOutcome::BucketChanged
@@ -188,20 +188,20 @@ impl UndoWriter {
 async fn write_object(
     cx: &Cx,
     call: &S3Call,
-    restoration: &Restoration<'_>,
+    attempt: &RestoreAttempt<'_>,
     new_upload: VersionId,
 ) -> Result<RestoreOutcome, Omission> {
-    let Restoration { key, candidate, reader, .. } = restoration;
+    let RestoreAttempt { key, candidate, reader, .. } = attempt;
     let target = lock::target_with_lock(cx, call, call.bucket().target(key), None).await?;
     let old = &candidate.sighting.row;
     let guards = vec![call.bucket().exists_guard(cx.view(), target.position)];
-    let build_write = |content| ObjectWrite::new(content, restoration.attrs.clone(), guards);
+    let build_write = |content| ObjectWrite::new(content, attempt.attrs.clone(), guards);
     let result = match &old.content {
         Content::Inline(meta) => {
             admit_object(cx, call, &target, meta.size, meta.size).await?;
             let inline = Some(reader.read_payload(old.version, meta.size).await?);
             let write = ObjectWrite { inline, ..build_write(old.content.clone()) };
-            write_row(cx, call, &target, restoration.seen, write).await.result
+            write_row(cx, call, &target, attempt.seen, write).await.result
         }
         Content::Blocks(meta, list) => {
             admit_object(cx, call, &target, meta.size, 0).await?;
@@ -211,7 +211,7 @@ async fn write_object(
             let content = Content::Blocks(meta.clone(), BlockListRef { data, ..*list });
             let ops = vec![close_intent_op(position, data)];
             let write = ObjectWrite { ops, ..build_write(content) };
-            let report = write_row(cx, call, &target, restoration.seen, write).await;
+            let report = write_row(cx, call, &target, attempt.seen, write).await;
             if report.is_data_unused {
                 block_writer::drop_data(cx, position, data, &intent).await;
             }
@@ -219,7 +219,7 @@ async fn write_object(
         }
         Content::Parts(meta, manifest) => {
             let upload =
-                parts::upload_again(cx, call, &target, restoration, (meta, manifest), new_upload);
+                parts::upload_again(cx, call, &target, attempt, (meta, manifest), new_upload);
             match Box::pin(upload).await? {
                 parts::UploadEnd::Unfinished(id) => return Ok(RestoreOutcome::Unfinished(id)),
                 parts::UploadEnd::Written(result) => result,

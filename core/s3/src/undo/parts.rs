@@ -24,7 +24,7 @@ use mews_store::{
     },
 };
 
-use super::{Restoration, admit_object, write_row};
+use super::{RestoreAttempt, admit_object, write_row};
 use crate::{
     call::S3Call,
     error::{S3Error, no_such_bucket},
@@ -50,14 +50,13 @@ pub(super) async fn upload_again(
     cx: &Cx,
     call: &S3Call,
     target: &Target,
-    restoration: &Restoration<'_>,
+    attempt: &RestoreAttempt<'_>,
     (meta, manifest): (&Meta, &ManifestRef),
     new_id: VersionId,
 ) -> Result<UploadEnd, Omission> {
-    let mut parts = restoration.reader.read_parts(meta, manifest).await?;
-    let (upload, mut stored) =
-        open_upload(cx, call, target, meta, restoration.upload, new_id).await?;
-    match copy_parts(&upload, restoration, &parts, &mut stored).await {
+    let mut parts = attempt.reader.read_parts(meta, manifest).await?;
+    let (upload, mut stored) = open_upload(cx, call, target, meta, attempt.upload, new_id).await?;
+    match copy_parts(&upload, attempt, &parts, &mut stored).await {
         Ok(true) => {}
         Ok(false) => return Ok(UploadEnd::Unfinished(upload.id)),
         Err(omission) => {
@@ -68,9 +67,9 @@ pub(super) async fn upload_again(
     for part in &mut parts {
         part.part.clone_from(&stored[&part.number].0);
     }
-    let object = (meta.clone(), restoration.attrs.clone());
+    let object = (meta.clone(), attempt.attrs.clone());
     let write = build_write(cx, call, &upload, object, parts, &stored);
-    let report = write_row(cx, call, target, restoration.seen, write).await;
+    let report = write_row(cx, call, target, attempt.seen, write).await;
     if report.is_data_unused {
         abort_upload(cx, &upload).await;
     }
@@ -114,11 +113,11 @@ async fn open_upload(
 /// Adds the parts that `stored` lacks. Returns false if the deadline has passed before the last one.
 async fn copy_parts(
     upload: &Upload,
-    restoration: &Restoration<'_>,
+    attempt: &RestoreAttempt<'_>,
     parts: &[ManifestPart],
     stored: &mut StoredParts,
 ) -> Result<bool, Omission> {
-    let reader = &restoration.reader;
+    let reader = &attempt.reader;
     let mut missing = Vec::new();
     for part in parts {
         match stored.get(&part.number) {
@@ -147,7 +146,7 @@ async fn copy_parts(
             Some(Err(omission)) => failure = Some(omission),
             None => break,
         }
-        is_late = restoration.deadline.is_some_and(|deadline| reader.cx.now().mono >= deadline);
+        is_late = attempt.deadline.is_some_and(|deadline| reader.cx.now().mono >= deadline);
     }
     failure.map_or(Ok(missing.len() == 0), Err)
 }

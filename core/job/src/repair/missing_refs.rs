@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_base::id::Position;
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_domain::object::listed_block::{ListedBlock, Restoration};
+use mews_domain::object::listed_block::{ListedBlock, ReferenceOutcome};
 use mews_store::{
     StoreError, Stored, Table,
     table::{
@@ -69,8 +69,9 @@ impl RepairRun<'_> {
         let suspects = remove_referenced(cx, blocks, self.row.pass).await?;
         let attempts = suspects.into_iter().map(|listed| restore_block(cx, listed));
         let results = run_concurrently(CONCURRENT_BLOCKS, attempts.collect()).await?;
-        self.row.repaired += results.iter().filter(|it| **it == Restoration::Done).count() as u64;
-        if results.contains(&Restoration::Blocked) {
+        self.row.repaired +=
+            results.iter().filter(|it| **it == ReferenceOutcome::Done).count() as u64;
+        if results.contains(&ReferenceOutcome::Blocked) {
             let retry = DUE_ROW.set_op(&cx.now().wall.after(find_retry_delay(cx)));
             // An existing request stays, because it is due sooner.
             commit_if(cx, vec![retry], DUE_ROW.guard_encoded(None)).await?;
@@ -116,13 +117,13 @@ fn is_live_reference(rows: &[Option<Stored>]) -> bool {
     table::decode(Table::BlockRef, reference).is_ok_and(BlockRefRow::is_live)
 }
 
-async fn restore_block(cx: &Cx, listed: ListedBlock) -> Result<Restoration, PeerError> {
+async fn restore_block(cx: &Cx, listed: ListedBlock) -> Result<ReferenceOutcome, PeerError> {
     let may_be_written = !is_old(cx, listed.data);
     match listed.restore_reference(cx, may_be_written).await {
         // One damaged row must not keep the later blocks from their references. The read has reported it.
-        Err(PeerError::Store(StoreError::Damaged { .. })) => Ok(Restoration::Skipped),
+        Err(PeerError::Store(StoreError::Damaged { .. })) => Ok(ReferenceOutcome::Skipped),
         // That is also the answer while a damaged row keeps a quorum from agreeing.
-        Err(PeerError::Busy) => Ok(Restoration::Blocked),
+        Err(PeerError::Busy) => Ok(ReferenceOutcome::Blocked),
         result => result,
     }
 }
