@@ -20,11 +20,11 @@ pub(crate) async fn ask_for_files(
             answer => answer.map(Some),
         }
     };
-    if let Some(held) = ask(blocks.to_vec()).await? {
-        return Ok(held.into_iter().map(Some).collect());
+    if let Some(has_files) = ask(blocks.to_vec()).await? {
+        return Ok(has_files.into_iter().map(Some).collect());
     }
     // One such block fails the whole question, although other disks may have the rest.
     let questions = blocks.iter().map(|block| ask(vec![*block])).collect();
     let answers = run_concurrently(QUESTIONS_IN_FLIGHT, questions).await?;
-    Ok(answers.into_iter().map(|held| held?.pop()).collect())
+    Ok(answers.into_iter().map(|has_files| has_files?.pop()).collect())
 }

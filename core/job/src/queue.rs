@@ -31,9 +31,7 @@ use crate::{
     JobOutcome,
     facts::clock::{ClockState, assess_clock},
     gc::{
-        blocks::{
-            earlier::adopt_earlier_holds, gate::reap_unheld_blocks, parked, unlink::ReapEntry,
-        },
+        blocks::{earlier::adopt_earlier_holds, gate::reap_due_blocks, parked, unlink::ReapEntry},
         claims::resolve_claims,
         drop_replaced::{DropGroup, ReplacedData},
         drop_replicated::DataRef,
@@ -205,7 +203,7 @@ async fn remove_repeated_promotions(
 
 /// Deletes the blocks that neither a snapshot nor the trash keeps, and postpones the others.
 async fn reap_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<(), PeerError> {
-    let reaped = reap_unheld_blocks(cx, entries).await?;
+    let reaped = reap_due_blocks(cx, entries).await?;
     for ((row_key, block), error) in reaped.failed {
         postpone_entry(cx, row_key, QueueItem::Reap { block }, error).await?;
     }

@@ -22,7 +22,7 @@ use mews_store::{
 };
 
 use crate::{
-    gc::blocks::gate::SnapshotHold,
+    gc::blocks::gate::BlockGate,
     rows::{get_row, malformed_key},
 };
 
@@ -117,12 +117,13 @@ impl Measurement<'_> {
     /// Reads only the parts of the queue that have data. The tombstones of a whole day are in between.
     async fn add_deleted(&mut self) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
-        let hold = SnapshotHold::load(cx).await?;
-        self.usage.held_by_snapshots = hold.count_waiting_bytes(cx).await?;
+        let gate = BlockGate::load(cx).await?;
+        self.usage.held_by_snapshots = gate.count_waiting_bytes(cx).await?;
         let through = |due: Timestamp| Some(key::queue_from(due.after(Duration::from_millis(1))));
-        let held = hold.list_ends().into_iter().map(|end| (key::queue_from(end), through(end)));
+        let hold_ends =
+            gate.list_ends().into_iter().map(|end| (key::queue_from(end), through(end)));
         let soon = (Vec::new(), through(cx.now().wall.after(cx.view().config.block_delay)));
-        let ranges: Vec<RowRange> = held.chain([soon]).collect();
+        let ranges: Vec<RowRange> = hold_ends.chain([soon]).collect();
         // A block or a piece of data may be queued several times.
         let mut seen_blocks = BTreeSet::new();
         let mut seen_data = BTreeSet::new();
@@ -155,7 +156,7 @@ impl Measurement<'_> {
                         self.add_listed(tables, key::data_range(position, id)).await?;
                     }
                 }
-                self.add_unreferenced(&hold, blocks).await?;
+                self.add_unreferenced(&gate, blocks).await?;
             }
         }
         Ok(())
@@ -187,14 +188,14 @@ impl Measurement<'_> {
 
     async fn add_unreferenced(
         &mut self,
-        hold: &SnapshotHold,
+        gate: &BlockGate,
         blocks: Vec<Hash>,
     ) -> Result<(), PeerError> {
         let keys = blocks.into_iter().map(|it| (Table::BlockCount, key::block_count(it))).collect();
         let size = u64::from(self.cx.view().config.block_size);
         for value in quorum::get_local(self.cx, keys).await?.into_iter().flatten() {
             let count: BlockCountRow = table::decode(Table::BlockCount, &value)?;
-            if hold.is_holding(&count) {
+            if gate.is_holding(&count) {
                 self.usage.held_by_snapshots += size;
             } else if count.refs == 0 {
                 self.usage.free_soon += size;

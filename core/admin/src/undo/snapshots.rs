@@ -17,7 +17,7 @@ use super::gaps::TrashSource;
 use crate::{error::AdminError, per_node};
 
 pub(crate) async fn list_own_snapshots(cx: &Cx) -> Result<LocalListSnapshotsResponse, AdminError> {
-    let (held, is_requested) = offer::list_held(cx).await?;
+    let (held, is_requested) = offer::list_offered(cx).await?;
     let snapshots = held.into_iter().map(|snapshot| HeldSnapshotResp {
         name: format_name(snapshot.id),
         number: snapshot.number,

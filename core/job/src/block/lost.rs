@@ -218,12 +218,14 @@ pub async fn find_files(
             continue;
         }
         match ask_for_files(cx, node, &asked).await {
-            Ok(held) => {
-                failed_nodes.extend(held.contains(&None).then_some(node));
-                let held =
-                    asked.into_iter().zip(held).filter(|(_, is_held)| *is_held == Some(true));
-                let held: BTreeSet<Hash> = held.map(|(block, _)| block).collect();
-                missing.retain(|block| !held.contains(block));
+            Ok(has_files) => {
+                failed_nodes.extend(has_files.contains(&None).then_some(node));
+                let has_files = asked
+                    .into_iter()
+                    .zip(has_files)
+                    .filter(|(_, has_file)| *has_file == Some(true));
+                let has_files: BTreeSet<Hash> = has_files.map(|(block, _)| block).collect();
+                missing.retain(|block| !has_files.contains(block));
             }
             Err(error) => {
                 log::debug!("cannot ask node {node} for its blocks: {error}");

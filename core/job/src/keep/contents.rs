@@ -237,11 +237,11 @@ impl Reader<'_> {
             if blocks.is_empty() {
                 break;
             }
-            let held = self.cx.has_blocks(*node, blocks.clone()).await?;
-            if held.len() != blocks.len() {
+            let has_files = self.cx.has_blocks(*node, blocks.clone()).await?;
+            if has_files.len() != blocks.len() {
                 return Err(PeerError::Malformed);
             }
-            blocks = blocks.into_iter().zip(held).filter(|it| !it.1).map(|it| it.0).collect();
+            blocks = blocks.into_iter().zip(has_files).filter(|it| !it.1).map(|it| it.0).collect();
         }
         Ok(blocks.is_empty())
     }

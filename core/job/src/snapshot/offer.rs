@@ -23,7 +23,7 @@ use crate::{
 
 /// A complete snapshot of this database whose hold lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeldSnapshot {
+pub struct OfferedSnapshot {
     pub id: SnapshotId,
     /// Its first epoch. Later snapshots have greater numbers, whatever the clock says.
     pub number: u64,
@@ -35,17 +35,17 @@ pub struct HeldSnapshot {
 }
 
 /// The snapshots for an undo, oldest first, and whether a [`request`] is open. Also pauses the yield of held blocks.
-pub async fn list_held(cx: &Cx) -> Result<(Vec<HeldSnapshot>, bool), PeerError> {
+pub async fn list_offered(cx: &Cx) -> Result<(Vec<OfferedSnapshot>, bool), PeerError> {
     cx.ask(control::ReportUndo).await;
     // Before the snapshots: once the request is gone, its snapshot is in the list, unless it has failed.
     let is_requested = meta::SNAPSHOT_REQUEST.exists(cx).await?;
     let (own, _) = own::load_own(cx).await?;
-    let mut held = Vec::new();
+    let mut offered = Vec::new();
     for hold in hold::list_holds(cx).await? {
         let id = SnapshotId { at: hold.at, is_daily: hold.row.daily.is_some() };
         let is_complete = own.iter().any(|own| own::to_id(own) == id && own.is_complete);
         if is_complete && is_lasting(cx, &hold) {
-            held.push(HeldSnapshot {
+            offered.push(OfferedSnapshot {
                 id,
                 number: hold.row.first_epoch,
                 dated: id.at.max(hold.row.since),
@@ -54,8 +54,8 @@ pub async fn list_held(cx: &Cx) -> Result<(Vec<HeldSnapshot>, bool), PeerError> 
             });
         }
     }
-    sort::by_key(&mut held, |snapshot| snapshot.number);
-    Ok((held, is_requested))
+    sort::by_key(&mut offered, |snapshot| snapshot.number);
+    Ok((offered, is_requested))
 }
 
 /// The time up to which an undo may miss deletions, because a daily snapshot is unreadable, or was removed for room. The
@@ -100,7 +100,7 @@ fn is_lasting(cx: &Cx, hold: &StoredHold) -> bool {
     hold.row.daily.is_some() || !view.has_reached(hold.row.since.after(duration), cx.now())
 }
 
-/// Asks the job `snapshot` for a daily snapshot now. That gets a greater [number](HeldSnapshot::number) than the answer.
+/// Asks the job `snapshot` for a daily snapshot now. That gets a greater [number](OfferedSnapshot::number) than the answer.
 /// `None`, and no request, if this node makes no daily snapshots now, or they hold nothing.
 pub async fn request(cx: &Cx) -> Result<Option<u64>, PeerError> {
     if !can_serve_request(cx.view()) {

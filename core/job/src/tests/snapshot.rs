@@ -238,7 +238,7 @@ fn snapshots_of_the_previous_release_hold_blocks_and_are_rotated() {
 
 fn list_offered(host: &mut Host) -> Vec<SnapshotId> {
     let (held, _) =
-        host.run_flow(|cx| async move { crate::snapshot::offer::list_held(&cx).await.unwrap() });
+        host.run_flow(|cx| async move { crate::snapshot::offer::list_offered(&cx).await.unwrap() });
     held.iter().map(|held| held.id).collect()
 }
 

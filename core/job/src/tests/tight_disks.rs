@@ -329,7 +329,7 @@ fn request_snapshot(host: &mut Host) -> u64 {
 /// The numbers of the snapshots that an undo may read, and whether a request is open.
 fn list_offers(host: &mut Host) -> (Vec<u64>, bool) {
     let (held, is_requested) =
-        host.run_flow(|cx| async move { offer::list_held(&cx).await.unwrap() });
+        host.run_flow(|cx| async move { offer::list_offered(&cx).await.unwrap() });
     (held.iter().map(|snapshot| snapshot.number).collect(), is_requested)
 }
 

@@ -34,7 +34,7 @@ const SYNC_DELAY: Duration = Duration::from_secs(60);
 const FILES_SAMPLED: usize = 16;
 
 /// The holds that are in force now.
-pub(crate) struct SnapshotHold {
+pub(crate) struct BlockGate {
     /// The holds of explicit snapshots, and of snapshots before upgrades. They never yield.
     firm_holds: Vec<HoldRow>,
     /// Oldest first. Each lasts until the job `watch` removes its row.
@@ -57,13 +57,13 @@ pub(crate) struct SnapshotHold {
 pub(super) struct Cover {
     /// A hold that never yields keeps the block. Judge the block again at this time.
     pub(super) firm_until: Option<Timestamp>,
-    /// The newest daily hold that keeps the block, as an index into [`SnapshotHold::daily_holds`].
+    /// The newest daily hold that keeps the block, as an index into [`BlockGate::daily_holds`].
     pub(super) newest_daily: Option<usize>,
     /// The trash keeps the block if no hold does.
     pub(super) is_in_window: bool,
 }
 
-impl SnapshotHold {
+impl BlockGate {
     /// Reads the holds, and stores nothing. A firm hold whose date is in the future counts as if it began now.
     pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
         let view = cx.view();
@@ -222,32 +222,29 @@ fn judge_block(count: &BlockCountRow, cover: Cover) -> BlockVerdict {
 }
 
 /// Postpones the entries of the blocks that a hold or the trash keeps, and deletes the other blocks.
-pub(crate) async fn reap_unheld_blocks(
-    cx: &Cx,
-    entries: Vec<ReapEntry>,
-) -> Result<Reaped, PeerError> {
+pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<Reaped, PeerError> {
     if entries.is_empty() {
         return Ok(Reaped::default());
     }
-    let mut held = SnapshotHold::load(cx).await?;
+    let mut gate = BlockGate::load(cx).await?;
     // Dates are corrected only when a deletion is due. Under a clock that is behind, every hold seems to be from the future,
     // and its new date would end it as soon as the clock is right. But no earlier deletion is due under such a clock.
-    commit_local(cx, std::mem::take(&mut held.corrections)).await?;
-    let has_holds = !held.firm_holds.is_empty() || !held.daily_holds.is_empty();
-    if !has_holds && !held.is_trash_open() && held.permit.is_some() {
-        return held.reap_free_blocks(cx, entries).await;
+    commit_local(cx, std::mem::take(&mut gate.corrections)).await?;
+    let has_holds = !gate.firm_holds.is_empty() || !gate.daily_holds.is_empty();
+    if !has_holds && !gate.is_trash_open() && gate.permit.is_some() {
+        return gate.reap_free_blocks(cx, entries).await;
     }
     let counts = read_counts(cx, &entries).await?;
     let mut free = Vec::new();
     let mut trashed = Vec::new();
-    let mut batch = Batch::new(held.now, Vec::new());
-    let mut parked_by_hold: Vec<Vec<Hash>> = vec![Vec::new(); held.daily_holds.len()];
+    let mut batch = Batch::new(gate.now, Vec::new());
+    let mut parked_by_hold: Vec<Vec<Hash>> = vec![Vec::new(); gate.daily_holds.len()];
     for ((row_key, block), count) in entries.into_iter().zip(counts) {
         let Some(count) = count else {
             free.push((row_key, block));
             continue;
         };
-        match judge_block(&count, held.find_new_cover(&count)) {
+        match judge_block(&count, gate.find_new_cover(&count)) {
             // A reap would delete this block without a look at the holds, if the block lost its references meanwhile.
             BlockVerdict::InUse => batch.ops.push(remove_op(Table::Queue, row_key)),
             BlockVerdict::Free => free.push((row_key, block)),
@@ -263,7 +260,7 @@ pub(crate) async fn reap_unheld_blocks(
         }
     }
     batch.ops.extend(prepare_admission(cx, trashed).await?);
-    for (hold, parked) in held.daily_holds.iter().zip(parked_by_hold) {
+    for (hold, parked) in gate.daily_holds.iter().zip(parked_by_hold) {
         if parked.is_empty() {
             continue;
         }
@@ -278,7 +275,7 @@ pub(crate) async fn reap_unheld_blocks(
     {
         log::debug!("a hold has changed or ended, so the next run judges its blocks again");
     }
-    held.reap_free_blocks(cx, free).await
+    gate.reap_free_blocks(cx, free).await
 }
 
 /// The size of the files of these blocks, from a sample. It is 0 if their disk fails, because that space will not become free.

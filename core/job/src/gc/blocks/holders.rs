@@ -121,14 +121,14 @@ async fn ask_holder(
     if needed.is_empty() {
         return Ok(());
     }
-    let held = cx.has_blocks(node, needed.clone()).await?;
-    if held.len() != needed.len() {
+    let has_files = cx.has_blocks(node, needed.clone()).await?;
+    if has_files.len() != needed.len() {
         return Err(PeerError::Malformed);
     }
-    for (hash, held) in needed.iter().zip(held) {
+    for (hash, has_file) in needed.iter().zip(has_files) {
         let block = blocks.get_mut(hash).expect("made from the same blocks");
         block.needed_by.push(node);
-        block.must_stay |= !held;
+        block.must_stay |= !has_file;
     }
     Ok(())
 }
@@ -164,11 +164,13 @@ async fn list_unsound(cx: &Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash
     }
     let mut unsound = Vec::new();
     for asked in hashes.chunks(VERIFIED_PER_QUESTION) {
-        let held = cx.has_blocks(node, asked.to_vec()).await?;
-        if held.len() != asked.len() {
+        let has_files = cx.has_blocks(node, asked.to_vec()).await?;
+        if has_files.len() != asked.len() {
             return Err(PeerError::Malformed);
         }
-        unsound.extend(asked.iter().zip(held).filter(|(_, held)| !held).map(|(hash, _)| *hash));
+        unsound.extend(
+            asked.iter().zip(has_files).filter(|(_, has_file)| !has_file).map(|(hash, _)| *hash),
+        );
     }
     Ok(unsound)
 }

@@ -25,7 +25,7 @@ use mews_store::{
 use super::{
     entries::{WaitingRange, is_due_at, read_counts, reschedule_ops},
     expiry::{count_extended, end_extended_hold},
-    gate::{Cover, SnapshotHold, measure_or_assume},
+    gate::{BlockGate, Cover, measure_or_assume},
     hold::{edit_daily, list_daily_holds},
     trashed::{self, TrashLedger},
     unlink::ReapEntry,
@@ -48,13 +48,13 @@ enum Tier {
     /// The blocks that only [extended](super::expiry) holds keep.
     Extended,
     Trashed,
-    Held,
+    Daily,
 }
 
 impl Tier {
     fn range(self) -> WaitingRange {
         match self {
-            Self::Extended | Self::Held => WaitingRange::Parked,
+            Self::Extended | Self::Daily => WaitingRange::Parked,
             Self::Trashed => WaitingRange::Trashed,
         }
     }
@@ -129,7 +129,7 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     outcome = outcome.and(free_tier(cx, Tier::Trashed, &mut shortage).await?);
     if shortage > 0 {
-        outcome = outcome.and(free_tier(cx, Tier::Held, &mut shortage).await?);
+        outcome = outcome.and(free_tier(cx, Tier::Daily, &mut shortage).await?);
     }
     trashed::correct_gap(cx).await?;
     Ok(outcome)
@@ -155,20 +155,20 @@ async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome
         commit_local(cx, page.repairs).await?;
         *shortage = read_shortage(cx).await.min(*shortage);
         let bytes_needed = match tier {
-            Tier::Extended | Tier::Held => *shortage,
+            Tier::Extended | Tier::Daily => *shortage,
             Tier::Trashed => trashed::read_excess(cx).await?.max(*shortage),
         };
-        let held = SnapshotHold::load(cx).await?;
-        if held.awaits_sync {
+        let gate = BlockGate::load(cx).await?;
+        if gate.awaits_sync {
             return Ok(outcome);
         }
-        let mut plan = plan_page(cx, &held, tier, page.entries, bytes_needed).await?;
+        let mut plan = plan_page(cx, &gate, tier, page.entries, bytes_needed).await?;
         if tier == Tier::Trashed {
-            add_ledger_change(cx, &held, &mut plan).await?;
+            add_ledger_change(cx, &gate, &mut plan).await?;
         }
         *shortage = shortage.saturating_sub(plan.bytes);
         let has_stopped = plan.has_stopped;
-        carry_out(cx, &held, plan).await?;
+        carry_out(cx, &gate, plan).await?;
         if has_stopped {
             return Ok(outcome);
         }
@@ -254,15 +254,15 @@ struct Plan {
 /// Judges the entries in their order. The blocks of the tier yield until the deletions add up to `bytes_needed`.
 async fn plan_page(
     cx: &Cx,
-    held: &SnapshotHold,
+    gate: &BlockGate,
     tier: Tier,
     entries: Vec<ReapEntry>,
     bytes_needed: u64,
 ) -> Result<Plan, PeerError> {
     let yielding_holds = match tier {
-        Tier::Extended if bytes_needed > 0 => count_extended(cx, &held.daily_holds).await?,
+        Tier::Extended if bytes_needed > 0 => count_extended(cx, &gate.daily_holds).await?,
         Tier::Extended | Tier::Trashed => 0,
-        Tier::Held => held.daily_holds.len(),
+        Tier::Daily => gate.daily_holds.len(),
     };
     let counts = read_counts(cx, &entries).await?;
     let blocks: Vec<(ReapEntry, Option<BlockCountRow>)> = entries.into_iter().zip(counts).collect();
@@ -274,7 +274,7 @@ async fn plan_page(
         let mut deletions = Vec::new();
         for (entry, count) in group.iter().cloned() {
             let row = count.unwrap_or_default();
-            let cover = held.find_cover(&row);
+            let cover = gate.find_cover(&row);
             let may_yield = is_short && cover.newest_daily.is_none_or(|hold| hold < yielding_holds);
             let departure = Departure { entry: entry.clone(), count: row, bytes: 0 };
             match judge_entry(tier.range(), &entry.0, count, cover, may_yield) {
@@ -319,7 +319,7 @@ async fn measure_departures(cx: &Cx, departures: &mut [Departure]) -> u64 {
 }
 
 /// Lets a plan for the trashed range record the bytes that leave the trash, and its evictions.
-async fn add_ledger_change(cx: &Cx, held: &SnapshotHold, plan: &mut Plan) -> Result<(), PeerError> {
+async fn add_ledger_change(cx: &Cx, gate: &BlockGate, plan: &mut Plan) -> Result<(), PeerError> {
     if plan.deletions.is_empty() && plan.survivors.is_empty() {
         return Ok(());
     }
@@ -329,7 +329,7 @@ async fn add_ledger_change(cx: &Cx, held: &SnapshotHold, plan: &mut Plan) -> Res
         ledger.subtract_entry(&departure.entry.0, departure.bytes);
     }
     for Departure { count, .. } in &plan.deletions {
-        if held.find_cover(count).is_in_window {
+        if gate.find_cover(count).is_in_window {
             ledger.record_eviction(count.unreferenced_at);
         }
     }
@@ -337,15 +337,15 @@ async fn add_ledger_change(cx: &Cx, held: &SnapshotHold, plan: &mut Plan) -> Res
     Ok(())
 }
 
-async fn carry_out(cx: &Cx, held: &SnapshotHold, plan: Plan) -> Result<(), PeerError> {
+async fn carry_out(cx: &Cx, gate: &BlockGate, plan: Plan) -> Result<(), PeerError> {
     for Departure { count, .. } in &plan.deletions {
         debug_assert_eq!(count.refs, 0, "a block in use never yields");
-        debug_assert_eq!(held.find_cover(count).firm_until, None, "a firm hold never yields");
+        debug_assert_eq!(gate.find_cover(count).firm_until, None, "a firm hold never yields");
     }
     commit_local(cx, plan.ops).await?;
-    shorten_holds(cx, held, &plan.deletions).await?;
+    shorten_holds(cx, gate, &plan.deletions).await?;
     let entries = plan.deletions.iter().map(|deletion| deletion.entry.clone()).collect();
-    let reaped = held.reap_free_blocks(cx, entries).await?;
+    let reaped = gate.reap_free_blocks(cx, entries).await?;
     // A block that a lagging site still keeps is not among the deleted blocks, and frees nothing.
     let deleted: BTreeSet<Hash> = reaped.deleted.into_iter().collect();
     let mut bytes_freed = 0;
@@ -370,11 +370,11 @@ async fn carry_out(cx: &Cx, held: &SnapshotHold, plan: Plan) -> Result<(), PeerE
 /// Records in each daily hold which of its blocks are about to yield.
 async fn shorten_holds(
     cx: &Cx,
-    held: &SnapshotHold,
+    gate: &BlockGate,
     deletions: &[Departure],
 ) -> Result<(), PeerError> {
     let now = cx.view().corrected_time(cx.now());
-    for (index, hold) in held.daily_holds.iter().enumerate() {
+    for (index, hold) in gate.daily_holds.iter().enumerate() {
         let mut last_deleted_at = None;
         let mut bytes = 0;
         for deletion in deletions {
@@ -382,7 +382,7 @@ async fn shorten_holds(
                 last_deleted_at = last_deleted_at.max(deletion.count.unreferenced_at);
             }
             // The bytes of a block count only for its newest hold.
-            if held.find_cover(&deletion.count).newest_daily == Some(index) {
+            if gate.find_cover(&deletion.count).newest_daily == Some(index) {
                 bytes += deletion.bytes;
             }
         }
