@@ -25,7 +25,7 @@ use crate::pager::Pager;
 const SHORT_TERM: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Clients compute the date by their own clocks, so one of exactly 30 days may be a little later.
-const CLOCK_SLACK: Duration = Duration::from_secs(3600);
+const CLIENT_CLOCK_LEAD: Duration = Duration::from_secs(3600);
 
 /// The warning lasts this long before the expiry. It lasts as long after it, so that no alert calls the expiry a cure.
 const WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -73,7 +73,7 @@ async fn list_expiries(cx: &Cx, table: Table, code: Code) -> Result<Vec<Problem>
             continue;
         };
         let begin = end.before(WARNING_TIME);
-        let is_long_term = end > issued.wall().after(SHORT_TERM + CLOCK_SLACK);
+        let is_long_term = end > issued.wall().after(SHORT_TERM + CLIENT_CLOCK_LEAD);
         if !is_long_term || now < begin || now >= end.after(WARNING_TIME) {
             continue;
         }

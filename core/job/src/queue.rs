@@ -64,7 +64,7 @@ const ITEMS_PER_LOG_LINE: u64 = 10_000;
 
 /// A job counts as misdated only if its due time is too late by more than this. Smaller corrections of a clock are
 /// normal.
-const CLOCK_SLACK: Duration = Duration::from_secs(24 * 3600);
+const MISDATED_MARGIN: Duration = Duration::from_secs(24 * 3600);
 
 /// A queued job, with the key of its row.
 type QueueEntry = (Vec<u8>, QueueItem);
@@ -96,7 +96,7 @@ async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let config = &cx.view().config;
     let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::BACKOFF.max);
     let longest = longest.max(config.tuning.firm_hold());
-    let beyond = now.after(longest).after(CLOCK_SLACK);
+    let beyond = now.after(longest).after(MISDATED_MARGIN);
     // The due times of trashed and parked blocks are no dates.
     let misdated = (key::queue_from(beyond), Some(key::queue_from(key::TRASHED_FROM)));
     Ok(due.and(process_range(cx, misdated).await?))

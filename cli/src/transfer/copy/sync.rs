@@ -30,7 +30,7 @@ use crate::transfer::{
 
 /// A copy must be this much younger than its original to count as later. The clocks of two stores
 /// differ, and some stores round times to seconds.
-const CLOCK_SLACK_MS: u64 = 2000;
+const MODIFIED_TOLERANCE_MS: u64 = 2000;
 
 /// How often the work on a key begins anew because the source has changed it meanwhile.
 const SOURCE_CHANGES_MAX: u32 = 5;
@@ -72,7 +72,7 @@ fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyVersions) -> bool {
     worker.mode != SyncMode::Verify
         && !worker.pair.source_features.has_attributes
         && (source.size, &source.etag) == (target.size, &target.etag)
-        && source.modified.0.saturating_add(CLOCK_SLACK_MS) < target.modified.0
+        && source.modified.0.saturating_add(MODIFIED_TOLERANCE_MS) < target.modified.0
 }
 
 /// The versions that the source has for a key right now.
