@@ -54,9 +54,9 @@ mews_base::named_enum! {
 }
 
 impl Job {
-    /// Whether the job may delete something. Such a job waits for the first sync after a start, because this node's
-    /// rows may be out of date until then.
-    pub fn may_delete(self) -> bool {
+    /// Whether the job waits for the first sync after a start, and stops while the node recovers lost rows. Such a job
+    /// deletes by this node's copy of replicated rows, which may be outdated at these times.
+    pub fn awaits_first_sync(self) -> bool {
         match self {
             Self::Queue
             | Self::Intents

@@ -568,7 +568,7 @@ impl Node {
         }
         self.jobs
             .schedule
-            .allow_deletion(self.jobs.has_synced && !self.cluster.layouts.is_recovering());
+            .set_rows_current(self.jobs.has_synced && !self.cluster.layouts.is_recovering());
     }
 
     /// The next effect to perform. Poll until `None` after every call that changes the node.

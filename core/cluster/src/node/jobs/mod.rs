@@ -206,7 +206,7 @@ impl Jobs {
         for (id, running) in &mut self.running {
             let reason = if is_late && cluster.layouts.is_stale(running.origin) {
                 "the layout changed"
-            } else if recovering && running.job.may_delete() {
+            } else if recovering && running.job.awaits_first_sync() {
                 "this node is fetching lost rows"
             } else {
                 continue;

@@ -123,8 +123,8 @@ struct JobState {
 
 pub(in crate::node) struct Schedule {
     jobs: Vec<JobState>,
-    /// Whether jobs that delete may begin.
-    may_delete: bool,
+    /// Whether the jobs that [await the first sync](Job::awaits_first_sync) may begin.
+    has_current_rows: bool,
 }
 
 impl Schedule {
@@ -143,12 +143,12 @@ impl Schedule {
             JobState { timing, interval, rerun: false, retries: 0, status }
         };
         let jobs = Job::ALL.into_iter().filter(is_needed).map(create_state).collect();
-        Self { jobs, may_delete: false }
+        Self { jobs, has_current_rows: false }
     }
 
-    /// Allows jobs that delete to start, or prevents it.
-    pub(in crate::node) fn allow_deletion(&mut self, allowed: bool) {
-        self.may_delete = allowed;
+    /// Records whether this node has synced since its start, and is not recovering lost rows.
+    pub(in crate::node) fn set_rows_current(&mut self, are_current: bool) {
+        self.has_current_rows = are_current;
     }
 
     /// Starts a job that is due and allowed, and whose slot is free.
@@ -237,7 +237,7 @@ impl Schedule {
     pub(in crate::node) fn find_next_job(&self) -> Option<(Instant, Job)> {
         let running = || self.jobs.iter().filter(|state| state.status.due.is_none());
         let free = |state: &&JobState| {
-            (self.may_delete || !state.status.job.may_delete())
+            (self.has_current_rows || !state.status.job.awaits_first_sync())
                 && !running().any(|other| shares_slot(state, other))
         };
         let startable = self.jobs.iter().filter(free);
