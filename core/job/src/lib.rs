@@ -5,7 +5,14 @@
 //! of rows and a list of files in memory, however large the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says,
 //! which measures how long requests wait.
 //!
-//! [`mews_cluster::node`] schedules the jobs.
+//! [`mews_cluster::node`] schedules the jobs. The crate has four layers, and a test checks that none imports a higher one:
+//!
+//! | layer | modules |
+//! |---|---|
+//! | helpers | `rows`, `pacing`, `pass`, `outcome`, `row_origin`, [`version_name`], `file_presence` |
+//! | the facts that a node records about itself | [`facts`] |
+//! | the rules for deleting | [`gc`]; those for block files are in [`gc::blocks`] |
+//! | the jobs | all others. A job may use another job's code, but never in a cycle |
 
 #![forbid(unsafe_code)]
 // Tests that match one variant mean all others, including future ones.

@@ -1,6 +1,7 @@
 //! Source rules that the compiler cannot check: where `async` and IO are banned, module layering, file length.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod job_layers;
 mod levels;
 mod manual;
 mod readme;
