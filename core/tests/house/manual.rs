@@ -13,7 +13,7 @@ const LINKS_OF_EARLIER_RELEASES: [&str; 7] = [
     "docs/cluster.md#a-node-that-was-cut-off",
     "docs/cluster.md#distant-sites",
     "docs/upgrades.md",
-    // `mewsd config-reference` of 0.4.0 to 0.7.0.
+    // `mewsd config-reference` of 0.4.0 to 0.8.0.
     "docs/alerts.md#mail",
     "docs/cluster.md#options-of-the-store",
     "docs/ports.md#one-public-port",

@@ -54,17 +54,15 @@ fn undo(cluster: &Cluster, mews: &Path, node: usize, folder: &str) -> Value {
 }
 
 /// Only the first node is upgraded. All deletions are later than the `--until`.
-fn assert_until_is_honoured_or_refused(cluster: &Cluster) {
-    for (node, expected) in
-        [(0, "Nothing comes back with this --until"), (1, "--until needs 0.8.0")]
-    {
+fn assert_until_is_honoured(cluster: &Cluster) {
+    for node in [0, 1] {
         let admin = format!("http://{}", cluster.nodes[node].admin());
         let mut command = Command::new(programs::mews());
         command.args(["--admin", &admin, "--token", ADMIN_TOKEN]);
         command.args(["undo", BUCKET, "--since", "2d", "--until", "1d", "--yes"]);
         let output = command.output().expect("mews runs");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(text.contains(expected), "{text}");
+        assert!(text.contains("Nothing comes back with this --until"), "{text}");
     }
 }
 
@@ -85,7 +83,7 @@ fn undo_works_during_and_after_a_rolling_upgrade() {
 
     cluster.restart_with_binary(0, &programs::mewsd());
     cluster.wait_until_healthy();
-    assert_until_is_honoured_or_refused(cluster);
+    assert_until_is_honoured(cluster);
     assert_eq!(undo(cluster, &mews, 0, "at-new")["hasTrash"], true);
     assert_eq!(undo(cluster, &mews, 1, "at-old")["hasTrash"], true);
     undo(cluster, &old_mews, 0, "old-command");

@@ -43,9 +43,12 @@ pub const FIFTH_RELEASE: Release =
 pub const SIXTH_RELEASE: Release =
     Release { level: Level(6), format: Format(4), commit: "5a711f6" };
 
+pub const SEVENTH_RELEASE: Release =
+    Release { level: Level(7), format: Format(4), commit: "c74bf32" };
+
 /// The release before this one.
 pub const PREVIOUS_RELEASE: Release =
-    Release { level: Level(7), format: Format(4), commit: "c74bf32" };
+    Release { level: Level(8), format: Format(4), commit: "6d28800" };
 
 /// All earlier releases, oldest first.
 pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
@@ -55,6 +58,7 @@ pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
     FOURTH_RELEASE,
     FIFTH_RELEASE,
     SIXTH_RELEASE,
+    SEVENTH_RELEASE,
     PREVIOUS_RELEASE,
 ];
 
@@ -109,5 +113,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("`36616de`", Format::CURRENT, Level::CURRENT);
+    check_row("not released yet", Format::CURRENT, Level::CURRENT);
 }

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use super::{
     FIFTH_RELEASE, FIRST_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE, Release, SECOND_RELEASE,
-    SIXTH_RELEASE, THIRD_RELEASE, features, find_repository,
+    SEVENTH_RELEASE, SIXTH_RELEASE, THIRD_RELEASE, features, find_repository,
 };
 use crate::{
     admin,
@@ -38,6 +38,8 @@ test_both_daemons! {
     store_of_the_fifth_release_upgrades_without_data_loss,
     #[ignore = "left to .ci/run"]
     store_of_the_sixth_release_upgrades_without_data_loss,
+    #[ignore = "left to .ci/run"]
+    store_of_the_seventh_release_upgrades_without_data_loss,
     #[ignore = "left to .ci/run"]
     store_of_the_previous_release_upgrades_without_data_loss,
     migration_does_not_start_if_its_snapshot_fails,
@@ -181,6 +183,10 @@ fn store_of_the_fifth_release_upgrades_without_data_loss(binary: &Path) {
 
 fn store_of_the_sixth_release_upgrades_without_data_loss(binary: &Path) {
     check_store_upgrade(binary, SIXTH_RELEASE);
+}
+
+fn store_of_the_seventh_release_upgrades_without_data_loss(binary: &Path) {
+    check_store_upgrade(binary, SEVENTH_RELEASE);
 }
 
 fn store_of_the_previous_release_upgrades_without_data_loss(binary: &Path) {
