@@ -207,47 +207,71 @@ pub(super) async fn list(
     let now = cx.now();
     let jobs = status.jobs.iter().map(|job| {
         let busy = job.due.is_none();
-        let queue = (job.job == Job::Fetch).then_some(resync.queued);
-        let queue = queue.or((job.job == Job::Events).then_some(waiting));
-        let errors = (job.job == Job::Fetch).then_some(resync.errors);
         let wait = job.due.map(|due| due.since(now.mono).as_secs());
         let pace = busy.then(|| describe_pace(&status.pace)).flatten();
         let wait = wait.map(|secs| format!("next run in {}", format_duration(secs)));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
         freeform.extend(job.stall.map(|reason| format!("{}{reason}", api::STALL_PREFIX)));
-        let mut left = None;
-        let mut progress = None;
-        if job.job == Job::Fetch {
-            left = resync.time_left;
-            freeform.extend(describe_resync(&resync));
-        } else if job.job == Job::Events {
-            freeform.extend(webhooks.iter().cloned());
-        } else if job.job == Job::Repair {
-            freeform.extend(unrepaired.values().chain(searches.values()).cloned());
-        } else if job.job == Job::Scrub {
-            left = scrub.time_left;
-            freeform.extend(describe_scrub(&scrub, now.wall));
-            progress = scrub.started.map(|_| format_percent(scrub.thousandths));
-        }
-        api::WorkerInfoResp {
+        let mut info = api::WorkerInfoResp {
             id: 0,
             name: job.job.name().to_owned(),
             state: if busy { api::WorkerStateResp::Busy } else { api::WorkerStateResp::Idle },
             errors: job.errors,
             consecutive_errors: job.failures.into(),
             last_error: job.last_error.as_ref().map(|error| describe_job_error(error, now.mono)),
-            tranquility: is_paced(job.job).then_some(status.pace.rest_ratio().into()),
-            progress,
-            queue_length: queue,
-            persistent_errors: errors,
+            tranquility: job.job.traits().is_paced.then_some(status.pace.rest_ratio().into()),
+            progress: None,
+            queue_length: None,
+            persistent_errors: None,
             freeform,
-            bytes_left: Some((job.job == Job::Fetch).then_some(resync.bytes_left)),
-            secs_left: left.map(|left| left.as_secs()),
-            unrepaired: Some((job.job == Job::Repair).then(|| unrepaired.clone())),
-            unclaimed: (job.job == Job::Repair).then(|| searches.clone()),
-            scrub: (job.job == Job::Scrub).then(|| describe_pass(&scrub, now.wall)),
+            bytes_left: Some(None),
+            secs_left: None,
+            unrepaired: Some(None),
+            unclaimed: None,
+            scrub: None,
             stall: job.stall.map(str::to_owned),
+        };
+        match job.job {
+            Job::Fetch => {
+                info.queue_length = Some(resync.queued);
+                info.persistent_errors = Some(resync.errors);
+                info.bytes_left = Some(Some(resync.bytes_left));
+                info.secs_left = resync.time_left.map(|left| left.as_secs());
+                info.freeform.extend(describe_resync(&resync));
+            }
+            Job::Events => {
+                info.queue_length = Some(waiting);
+                info.freeform.extend(webhooks.iter().cloned());
+            }
+            Job::Repair => {
+                info.unrepaired = Some(Some(unrepaired.clone()));
+                info.unclaimed = Some(searches.clone());
+                info.freeform.extend(unrepaired.values().chain(searches.values()).cloned());
+            }
+            Job::Scrub => {
+                info.progress = scrub.started.map(|_| format_percent(scrub.thousandths));
+                info.secs_left = scrub.time_left.map(|left| left.as_secs());
+                info.scrub = Some(describe_pass(&scrub, now.wall));
+                info.freeform.extend(describe_scrub(&scrub, now.wall));
+            }
+            Job::Queue
+            | Job::Sync
+            | Job::Intents
+            | Job::Uploads
+            | Job::Lifecycle
+            | Job::Orphans
+            | Job::Offload
+            | Job::Snapshot
+            | Job::Certificates
+            | Job::Reshard
+            | Job::Watch
+            | Job::Keep
+            | Job::Alerts
+            | Job::Access
+            | Job::Quotas
+            | Job::Trash => {}
         }
+        info
     });
     let repairs = repairs.iter().map(|(repair, row)| {
         let left =
@@ -393,29 +417,6 @@ async fn describe_webhooks(cx: &Cx) -> Result<(u64, Vec<String>), PeerError> {
         }
     }
     Ok((all, lines))
-}
-
-/// Whether the pauses of a job depend on the latency of requests. A snapshot depends only on the configured
-/// pace, and certificates on their authority.
-fn is_paced(job: Job) -> bool {
-    match job {
-        Job::Snapshot | Job::Certificates | Job::Watch | Job::Alerts | Job::Quotas => false,
-        Job::Queue
-        | Job::Sync
-        | Job::Intents
-        | Job::Uploads
-        | Job::Lifecycle
-        | Job::Orphans
-        | Job::Scrub
-        | Job::Fetch
-        | Job::Offload
-        | Job::Repair
-        | Job::Events
-        | Job::Reshard
-        | Job::Keep
-        | Job::Access
-        | Job::Trash => true,
-    }
 }
 
 /// Why background jobs are slow, if they yield to requests.

@@ -1,9 +1,14 @@
 //! Background jobs as the node sees them: their kinds, and the results of their runs.
 
+mod traits;
+
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
+
+pub(crate) use traits::{JobTiming, Slot};
+pub use traits::{JobTraits, SavedPosition};
 
 mews_base::named_enum! {
     /// In order of precedence among jobs that are due at the same time.
@@ -37,7 +42,7 @@ mews_base::named_enum! {
         Events = "events",
         /// Moves large buckets to more index shards.
         Reshard = "reshard",
-        /// Reports known loss, a jump of the clock, and the encryption keys in use.
+        /// Reports known loss, a jump of the clock, unreadable snapshots, expiring keys, and the encryption keys in use.
         Watch = "watch",
         /// Keeps old data while the site lags behind another zone, and restores it after the loss of that zone.
         Keep = "keep",
@@ -50,35 +55,6 @@ mews_base::named_enum! {
         Quotas = "quotas",
         /// Switches the trash on and off, and removes its expired and surplus rows.
         Trash = "trash",
-    }
-}
-
-impl Job {
-    /// Whether the job waits for the first sync after a start, and stops while the node recovers lost rows. Such a job
-    /// deletes by this node's copy of replicated rows, which may be outdated at these times.
-    pub fn awaits_first_sync(self) -> bool {
-        match self {
-            Self::Queue
-            | Self::Intents
-            | Self::Uploads
-            | Self::Lifecycle
-            | Self::Orphans
-            | Self::Offload
-            | Self::Repair
-            | Self::Reshard => true,
-            Self::Scrub
-            | Self::Fetch
-            | Self::Sync
-            | Self::Snapshot
-            | Self::Certificates
-            | Self::Events
-            | Self::Alerts
-            | Self::Access
-            | Self::Quotas
-            | Self::Trash
-            | Self::Watch
-            | Self::Keep => false,
-        }
     }
 }
 

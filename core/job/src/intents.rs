@@ -15,7 +15,7 @@ use mews_store::{
 };
 
 use crate::{
-    JobOutcome,
+    Job, JobOutcome,
     gc::{
         drop_replicated::{DataKind, DataRef},
         stale_intent::{find_stale_referrer, is_own_intent},
@@ -32,7 +32,7 @@ use crate::{
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut dropped = 0_u64;
     let mut verdict = JobOutcome::Done;
-    let pass = RowPass::resume(cx, "intents").await?;
+    let pass = RowPass::resume(cx, Job::Intents.name()).await?;
     let mut pager = Pager::local(cx, Table::Intent, pass.trim_range(key::ALL));
     'slice: while let Some(rows) = pager.next_page().await? {
         for (row_key, value) in rows {

@@ -53,17 +53,16 @@ use std::sync::Arc;
 
 use mews_base::seed::Seed;
 use mews_cluster::{
+    job::SavedPosition,
     task::{Cx, Task},
     view::View,
 };
 use mews_domain::pager::PAGE_ROWS;
-use mews_store::{
-    Stored,
-    table::names::{MetaKey, MetaPrefix},
-};
+use mews_store::Stored;
 
 use crate::{
     outcome::{choose_level, judge_error},
+    pass::RowPass,
     rows::scan_meta,
 };
 
@@ -79,7 +78,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
     let view = Arc::new(view.for_deletion());
     let task = Task::new(job.name(), seed, view, |cx| async move {
         let cx = &cx;
-        let before = read_progress(cx, job).await;
+        let before = read_position(cx, job).await;
         let outcome = match job {
             Job::Queue => queue::run(cx).await,
             Job::Intents => intents::run(cx).await,
@@ -104,9 +103,9 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
         };
         let is_stalled = outcome == Ok(JobOutcome::Paused)
             && before.is_some()
-            && before == read_progress(cx, job).await;
+            && before == read_position(cx, job).await;
         let outcome = if is_stalled { Ok(JobOutcome::Stalled(NO_PROGRESS)) } else { outcome };
-        let missing = if matches!(job, Job::Fetch | Job::Repair) {
+        let missing = if job.traits().counts_missing_blocks {
             let missing = block::inspect::read_resync_progress(cx).await;
             missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
         } else {
@@ -134,11 +133,19 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
 /// Why a job makes no progress.
 const NO_PROGRESS: &str = "each run begins with the same step again; see the log";
 
-/// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
-/// fails: the job then reports that itself.
-async fn read_progress(cx: &Cx, job: Job) -> Option<Vec<(Vec<u8>, Stored)>> {
-    let prefixes =
-        [(Job::Lifecycle, MetaKey::Lifecycle.bytes()), (Job::Repair, MetaPrefix::Repair.bytes())];
-    let (_, prefix) = prefixes.into_iter().find(|(each, _)| *each == job)?;
-    scan_meta(cx, prefix, PAGE_ROWS).await.ok().map(|page| page.rows)
+/// The encoded position at which the job's next time slice continues. `None` if the job's position is not checked, and if
+/// the database fails: the job then reports that itself.
+async fn read_position(cx: &Cx, job: Job) -> Option<Vec<Stored>> {
+    let position = match job.traits().position {
+        SavedPosition::Unchecked => return None,
+        SavedPosition::Rows(prefix) => {
+            let page = scan_meta(cx, prefix, PAGE_ROWS).await;
+            page.map(|page| {
+                page.rows.into_iter().flat_map(|(key, value)| [Stored::Sound(key), value]).collect()
+            })
+        }
+        SavedPosition::RowPass => RowPass::read_position(cx, job.name()).await.map(Vec::from_iter),
+        SavedPosition::OrphanSearch => orphans::read_position(cx).await,
+    };
+    position.ok()
 }

@@ -50,7 +50,7 @@ fn is_cleanup_in_doubt(problem: &Problem, cause: &Problem) -> bool {
     let Subject::Job(name) = &problem.subject else { return false };
     let doubts = [code::HELD_ROWS, code::NODE_DRAINING, code::DAMAGED_ROWS, code::DATA_LOSS];
     problem.is(code::JOB_STALLED)
-        && [Job::Intents, Job::Uploads, Job::Repair].iter().any(|job| job.name() == name)
+        && Job::ALL.iter().any(|job| job.name() == name && job.traits().waits_for_doubts)
         && cause.is_any(&doubts)
 }
 

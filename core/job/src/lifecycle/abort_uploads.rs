@@ -21,7 +21,7 @@ use mews_store::{
 
 use super::confirm_rules;
 use crate::{
-    JobOutcome,
+    Job, JobOutcome,
     gc::veto::{self, CleanupError, Deletion, Scope},
     outcome::{choose_level, judge_error},
     pacing::rest_after_page,
@@ -35,7 +35,7 @@ const UPLOADS_PER_PAGE: usize = 64;
 /// Aborts every such upload. Each holder of an upload does, and the first is enough.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
-    let pass = RowPass::resume(cx, "uploads").await?;
+    let pass = RowPass::resume(cx, Job::Uploads.name()).await?;
     if pass.is_first_slice() {
         // Too costly for `Job::Watch`. This job runs every hour.
         mews_domain::policy::denials::report_policy_problems(cx).await;

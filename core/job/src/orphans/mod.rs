@@ -7,14 +7,15 @@
 mod search;
 
 use mews_cluster::{effect::PeerError, task::Cx, view::CLOCK_JUMP_MAX};
+use mews_store::Stored;
 
 use crate::{
     JobOutcome,
     gc::{
-        blocks::unlink,
+        blocks::{quarantine::QUARANTINED_BYTES, unlink},
         veto::{self, CleanupError, Deletion, Scope},
     },
-    pass::{FilePass, PassMemory},
+    pass::{FilePass, PassMemory, RowPass},
 };
 
 /// Retries the pending unlinks, and then searches for orphans, each for one time slice.
@@ -53,4 +54,12 @@ async fn search_if_allowed(cx: &Cx) -> Result<JobOutcome, PeerError> {
         return Ok(JobOutcome::Done);
     }
     search::run_slice(cx, quarantine).await
+}
+
+/// The encoded state that each slice changes: one of the two passes advances, or a whole search sets files aside.
+pub(crate) async fn read_position(cx: &Cx) -> Result<Vec<Stored>, PeerError> {
+    let unlinks = RowPass::read_position(cx, unlink::RETRY_PASS).await?;
+    let search = search::read_position(cx).await?;
+    let quarantined = QUARANTINED_BYTES.read_encoded(cx).await?;
+    Ok([unlinks, search, quarantined].into_iter().flatten().collect())
 }

@@ -6,7 +6,10 @@ use std::{collections::BTreeSet, time::Duration};
 use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
 use mews_domain::meta::MetaRow;
-use mews_store::table::names::MetaKey;
+use mews_store::{
+    Stored,
+    table::{self, names::MetaKey},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -98,6 +101,15 @@ pub(super) async fn run_slice(cx: &Cx, quarantine: Permit) -> Result<JobOutcome,
             return Ok(JobOutcome::Paused);
         }
     }
+}
+
+/// The encoded progress of a paused search, without the time of the pause, which changes even if the search does not advance.
+pub(super) async fn read_position(cx: &Cx) -> Result<Option<Stored>, PeerError> {
+    let row = PROGRESS_ROW.read_encoded(cx).await?;
+    Ok(row.map(|row| match PROGRESS_ROW.decode(&row) {
+        Ok(search) => Stored::Sound(table::encode(&OrphanSearch { paused_at: None, ..search })),
+        Err(_) => row,
+    }))
 }
 
 impl OrphanSearch {

@@ -46,6 +46,11 @@ impl<'a> RowPass<'a> {
         Ok(Self { cx, name, slice: TimeSlice::begin(cx), stored, earlier })
     }
 
+    /// The encoded row of the pass with this name, while the pass is paused.
+    pub(crate) async fn read_position(cx: &Cx, name: &str) -> Result<Option<Stored>, PeerError> {
+        progress_row(name).read_encoded(cx).await
+    }
+
     pub(crate) fn is_first_slice(&self) -> bool {
         self.stored.is_none()
     }

@@ -1,19 +1,12 @@
 //! Long passes take turns, resume after a restart, and list each folder once.
 
-use mews_base::id::BucketId;
+use mews_base::{id::BucketId, time::Stamp};
 use mews_core::testing::CommitFault;
-use mews_store::{
-    COUNTER_REPAIR_KEY, RECOUNT_DUE_KEY, Writer as _,
-    block::disk::Disk,
-    table::{access::BucketRow, upload::UploadRow},
-};
+use mews_store::{COUNTER_REPAIR_KEY, RECOUNT_DUE_KEY, Writer as _, block::disk::Disk, table::{access::BucketRow, names::{MetaKey, MetaPrefix}, upload::UploadRow}};
 
+use crate::{block::scrub::{ScrubRequest, store_command}, pacing::SLICE_LENGTH, repair::{Repair, RepairRow, cancel, launch, list_running}};
 use super::*;
-use crate::{
-    block::scrub::{ScrubRequest, store_command},
-    pacing::SLICE_LENGTH,
-    repair::{Repair, RepairRow, cancel, launch, list_running},
-};
+
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -183,6 +176,62 @@ fn pending_unlinks_are_retried_in_slices() {
     }
 }
 
+/// Runs a slice after which the rows with this prefix are as before, as if the slice had made no progress.
+fn run_without_progress(host: &mut Host, job: Job, prefix: &[u8]) -> JobOutcome {
+    let mut saved = host.store.rows(Table::Meta).map(|(key, value)| (key.to_vec(), value.to_vec()));
+    let (row_key, value) = saved.find(|(key, _)| key.starts_with(prefix)).expect("a paused pass");
+    drop(saved);
+    let (task, slot) = create_task(job, host.view.clone(), host.seed.child());
+    let mut running = host.start_task(task);
+    while running.step(host) {
+        host.elapse(SLICE_LENGTH);
+        host.store.put(Table::Meta, &row_key, &value).unwrap();
+    }
+    slot.get().unwrap().outcome
+}
+
+#[test]
+fn pass_over_rows_that_pauses_at_the_same_row_is_stalled() {
+    for (job, table) in [(Job::Intents, Table::Intent), (Job::Uploads, Table::Upload)] {
+        let mut host = bare_host(7);
+        for number in 0..3 * PAGE_ROWS as u64 {
+            let id = VersionId::new(Stamp(number), [0; 8]);
+            let (row_key, value) = match table {
+                Table::Intent => (key::intent(POSITION, id), table::encode(&IntentRow::Done)),
+                _ => (key::upload(BucketId([1; 16]), 0, b"key", id), table::encode(&UploadRow::Closed { etag: None })),
+            };
+            host.store.put(table, &row_key, &value).unwrap();
+        }
+        assert_eq!(run_slowly(&mut host, job), JobOutcome::Paused);
+        let outcome = run_without_progress(&mut host, job, MetaPrefix::Pass.bytes());
+        assert_eq!(outcome, JobOutcome::Stalled(NO_PROGRESS), "{job:?}");
+        assert_eq!(finish_slowly(&mut host, job).1, JobOutcome::Done, "{job:?}");
+    }
+}
+
+#[test]
+fn search_for_orphans_that_pauses_at_the_same_file_is_stalled() {
+    let mut host = bare_host(7);
+    add_counted_files(&mut host, 7, 600);
+    assert_eq!(run_slowly(&mut host, Job::Orphans), JobOutcome::Paused);
+    let outcome = run_without_progress(&mut host, Job::Orphans, MetaKey::OrphanSearch.bytes());
+    assert_eq!(outcome, JobOutcome::Stalled(NO_PROGRESS));
+    assert_eq!(finish_slowly(&mut host, Job::Orphans).1, JobOutcome::Done);
+}
+
+#[test]
+fn retry_of_unlinks_that_pauses_at_the_same_row_is_stalled() {
+    let mut host = bare_host(7);
+    for block in add_files(&mut host, 7, 900) {
+        host.store.put(Table::Meta, &key::pending_unlink(block), &table::encode(&())).unwrap();
+    }
+    for _ in 0..2 {
+        assert_eq!(run_slowly(&mut host, Job::Orphans), JobOutcome::Paused, "the search waits");
+    }
+    let outcome = run_without_progress(&mut host, Job::Orphans, MetaPrefix::Pass.bytes());
+    assert_eq!(outcome, JobOutcome::Stalled(NO_PROGRESS));
+}
+
 #[test]
 fn repairs_take_turns() {
     let mut host = bare_host(8);
@@ -196,7 +245,11 @@ fn repairs_take_turns() {
     }
     let running = host.run_flow(|cx| async move { list_running(&cx).await }).unwrap();
     let progress: Vec<_> = running.iter().map(|(_, row)| (row.pass, row.checked)).collect();
-    assert_eq!(progress, [(0, 512), (0, 128), (2, 0)]);
+    // Each repair has had two of the six slices, with one step in each.
+    let blocks = (0, 2 * PAGE_ROWS as u64);
+    let rebalance = (0, 2 * 64);
+    let tables_after_two_empty_ones = (2, 0);
+    assert_eq!(progress, [blocks, rebalance, tables_after_two_empty_ones]);
 }
 
 #[test]

@@ -125,22 +125,7 @@ impl Jobs {
                 service.create_job_task(job, Arc::clone(&cluster.view), cluster.seed.child());
             let task = cluster.begin_task(task, true);
             let origin = task.origin();
-            // These lines would appear every second.
-            let level = if matches!(
-                job,
-                Job::Queue
-                    | Job::Events
-                    | Job::Reshard
-                    | Job::Watch
-                    | Job::Alerts
-                    | Job::Quotas
-                    | Job::Trash
-            ) {
-                log::Level::Trace
-            } else {
-                log::Level::Debug
-            };
-            log::log!(level, "{} started", job.name());
+            log::log!(job.traits().start_log_level, "{} started", job.name());
             let id = cluster.effects.push(NodeEffect::Run(task));
             let running = RunningJob {
                 job,
@@ -206,7 +191,7 @@ impl Jobs {
         for (id, running) in &mut self.running {
             let reason = if is_late && cluster.layouts.is_stale(running.origin) {
                 "the layout changed"
-            } else if recovering && running.job.awaits_first_sync() {
+            } else if recovering && running.job.traits().awaits_first_sync {
                 "this node is fetching lost rows"
             } else {
                 continue;

@@ -1,114 +1,14 @@
-//! Schedules background jobs.
-//!
-//! The queue has a slot of its own because deletes wait for it. Fetching and the sync have their own
-//! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
-//! wait for their authority, events and alerts because webhooks may be slow, resharding and the comparison
-//! of keys because requests wait for them, the watch because the status does, and kept data because a recovery does.
-//! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
-//! waited longest runs first, and pauses after a time slice.
+//! Schedules background jobs, by their [traits](Job::traits). The job that has waited longest runs first.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use mews_base::{backoff::Backoff, time::Instant};
 
-use crate::node::status::{JobError, JobStatus};
 use crate::{
-    job::{Job, JobOutcome},
+    job::{Job, JobOutcome, JobTiming, JobTraits, Slot},
+    node::status::{JobError, JobStatus},
     view::Config,
 };
-
-/// The timing of a job.
-struct JobTiming {
-    /// From the process's start to the first run.
-    delay: Duration,
-    /// From the end of a run to the next.
-    interval: Duration,
-    /// The first wait after a failed run. It doubles with each further failure.
-    retry: Duration,
-    /// The longest wait after a failed run.
-    retry_max: Duration,
-}
-
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
-
-const fn seconds(count: u64) -> Duration {
-    Duration::from_secs(count)
-}
-
-const fn build_timing(delay: Duration, interval: Duration, retry: Range<Duration>) -> JobTiming {
-    JobTiming { delay, interval, retry: retry.start, retry_max: retry.end }
-}
-
-/// A job's first run, its interval, and the range of its waits after a failure.
-fn choose_timing(job: Job) -> JobTiming {
-    match job {
-        // Deleted data should be gone soon. An empty run costs microseconds.
-        Job::Queue => build_timing(Duration::ZERO, SECOND, SECOND..MINUTE),
-        // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
-        // missed writes since its stop.
-        Job::Sync => build_timing(seconds(5), seconds(600), seconds(10)..seconds(300)),
-        // Cleans up after the previous process. Later on, this process leaves nothing.
-        Job::Intents => build_timing(Duration::ZERO, DAY, MINUTE..HOUR),
-        Job::Uploads => build_timing(MINUTE, HOUR, MINUTE..HOUR),
-        // One run a day has work. The others cost a read.
-        Job::Lifecycle => build_timing(seconds(600), HOUR, MINUTE..HOUR),
-        // Not in the first minutes, because the disk is busy after a crash.
-        Job::Orphans => build_timing(seconds(300), DAY, MINUTE..HOUR),
-        // One run a day has a batch. The others cost some reads.
-        Job::Scrub => build_timing(seconds(3), MINUTE, MINUTE..HOUR),
-        // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
-        Job::Fetch => build_timing(SECOND, SECOND, SECOND..MINUTE),
-        // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
-        // little.
-        Job::Offload => build_timing(MINUTE, MINUTE, MINUTE..seconds(300)),
-        // An operator may be waiting for it. An empty run costs two reads.
-        Job::Repair => build_timing(seconds(5), seconds(5), MINUTE..HOUR),
-        // An empty run costs a read. The cluster is degraded until a retry succeeds.
-        Job::Snapshot => build_timing(MINUTE, MINUTE, MINUTE..seconds(600)),
-        // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
-        // that has just started is connected to the others.
-        Job::Certificates => build_timing(seconds(5), seconds(10), seconds(5)..MINUTE),
-        // Somebody waits for the events. An empty run costs a read.
-        Job::Events => build_timing(SECOND, SECOND, SECOND..MINUTE),
-        // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
-        Job::Reshard => build_timing(MINUTE, MINUTE, SECOND..MINUTE),
-        // A run costs some reads of single rows.
-        Job::Watch => build_timing(Duration::ZERO, seconds(5), SECOND..MINUTE),
-        // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once, and so
-        // does the end of a recovery.
-        Job::Keep => build_timing(SECOND, seconds(30), seconds(2)..MINUTE),
-        // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
-        Job::Alerts => build_timing(seconds(10), seconds(10), seconds(5)..seconds(10)),
-        // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
-        Job::Access => build_timing(DAY, DAY, SECOND..seconds(30)),
-        // When a quota refuses a write, the status must report that within a minute. An empty run costs a read.
-        Job::Quotas => build_timing(seconds(10), seconds(10), seconds(10)..MINUTE),
-        // It follows the free space, which is measured as often. An empty run costs some reads. A new layout, level or lifetime
-        // starts it at once.
-        Job::Trash => build_timing(Duration::ZERO, seconds(10), seconds(10)..MINUTE),
-    }
-}
-
-/// Adapts the delay or the interval of a job to the configuration.
-fn adapt_wait(job: Job, wait: Duration, config: &Config) -> Duration {
-    if job == Job::Snapshot
-        && let Some(interval) = config.snapshot_interval
-    {
-        wait.min(interval)
-    } else if job == Job::Reshard
-        && let Some(resharding) = config.resharding
-    {
-        wait.min(resharding.interval)
-    } else if job == Job::Events && config.webhooks.is_empty() {
-        // Without webhooks, there are only old events to remove.
-        wait.max(HOUR)
-    } else {
-        wait
-    }
-}
 
 struct JobState {
     timing: JobTiming,
@@ -123,26 +23,22 @@ struct JobState {
 
 pub(in crate::node) struct Schedule {
     jobs: Vec<JobState>,
-    /// Whether the jobs that [await the first sync](Job::awaits_first_sync) may begin.
+    /// Whether the jobs that [await the first sync](JobTraits::awaits_first_sync) may begin.
     has_current_rows: bool,
 }
 
 impl Schedule {
     /// With the jobs that this configuration needs.
     pub(in crate::node) fn new(now: Instant, config: &Config) -> Self {
-        let is_needed = |job: &Job| {
-            (config.resharding.is_some() || *job != Job::Reshard)
-                && (config.acme.is_some() || *job != Job::Certificates)
-        };
         let create_state = |job: Job| {
-            let timing = choose_timing(job);
-            let due = Some(now.after(adapt_wait(job, timing.delay, config)));
-            let interval = adapt_wait(job, timing.interval, config);
+            let JobTraits { timing, adapt_wait, .. } = job.traits();
+            let due = Some(now.after(adapt_wait(timing.delay, config)?));
+            let interval = adapt_wait(timing.interval, config)?;
             let status =
                 JobStatus { job, due, failures: 0, errors: 0, last_error: None, stall: None };
-            JobState { timing, interval, rerun: false, retries: 0, status }
+            Some(JobState { timing, interval, rerun: false, retries: 0, status })
         };
-        let jobs = Job::ALL.into_iter().filter(is_needed).map(create_state).collect();
+        let jobs = Job::ALL.into_iter().filter_map(create_state).collect();
         Self { jobs, has_current_rows: false }
     }
 
@@ -169,7 +65,7 @@ impl Schedule {
         outcome: JobOutcome,
     ) -> Duration {
         let JobState { timing, interval, rerun, retries, status } = self.state_mut(job);
-        if outcome == JobOutcome::Paused && is_judged_by_pass(job) {
+        if outcome == JobOutcome::Paused && job.traits().position.is_judged_by_pass() {
             status.due = Some(now);
             return Duration::ZERO;
         }
@@ -237,8 +133,8 @@ impl Schedule {
     pub(in crate::node) fn find_next_job(&self) -> Option<(Instant, Job)> {
         let running = || self.jobs.iter().filter(|state| state.status.due.is_none());
         let free = |state: &&JobState| {
-            (self.has_current_rows || !state.status.job.awaits_first_sync())
-                && !running().any(|other| shares_slot(state, other))
+            (self.has_current_rows || !state.status.job.traits().awaits_first_sync)
+                && !running().any(|other| shares_slot(state.status.job, other.status.job))
         };
         let startable = self.jobs.iter().filter(free);
         let due = startable.filter_map(|state| Some((state.status.due?, state.status.job)));
@@ -252,48 +148,16 @@ impl Schedule {
     }
 }
 
-/// Whether only the last slice of a pass has its outcome. The other slices end no problem, and reset no backoff.
-fn is_judged_by_pass(job: Job) -> bool {
-    matches!(job, Job::Intents | Job::Uploads | Job::Orphans)
-}
-
-fn shares_slot(a: &JobState, b: &JobState) -> bool {
-    slot_number(a.status.job) == slot_number(b.status.job)
-}
-
-/// Jobs in the same slot never run concurrently.
-fn slot_number(job: Job) -> u8 {
-    match job {
-        Job::Queue => 0,
-        // It waits for other nodes' disks more than for its own.
-        Job::Fetch => 1,
-        Job::Sync => 3,
-        Job::Snapshot => 4,
-        Job::Certificates => 5,
-        // It waits for webhooks.
-        Job::Events => 6,
-        Job::Reshard => 7,
-        Job::Watch => 8,
-        Job::Keep => 9,
-        Job::Alerts => 10,
-        Job::Access => 11,
-        // It waits for other nodes, which the watch must not.
-        Job::Quotas => 12,
-        // A full trash loses entries while it waits.
-        Job::Trash => 13,
-        Job::Intents
-        | Job::Uploads
-        | Job::Lifecycle
-        | Job::Orphans
-        | Job::Scrub
-        | Job::Offload
-        | Job::Repair => 2,
-    }
+/// Whether the two jobs must not run concurrently.
+fn shares_slot(a: Job, b: Job) -> bool {
+    a == b || (a.traits().slot == Slot::Shared && b.traits().slot == Slot::Shared)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
     fn slices_of_a_failing_pass_keep_its_failures_and_its_backoff() {

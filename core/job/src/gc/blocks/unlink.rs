@@ -18,6 +18,9 @@ use crate::{
     rows::{commit_local, is_database_failure, remove_op},
 };
 
+/// The name of the pass that repeats failed unlinks.
+pub(crate) const RETRY_PASS: &str = "unlinks";
+
 /// The entry of a block in the queue: the key of its row, and the block.
 pub(crate) type ReapEntry = (Vec<u8>, Hash);
 
@@ -85,7 +88,7 @@ pub(crate) async fn retry_pending(cx: &Cx) -> Result<JobOutcome, PeerError> {
     {
         return Ok(JobOutcome::Done);
     }
-    let pass = RowPass::resume(cx, "unlinks").await?;
+    let pass = RowPass::resume(cx, RETRY_PASS).await?;
     let range = pass.trim_range(key::prefix_range(UNLINK_PREFIX));
     let mut pager = Pager::local(cx, Table::Meta, range);
     while let Some(rows) = pager.next_page().await? {
