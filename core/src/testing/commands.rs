@@ -88,6 +88,7 @@ impl Host {
             |_: Recall<KeepMemory>| self.keep_memory,
             |Remember::<ResumePoint>(point)| self.resume_point = point,
             |_: Recall<ResumePoint>| self.resume_point.clone(),
+            |HasCurrentRows| !self.view.recovering,
             |MayLackWrites| self.faults.has_missed_writes,
             |ReportQuorumSync| self.faults.has_missed_writes = false,
             |ReportMissing(_)| (),

@@ -455,7 +455,7 @@ fn old_objects_return_after_the_disk_with_the_snapshots_was_replaced() {
     store.mark_time();
     store.cluster.hosts[0].snapshots.clear();
     store.cluster.hosts[0].view_mut().dir_changes += 1;
-    store.run_jobs(&[Job::Trash]);
+    store.run_jobs(&[Job::Watch]);
     assert_eq!(store.list_gaps(), [UndoGapKind::RowsEvicted], "before the replacement");
     store.run_jobs(&[Job::Snapshot, Job::Watch, Job::Trash]);
     assert_eq!(store.list_gaps(), [UndoGapKind::RowsEvicted]);

@@ -36,11 +36,6 @@ const UPLOADS_PER_PAGE: usize = 64;
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
     let pass = RowPass::resume(cx, Job::Uploads.name()).await?;
-    if pass.is_first_slice() {
-        // Too costly for `Job::Watch`. This job runs every hour.
-        mews_domain::policy::denials::report_policy_problems(cx).await;
-        mews_domain::expiry::report_expiries(cx).await;
-    }
     let mut pager =
         Pager::local(cx, Table::Upload, pass.trim_range(key::ALL)).limit(UPLOADS_PER_PAGE);
     while let Some(rows) = pager.next_page().await? {

@@ -51,10 +51,6 @@ impl<'a> RowPass<'a> {
         progress_row(name).read_encoded(cx).await
     }
 
-    pub(crate) fn is_first_slice(&self) -> bool {
-        self.stored.is_none()
-    }
-
     /// The part of the range that the earlier slices have left.
     pub(crate) fn trim_range(&self, (from, until): RowRange) -> RowRange {
         match &self.stored {

@@ -86,7 +86,8 @@ pub(super) async fn is_damaged(cx: &Cx, id: SnapshotId) -> bool {
     is_suspect && fails_to_open(cx, id).await
 }
 
-/// Checks the files of the daily snapshots, if there is a new occasion.
+/// Checks the files of the daily snapshots, if there is a new occasion. The job `watch` calls this, because the trash relies
+/// on the newest snapshot from the start, and the job `snapshot` begins only a minute later.
 pub(crate) async fn check_files(cx: &Cx) -> Result<(), PeerError> {
     let states = cx.ask(control::ListDiskStates).await;
     let occasion = Some(Occasion {

@@ -20,6 +20,7 @@ fn create_host() -> Host {
 
 fn pass_minute(host: &mut Host) -> HoldSummary {
     host.elapse(MINUTE);
+    assert_eq!(host.run(Job::Watch), JobOutcome::Done);
     assert_eq!(host.run(Job::Trash), JobOutcome::Done);
     run_jobs(host)
 }
@@ -62,7 +63,7 @@ fn snapshot_that_fails_only_one_read_leaves_no_gap() {
     let rows = host.snapshot_rows.remove(&newest).unwrap();
     host.view_mut().dir_changes += 1;
     host.elapse(MINUTE);
-    host.run(Job::Trash);
+    host.run(Job::Watch);
     host.snapshot_rows.insert(newest, rows);
     run_jobs(&mut host);
     assert_eq!(host.snapshots.len(), 3, "the failed read has caused a replacement");
@@ -103,7 +104,7 @@ fn replacement_on_a_full_disk_is_a_problem_and_evicts_nothing() {
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Failed, "the job backs off");
     assert!(host.find_problem(SNAPSHOT_FAILING).is_some());
     assert_eq!((&host.snapshots, host.blocks().len()), (&before, 2));
-    host.run(Job::Trash);
+    host.run(Job::Watch);
     let switch =
         host.run_flow(|cx| async move { meta::TRASH_SWITCH.read_sound(&cx).await.unwrap() });
     assert_eq!(switch.unwrap().keeps_from, Timestamp(0), "the trash keeps old rows, too");

@@ -32,7 +32,7 @@ use crate::{
     },
     pacing::rest_after_page,
     rows::{commit_local, remove_op},
-    snapshot::{offer, unreadable},
+    snapshot::offer,
 };
 
 pub(crate) use gaps::remove_damaged_row;
@@ -111,8 +111,6 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         Some(lifetime) if view.supports(Feature::Trash) => maintain_rows(cx, lifetime).await?,
         Some(_) | None => remove_all_rows(cx).await?,
     }
-    // The hooks rely on the newest snapshot from the start, and the job `snapshot` begins only a minute later.
-    unreadable::check_files(cx).await?;
     Ok(JobOutcome::Done)
 }
 

@@ -1,7 +1,13 @@
-//! Reports what the rows of this node say about its data: known loss, unreadable versions, rows that are held back, the
-//! encryption keys in use, and a jump of its clock. Also stores the errors of its disks and the mark of a ban, and adopts the values of
-//! variables that were set for all nodes. It ends the holds of daily snapshots, because the job `snapshot` may be copying.
+//! The job `watch` reports what the status needs to know about this node's data: known loss, unreadable versions and snapshots,
+//! held rows, the encryption keys in use, expiring access keys, faulty policies, and a jump of the clock.
+//!
+//! It is the only job that runs every few seconds from the start, so it also has four duties that must not wait:
+//!
+//! * It stores the errors of the disks, and the mark of a ban.
+//! * It adopts the values of variables that were set for all nodes.
+//! * It ends the holds of daily snapshots. The job `snapshot` may be copying the database for a long time.
 
+mod access;
 mod disks;
 pub(crate) mod holds;
 mod salvage;
@@ -28,6 +34,7 @@ use crate::{
     keep,
     repair::{self, Repair},
     rows::{commit_local, scan_meta},
+    snapshot::unreadable,
     sync::doubtful_rows,
     variables,
 };
@@ -103,10 +110,12 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // A failure must not keep the other steps from running.
     let marked = store_ban_mark(cx).await;
     let ended = async { holds?.end_withdrawn(cx).await }.await;
-    disks::store_errors(cx).await?;
-    variables::adopt_shared_values(cx).await?;
-    marked?;
-    ended?;
+    let stored = disks::store_errors(cx).await;
+    let adopted = variables::adopt_shared_values(cx).await;
+    access::check_if_due(cx).await;
+    // Last, because a sleeping disk may take seconds to answer.
+    let checked = unreadable::check_files(cx).await;
+    stored.and(adopted).and(marked).and(ended).and(checked)?;
     Ok(JobOutcome::Done)
 }
 

@@ -84,6 +84,18 @@ impl Command for MayLackWrites {
     }
 }
 
+/// Asks whether this node has synced since its start, and is not recovering lost rows.
+#[derive(Debug)]
+pub struct HasCurrentRows;
+
+impl Command for HasCurrentRows {
+    type Answer = bool;
+
+    fn execute(self, node: &mut Node, _: Now) -> bool {
+        node.jobs.has_synced && !node.cluster.layouts.is_recovering()
+    }
+}
+
 /// Keeps the state of a job in memory for its next run. The node keeps one value of each type.
 #[derive(Debug)]
 pub struct Remember<T>(pub T);
