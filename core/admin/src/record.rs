@@ -9,7 +9,6 @@ use mews_admin_api::api::{
 };
 use mews_base::{date, id::BucketId};
 use mews_domain::{bucket::public::effective_acl, data::Version};
-pub use mews_s3::list::versions::order_versions;
 use mews_s3::{
     bucket::document::print_settings,
     error::S3Error,
@@ -17,9 +16,12 @@ use mews_s3::{
 };
 use mews_store::table::{
     access::{AccessKeyRow, BucketRow, Permissions, SettingRow},
-    object::{Meta, ObjectRow, SseKey},
+    lock::Lock,
+    object::{Meta, MutableAttrs, ObjectRow, SseKey},
     public::Acl,
 };
+
+pub use mews_s3::list::versions::order_versions;
 
 /// The record of a bucket. `setting_rows` has its rows of `Table::Setting`, by their names. `keys` are access keys with
 /// their IDs; deleted ones, and those without access to the bucket, are skipped.
@@ -78,28 +80,31 @@ pub fn describe_object(key: &[u8], row: &ObjectRow, bucket: &BucketRow) -> Objec
     let Some(meta) = row.content.meta() else {
         return ObjectRecord { delete_marker: true, ..version };
     };
-    let encryption = meta.sse.map(|sse| match sse.key {
+    // Nothing here is elided with `..`, so a new property does not compile until backups record it.
+    let Meta { size, etag, headers, checksum: _, sse } = meta;
+    let MutableAttrs { tags, acl } = &row.attrs;
+    let Lock { retention, legal_hold, ballot: _ } = row.lock.unwrap_or_default();
+    let encryption = sse.map(|sse| match sse.key {
         SseKey::Customer(_) => ObjectRecord::SSE_C,
         SseKey::Cluster(_) => ObjectRecord::SSE_S3,
     });
     let headers =
-        meta.headers.iter().map(|(name, value)| (name.clone(), HeaderRecord::from_bytes(value)));
-    let acl = effective_acl(bucket, row.attrs.acl.value);
-    let lock = row.lock.unwrap_or_default();
+        headers.iter().map(|(name, value)| (name.clone(), HeaderRecord::from_bytes(value)));
+    let acl = effective_acl(bucket, acl.value);
     ObjectRecord {
-        size: meta.size,
-        etag: meta.etag.clone(),
+        size: *size,
+        etag: etag.clone(),
         // A checksum would confirm a guess of the content that the client's key hides.
         checksum: describe_checksum(meta).filter(|_| encryption != Some(ObjectRecord::SSE_C)),
         encryption: encryption.map(str::to_owned),
         headers: headers.collect(),
-        tags: row.attrs.tags.value.clone(),
+        tags: tags.value.clone(),
         acl: (acl != Acl::Private).then(|| canned_name(acl).to_owned()),
-        retention: lock.retention.map(|retention| RetentionRecord {
+        retention: retention.map(|retention| RetentionRecord {
             mode: mode_name(retention.mode).to_owned(),
             until: date::to_iso8601(retention.until),
         }),
-        legal_hold: lock.legal_hold == Some(true),
+        legal_hold: legal_hold == Some(true),
         ..version
     }
 }

@@ -2,7 +2,7 @@
 //! row leaves its bucket's counter with the weight that it has added.
 
 use crate::table::{
-    object::{Content, ObjectRow, Tags},
+    object::{Content, Meta, MutableAttrs, ObjectRow, Tags},
     upload::UploadRow,
 };
 
@@ -16,8 +16,13 @@ pub fn weigh_object(row_key: &[u8], row: &ObjectRow) -> i64 {
         Content::Parts(_, manifest) => manifest.count,
         Content::Marker | Content::Inline(_) | Content::Blocks(..) => 0,
     };
-    let headers = row.content.meta().map_or(&[][..], |meta| &meta.headers);
-    weigh_row(row_key, headers, &row.attrs.tags.value) + i64::from(ROW) * i64::from(parts)
+    // The ignored fields have a fixed size, which `ROW` covers.
+    let headers = match row.content.meta() {
+        Some(Meta { headers, size: _, etag: _, checksum: _, sse: _ }) => &headers[..],
+        None => &[],
+    };
+    let MutableAttrs { tags, acl: _ } = &row.attrs;
+    weigh_row(row_key, headers, &tags.value) + i64::from(ROW) * i64::from(parts)
 }
 
 /// Without its parts.

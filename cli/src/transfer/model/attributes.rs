@@ -52,22 +52,23 @@ impl Retention {
 impl Attributes {
     /// The header fields that give these attributes to a new object.
     pub fn to_headers(&self) -> Vec<(String, String)> {
+        let Self { tags, retention, has_legal_hold, acl } = self;
         let mut headers = Vec::new();
         let mut add = |name: &str, value: &str| headers.push((name.to_owned(), value.to_owned()));
-        if !self.tags.is_empty() {
+        if !tags.is_empty() {
             let encode_tag = |(key, value): (&String, &String)| {
                 format!("{}={}", uri_encode(key, false), uri_encode(value, false))
             };
-            add("x-amz-tagging", &self.tags.iter().map(encode_tag).collect::<Vec<_>>().join("&"));
+            add("x-amz-tagging", &tags.iter().map(encode_tag).collect::<Vec<_>>().join("&"));
         }
-        if let Some(retention) = self.retention {
+        if let Some(retention) = retention {
             add("x-amz-object-lock-mode", retention.mode());
             add("x-amz-object-lock-retain-until-date", &date::to_iso8601(retention.until));
         }
-        if self.has_legal_hold {
+        if *has_legal_hold {
             add("x-amz-object-lock-legal-hold", "ON");
         }
-        if let Some(acl) = self.acl {
+        if let Some(acl) = *acl {
             add("x-amz-acl", canned_name(acl));
         }
         headers

@@ -81,29 +81,24 @@ impl AttributePlan {
 
 /// Plans the updates that give `copy` the attributes of `source`.
 pub fn plan_updates(source: &Attributes, copy: &Attributes, overwrites: bool) -> AttributePlan {
+    let Attributes { tags, retention, has_legal_hold, acl } = source;
     let mut plan = AttributePlan::default();
-    if source.tags != copy.tags {
-        let removes_tag = copy.tags.keys().any(|key| !source.tags.contains_key(key));
+    if *tags != copy.tags {
+        let removes_tag = copy.tags.keys().any(|key| !tags.contains_key(key));
         plan.add_update(AttributeUpdate::set_tags(source), overwrites || !removes_tag);
     }
-    let weakens_lock = !protects_as_well(source.retention, copy.retention);
-    let strengthens_lock = !protects_as_well(copy.retention, source.retention);
+    let weakens_lock = !protects_as_well(*retention, copy.retention);
+    let strengthens_lock = !protects_as_well(copy.retention, *retention);
     if weakens_lock || strengthens_lock {
         // Nobody can weaken a retention in compliance mode, not even with `--overwrite`.
         let may_weaken = overwrites && copy.retention.is_some_and(|present| !present.is_compliance);
-        plan.add_update(
-            AttributeUpdate::set_retention(source.retention),
-            may_weaken || !weakens_lock,
-        );
+        plan.add_update(AttributeUpdate::set_retention(*retention), may_weaken || !weakens_lock);
     }
-    if source.has_legal_hold != copy.has_legal_hold {
-        plan.add_update(
-            AttributeUpdate::set_legal_hold(source),
-            overwrites || source.has_legal_hold,
-        );
+    if *has_legal_hold != copy.has_legal_hold {
+        plan.add_update(AttributeUpdate::set_legal_hold(source), overwrites || *has_legal_hold);
     }
-    if source.acl != copy.acl {
-        plan.add_update(AttributeUpdate::set_acl(source), overwrites || source.acl.is_none());
+    if *acl != copy.acl {
+        plan.add_update(AttributeUpdate::set_acl(source), overwrites || acl.is_none());
     }
     plan
 }

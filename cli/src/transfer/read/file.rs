@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use mews_admin_api::api::ObjectRecord;
 use mews_backup::Entry;
 use mews_base::checksum::Algorithm;
 use mews_http::is_token_byte;
@@ -120,25 +121,46 @@ pub fn inspect_file(
         let context = if file.is_from_backup { "the backup lacks it: " } else { "" };
         return Inspection::Unreadable(format!("{context}{reason}"));
     }
-    let mut attributes = Attributes { tags: object.tags.clone(), ..Attributes::default() };
-    if let Some(recorded) = &object.retention {
-        match Retention::parse(&recorded.mode, &recorded.until, wall_clock()) {
-            Ok(retention) => attributes.retention = retention,
-            Err(reason) => return Inspection::Unreadable(format!("its retention: {reason}")),
-        }
-    }
-    if features.drops_locks {
-        attributes.retention = None;
-    } else {
-        attributes.has_legal_hold = object.legal_hold;
-    }
-    if features.has_acls {
-        let is_recorded = |acl: &Acl| object.acl.as_deref() == Some(canned_name(*acl));
-        attributes.acl = SHARING_ACLS.into_iter().find(is_recorded);
-    }
+    let attributes = match read_attributes(object, features) {
+        Ok(attributes) => attributes,
+        Err(reason) => return Inspection::Unreadable(reason),
+    };
     let mut info = VersionInfo { attributes, ..VersionInfo::default() };
     parse_head(&mut info, &build_head(file, object.size), &object.key);
     Inspection::Found(VersionInfo { listed: listed.clone(), ..info }.into())
+}
+
+/// The attributes that the copy of a recorded version gets.
+fn read_attributes(record: &ObjectRecord, features: ObjectFeatures) -> Result<Attributes, String> {
+    // Without `..`, so a new field of the record does not compile until restores handle it. The listing and the head have
+    // the ignored fields.
+    let ObjectRecord {
+        tags,
+        acl,
+        retention,
+        legal_hold,
+        key: _,
+        version_id: _,
+        modified: _,
+        delete_marker: _,
+        size: _,
+        etag: _,
+        checksum: _,
+        encryption: _,
+        headers: _,
+    } = record;
+    let retention = match retention {
+        Some(recorded) => Retention::parse(&recorded.mode, &recorded.until, wall_clock())
+            .map_err(|reason| format!("its retention: {reason}"))?,
+        None => None,
+    };
+    let is_recorded = |canned: &Acl| acl.as_deref() == Some(canned_name(*canned));
+    Ok(Attributes {
+        tags: tags.clone(),
+        retention: if features.drops_locks { None } else { retention },
+        has_legal_hold: *legal_hold && !features.drops_locks,
+        acl: if features.has_acls { SHARING_ACLS.into_iter().find(is_recorded) } else { None },
+    })
 }
 
 /// Opens a piece of a version from a folder. Returns the head of a response, and its body.

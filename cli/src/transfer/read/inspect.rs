@@ -12,7 +12,7 @@ use mews_s3::object::meta::{CLASS_HEADER, IMPORT_HEADER, STORED_HEADERS};
 use crate::{
     client::{HttpResponse, S3Bucket, S3Connection, S3Request, uri_encode, wall_clock},
     transfer::model::{
-        attributes::{Retention, parse_acl, parse_tags},
+        attributes::{Attributes, Retention, parse_acl, parse_tags},
         version::{ENCRYPTION_HEADER, ListedVersion, ObjectFeatures, USER_PREFIX, VersionInfo},
         xml::Element,
     },
@@ -130,12 +130,13 @@ impl Inspector<'_> {
             Some(count) => count != "0",
             None => self.features.hides_tags,
         };
-        if may_have_tags {
-            let tags = self.read_document(info, ("tags", "tagging"), parse_tags).await?;
-            info.attributes.tags = tags.unwrap_or_default();
-        }
-        info.attributes.retention = self.read_retention(info, head).await?;
-        info.attributes.has_legal_hold = match head.header("x-amz-object-lock-legal-hold") {
+        let tags = if may_have_tags {
+            self.read_document(info, ("tags", "tagging"), parse_tags).await?
+        } else {
+            None
+        };
+        let retention = self.read_retention(info, head).await?;
+        let has_legal_hold = match head.header("x-amz-object-lock-legal-hold") {
             None if self.features.hides_locks => {
                 let is_on =
                     |text: &str| Ok(Element::parse_any(text)?.find_text("Status") == Some("ON"));
@@ -143,15 +144,18 @@ impl Inspector<'_> {
             }
             status => status == Some("ON"),
         };
+        let mut acl = None;
         if self.features.has_acls
             && let Some((canned, is_exact)) =
                 self.read_document(info, ("ACL", "acl"), parse_acl).await?
         {
-            info.attributes.acl = canned;
+            acl = canned;
             if !is_exact {
                 info.losses.push("without grants beyond a canned ACL".to_owned());
             }
         }
+        info.attributes =
+            Attributes { tags: tags.unwrap_or_default(), retention, has_legal_hold, acl };
         Ok(())
     }
 

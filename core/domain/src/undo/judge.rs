@@ -4,7 +4,7 @@ use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
 use mews_store::table::{
     access::BucketRow,
-    object::{AttrValues, Meta, Sse, SseKey},
+    object::{AttrValues, Meta, MutableAttrs, Sse, SseKey},
     public::Acl,
 };
 
@@ -60,7 +60,8 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
     let Arrival { key, target, config, .. } = *arrival;
     let row = &candidate.sighting.row;
     let meta = candidate.meta();
-    let tags = &row.attrs.tags.value;
+    let MutableAttrs { tags, acl } = &row.attrs;
+    let tags = &tags.value;
     let item = LifecycleItem {
         kind: ItemKind::Current,
         key,
@@ -101,7 +102,7 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
         }
     }
     // A public ACL that the bucket ignores today is dropped. Otherwise, enabling ACLs later would make the object public.
-    let mut acl = effective_acl(target, row.attrs.acl.value);
+    let mut acl = effective_acl(target, acl.value);
     if target.public_access_block.value.is_some_and(|block| block.block_acls) {
         acl = Acl::Private;
     }

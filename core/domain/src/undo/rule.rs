@@ -11,7 +11,7 @@ use mews_base::{
 use mews_store::table::{
     access::{BucketRow, Lww},
     merge::Row,
-    object::{Content, Meta, ObjectRow, VersionSlot, WriteOrder},
+    object::{Content, Meta, MutableAttrs, ObjectRow, VersionSlot, WriteOrder},
 };
 
 use super::{Omission, OmissionKind, source::SnapshotSource, trash::TrashOrigin, until::Until};
@@ -412,9 +412,11 @@ impl Rule<'_> {
         });
         let mut sighting = best.unwrap_or(chosen).clone();
 
-        let attrs = &mut sighting.row.attrs;
-        attrs.tags = self.choose_value(copies().map(|copy| &copy.row.attrs.tags));
-        attrs.acl = self.choose_value(copies().map(|copy| &copy.row.attrs.acl));
+        sighting.row.attrs = MutableAttrs {
+            tags: self.choose_value(copies().map(|copy| &copy.row.attrs.tags)),
+            acl: self.choose_value(copies().map(|copy| &copy.row.attrs.acl)),
+        };
+        let attrs = &sighting.row.attrs;
 
         let audience = match self.choose_snapshot(record.list_snapshots_with(version)) {
             Some(index) => Audience::Snapshot(index),

@@ -96,6 +96,8 @@ impl CasOrder {
 
 /// The parts of an object that can change while its version stays. Each is a register, so that concurrent changes of
 /// two of them are both kept.
+///
+/// Code that must handle every attribute takes this type apart without `..`, so that a new attribute does not compile there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MutableAttrs {
     #[serde(rename = "t", default, skip_serializing_if = "Lww::is_unset")]
@@ -122,17 +124,20 @@ impl From<Tags> for AttrValues {
 impl MutableAttrs {
     /// The attributes of an object that is stored with these values.
     pub fn new(at: Stamp, values: AttrValues) -> Self {
-        Self { tags: Lww::initial(at, values.tags), acl: Lww::initial(at, values.acl) }
+        let AttrValues { tags, acl } = values;
+        Self { tags: Lww::initial(at, tags), acl: Lww::initial(at, acl) }
     }
 
     pub fn set(&mut self, values: AttrValues, now: Timestamp) {
-        self.tags.set(values.tags, now);
-        self.acl.set(values.acl, now);
+        let Self { tags, acl } = self;
+        tags.set(values.tags, now);
+        acl.set(values.acl, now);
     }
 
-    /// The time of the last change.
+    /// The time of the last change. The trash judges the age of a row by it.
     pub fn changed_at(&self) -> Stamp {
-        self.tags.at.max(self.acl.at)
+        let Self { tags, acl } = self;
+        tags.at.max(acl.at)
     }
 
     fn is_unset(&self) -> bool {
@@ -367,8 +372,20 @@ impl ObjectRow {
 
     /// When the row was written or last changed.
     pub fn changed_at(&self) -> Stamp {
-        let locked = self.lock.and_then(|lock| lock.ballot).map_or(Stamp(0), VersionId::stamp);
-        self.stamp().max(self.attrs.changed_at()).max(locked)
+        // The other fields never change without a new stamp.
+        let Self {
+            attrs,
+            lock,
+            version: _,
+            content: _,
+            copy_source: _,
+            cas_order: _,
+            slot: _,
+            written_at: _,
+            date: _,
+        } = self;
+        let locked = lock.and_then(|lock| lock.ballot).map_or(Stamp(0), VersionId::stamp);
+        self.stamp().max(attrs.changed_at()).max(locked)
     }
 
     /// Orders the versions of an object. That is their ID, except for a conditional write or a copy from before versioning:
