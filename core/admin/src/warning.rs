@@ -2,11 +2,8 @@
 
 use mews_admin_api::api::{self, Confirmation, HeldListRequest, Warning};
 use mews_cluster::task::Cx;
-use mews_job::{
-    facts::{clock, offload_progress},
-    sync::doubtful_rows,
-    watch,
-};
+use mews_domain::clock;
+use mews_job::{facts::offload_progress, sync::doubtful_rows, watch};
 
 use crate::{error::AdminError, row, unclaimed::DISCARD_ADVICE};
 

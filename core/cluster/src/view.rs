@@ -9,6 +9,7 @@ mod pace;
 mod quorums;
 mod replica_sets;
 mod sites;
+mod times;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,6 +26,7 @@ pub use pace::Pace;
 pub use quorums::{Consistency, Quorums, Replicas};
 use replica_sets::{ReplicaSet, ReplicaSets};
 pub use sites::Site;
+pub use times::{AgreedTime, CorrectedTime, LatestTime, MedianTime, OwnTime};
 
 use crate::placement::layout::Layout;
 use mews_base::{

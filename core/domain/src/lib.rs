@@ -9,6 +9,7 @@ pub mod backup;
 pub mod bucket;
 pub mod certificate;
 pub mod client;
+pub mod clock;
 pub mod cors;
 pub mod data;
 pub mod digest;

@@ -15,11 +15,7 @@ use std::{
 };
 
 use inventory::{CertificateSummary, DomainState, Inventory};
-use mews_base::{
-    backoff::Backoff,
-    span,
-    time::{Now, Timestamp},
-};
+use mews_base::{backoff::Backoff, span, time::Timestamp};
 use mews_cluster::{
     acme::{
         Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate,
@@ -30,7 +26,6 @@ use mews_cluster::{
     node::{control, gossip::CertificateInfo},
     quorum,
     task::{Cx, Reason},
-    view::View,
 };
 use mews_domain::{
     bucket::find::RowSource,
@@ -155,7 +150,7 @@ impl<'a> OrderBudget<'a> {
         let mut this_hour = 0;
         let mut this_week = BTreeMap::new();
         let is_recent = |at: Timestamp, span: Duration| {
-            at.after(span) > now && !at.is_ahead_of(inventory.latest_time)
+            at.after(span) > now && !inventory.latest_time.is_misdated(at)
         };
         for (name, state) in
             inventory.domains.iter().filter(|(name, _)| !inventory.is_configured(name))
@@ -197,11 +192,10 @@ async fn list_due_domains<'a>(
     inventory: &'a Inventory<'_>,
     wanted: &BTreeSet<String>,
 ) -> Result<Vec<(&'a String, &'a DomainState)>, PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let is_due = |(_, state): &(&String, &DomainState)| {
         now >= inventory.renewal_time(state)
-            && (now >= inventory.next_attempt(&state.order)
-                || is_claimed(cx.view(), &state.order, cx.now()))
+            && (now >= inventory.next_attempt(&state.order) || is_claimed(cx, &state.order))
     };
     let (mut due, others): (Vec<_>, Vec<_>) = inventory
         .domains
@@ -239,7 +233,7 @@ async fn delete_certificate(cx: &Cx, name: &str, id: &str) -> Result<(), PeerErr
     );
     let deleted = edit_setting(cx, &CERTIFICATES, name, |row| {
         if CERTIFICATES.parse(row)?.is_some_and(|found| CertificateSummary::from(&found).id == id) {
-            row.document.set(None, cx.now().wall);
+            row.document.set(None, cx.own_time().date());
         }
         Ok(())
     });
@@ -259,7 +253,7 @@ async fn write_setting<T: Serialize + DeserializeOwned>(
     contents: Option<&T>,
 ) -> Result<(), PeerError> {
     let written = edit_setting(cx, setting, name, |row| {
-        setting.set(row, contents, cx.now().wall);
+        setting.set(row, contents, cx.own_time().date());
         Ok(())
     });
     written.await.map(drop)
@@ -285,7 +279,7 @@ async fn obtain_certificate(
     let stored = read_certificate(cx, name).await?;
     let certificate = stored.as_ref().map(CertificateSummary::from);
     let confirmed = DomainState { certificate, ..known.clone() };
-    if cx.now().wall < inventory.renewal_time(&confirmed) {
+    if cx.own_time().date() < inventory.renewal_time(&confirmed) {
         return Ok(());
     }
     let Some(state) = claim_order(cx, inventory, name).await? else {
@@ -302,7 +296,7 @@ async fn obtain_certificate(
     let replaced = stored.filter(|_| is_renewal);
     let ended = match place_order(cx, authority, name, &state, replaced.as_ref()).await {
         Ok(issued) => {
-            let obtained = cx.now().wall;
+            let obtained = cx.own_time().date();
             let first_obtained = replaced.map_or(obtained, |old| {
                 old.issuance.map_or(old.valid.from, |issuance| issuance.first_obtained)
             });
@@ -341,7 +335,7 @@ fn record_failure(
         began: state.began,
         failures: state.failures,
         error: Some(error.reason.chars().take(ERROR_LEN_MAX).collect()),
-        next: cx.now().wall.after(delay),
+        next: cx.own_time().after(delay),
         has_retry_after,
         directory: state.directory.clone(),
         ..OrderState::default()
@@ -349,10 +343,11 @@ fn record_failure(
 }
 
 /// Whether another node that is up has claimed the order.
-fn is_claimed(view: &View, state: &OrderState, now: Now) -> bool {
+fn is_claimed(cx: &Cx, state: &OrderState) -> bool {
+    let view = cx.view();
     let mut up = view.peers.iter().filter(|(_, peer)| peer.up);
-    !state.began.is_ahead_of(view.latest_time(now))
-        && up.any(|(node, _)| state.is_claimed_by(*node, now.wall))
+    !view.latest_time(cx.now()).is_misdated(state.began)
+        && up.any(|(node, _)| state.is_claimed_by(*node, cx.own_time().date()))
 }
 
 /// Claims the order of a certificate. `None` if another node that is up has claimed it, or has just failed.
@@ -364,10 +359,10 @@ async fn claim_order(
     name: &str,
 ) -> Result<Option<OrderState>, PeerError> {
     let view = cx.view();
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let row = edit_setting(cx, &ORDERS, name, |row| {
         let state = ORDERS.parse(row)?.unwrap_or_default();
-        if !is_claimed(view, &state, cx.now()) && now >= inventory.next_attempt(&state) {
+        if !is_claimed(cx, &state) && now >= inventory.next_attempt(&state) {
             let state =
                 if inventory.is_order_superseded(&state) { OrderState::default() } else { state };
             let failures = state.failures.saturating_add(1);
@@ -401,7 +396,7 @@ async fn wait_for_peer_order(cx: &Cx, name: &str) -> Result<(), PeerError> {
     loop {
         let state = ORDERS.get(cx, RowSource::Local, name).await?.unwrap_or_default();
         let now = cx.now();
-        if !is_claimed(cx.view(), &state, now) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
+        if !is_claimed(cx, &state) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
             return Ok(());
         }
         cx.sleep(CLAIM_RACE_WAIT, Reason("another node orders the certificate")).await;
@@ -471,7 +466,7 @@ async fn load_or_create_account(cx: &Cx, authority: &Authority) -> Result<Accoun
     // Another node may have created one at the same time.
     let row = edit_setting(cx, &ACCOUNTS, &authority.directory, |row| {
         if row.document.value.is_none() {
-            ACCOUNTS.set(row, Some(&created), cx.now().wall);
+            ACCOUNTS.set(row, Some(&created), cx.own_time().date());
         }
         Ok(())
     });

@@ -138,7 +138,7 @@ async fn list_queued_webhooks(cx: &Cx) -> Result<Vec<String>, PeerError> {
 /// Removes old delivery records. A webhook's events are nearly in the order of their deliveries, so a page without old
 /// ones is the last.
 async fn prune_delivered(cx: &Cx) -> Result<(), PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let is_old = |value: &Stored| match table::decode::<DeliveredRow>(Table::Delivered, value) {
         Ok(row) => row.at.after(DELIVERY_RETENTION) < now || now.after(DELIVERY_RETENTION) < row.at,
         Err(_) => true,
@@ -206,7 +206,7 @@ impl WebhookQueue<'_> {
     async fn run_round(self) -> Result<(), PeerError> {
         let Self { cx, webhook, slice } = self;
         let (queue, mut state) = read_state(cx, webhook).await?;
-        let now = cx.now().wall;
+        let now = cx.own_time().date();
         if state.next_attempt.is_pending(now, BACKOFF.max) {
             return Ok(());
         }
@@ -234,7 +234,7 @@ impl WebhookQueue<'_> {
         let is_configured = cx.view().config.has_webhook(webhook);
         if !is_configured {
             // There are only old events to drop.
-            state.next_attempt = cx.now().wall.after(BACKOFF.max);
+            state.next_attempt = cx.own_time().after(BACKOFF.max);
         }
         // The next round begins at the start again.
         if is_resumed || !is_configured {
@@ -269,8 +269,10 @@ impl WebhookQueue<'_> {
             };
             let position = parse_position(Table::Event, &event.row_key)?;
             let arrived = event.arrived_at.unwrap_or_default();
-            let age = measure_age(arrived, cx.now().wall);
-            if age > EVENT_AGE_MAX && cx.view().has_reached(arrived.after(EVENT_AGE_MAX), cx.now())
+            let age = measure_age(arrived, cx.own_time().date());
+            let agreed = cx.view().agreed_time(cx.now());
+            if age > EVENT_AGE_MAX
+                && agreed.is_some_and(|now| now.has_reached(arrived.after(EVENT_AGE_MAX)))
             {
                 expired += 1;
                 ops.push(remove_op(Table::Event, row_key));
@@ -346,7 +348,7 @@ impl WebhookQueue<'_> {
                 log::warn!("webhook {}: {reason}; its events wait", self.webhook);
             }
             state.error = reason;
-            state.next_attempt = self.cx.now().wall.after(pause);
+            state.next_attempt = self.cx.own_time().after(pause);
         }
         state.resume_key = key::successor(&queued.key);
         self.save_state(state).await?;
@@ -357,7 +359,7 @@ impl WebhookQueue<'_> {
         let Self { cx, webhook, .. } = self;
         let QueuedEvent { key, position, event, may_be_delivered } = queued;
         let delivered = || {
-            let value = table::encode(&DeliveredRow { at: cx.now().wall });
+            let value = table::encode(&DeliveredRow { at: cx.own_time().date() });
             vec![merge_op(Table::Delivered, key.clone(), value)]
         };
         let is_sole = quorum::has_single_replica(cx.view(), *position);

@@ -1,10 +1,12 @@
 //! Drops data whose writer is gone, because its process has ended.
 
-use mews_base::{
-    id::{Position, VersionId},
-    time::Now,
+use mews_base::id::{Position, VersionId};
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    task::Cx,
+    view::{AgreedTime, View},
 };
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
     Stored, Table,
@@ -36,11 +38,12 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut pager = Pager::local(cx, Table::Intent, pass.trim_range(key::ALL));
     'slice: while let Some(rows) = pager.next_page().await? {
         for (row_key, value) in rows {
-            if waits_for_agreed_time(cx.view(), cx.now(), &value) {
+            let now = cx.view().agreed_time(cx.now());
+            if waits_for_agreed_time(cx.view(), now, &value) {
                 verdict = verdict.and(JobOutcome::Waiting);
                 continue;
             }
-            let stale = match find_stale(cx.view(), cx.now(), &row_key, &value) {
+            let stale = match find_stale(cx.view(), now, &row_key, &value) {
                 Ok(Some(stale)) => stale,
                 Ok(None) => continue,
                 Err(error) => {
@@ -86,12 +89,12 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 
 /// Whether an intent is another node's, and its age is unknown. The first run after a start often knows too few clocks,
 /// and the next regular run is a day later.
-fn waits_for_agreed_time(view: &View, now: Now, value: &Stored) -> bool {
+fn waits_for_agreed_time(view: &View, now: Option<AgreedTime>, value: &Stored) -> bool {
     let Ok(IntentRow::Writing { node, abandoned: false, .. }) = table::decode(Table::Intent, value)
     else {
         return false;
     };
-    !is_own_intent(view, node) && view.agreed_time(now).is_none()
+    !is_own_intent(view, node) && now.is_none()
 }
 
 /// The intent of data whose writer is gone.
@@ -105,7 +108,7 @@ struct StaleIntent {
 /// The data of an intent, if its writer is gone and this node may decide.
 fn find_stale(
     view: &View,
-    now: Now,
+    now: Option<AgreedTime>,
     row_key: &[u8],
     value: &Stored,
 ) -> Result<Option<StaleIntent>, PeerError> {

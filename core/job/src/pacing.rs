@@ -14,7 +14,7 @@ use mews_cluster::{
         pace::{RestAdvice, RestQuery, WorkKind},
     },
     task::{Cx, Reason},
-    view::Pace,
+    view::{OwnTime, Pace},
 };
 use mews_domain::pager::Pager;
 
@@ -102,7 +102,8 @@ pub(crate) fn order_for_turn(mut nodes: Vec<NodeId>, turn: u128) -> Vec<NodeId> 
 
 /// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
 /// after a short outage, and a long outage costs few retries.
-pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, backoff: Backoff) -> Duration {
+pub(crate) fn backoff_since(now: OwnTime, since: Timestamp, backoff: Backoff) -> Duration {
+    let now = now.date();
     if since.is_ahead_of(now) {
         return backoff.max;
     }

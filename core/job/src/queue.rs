@@ -1,4 +1,7 @@
 //! Processes the jobs of the queue that are due, oldest first.
+//!
+//! The queue goes by this node's own clock, because that clock has dated its entries. A due time only starts the checks
+//! for a deletion, and permits none.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,12 +12,14 @@ use std::{
 use mews_base::{
     backoff::Backoff,
     id::{Position, VersionId},
-    time::{Instant, Timestamp},
+    time::Instant,
 };
 use mews_cluster::{
     effect::PeerError, flow::Window, node::pace::WorkKind, problem::format_duration, task::Cx,
+    view::OwnTime,
 };
 use mews_domain::{
+    clock::{ClockState, assess_clock},
     pager::{PAGE_ROWS, Pager},
     version,
 };
@@ -29,7 +34,6 @@ use mews_store::{
 
 use crate::{
     JobOutcome,
-    facts::clock::{ClockState, assess_clock},
     gc::{
         blocks::{earlier::adopt_earlier_holds, gate::reap_due_blocks, parked, unlink::ReapEntry},
         claims::resolve_claims,
@@ -84,7 +88,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     adopt_earlier_holds(cx).await?;
     resolve_claims(cx).await?;
-    let now = cx.now().wall;
+    let now = cx.own_time();
     let until = key::queue_from(now.after(Duration::from_millis(1)));
     let due = process_range(cx, (Vec::new(), Some(until))).await?;
     if matches!(assess_clock(cx).await?, ClockState::Behind(_)) {
@@ -358,12 +362,12 @@ async fn finish_entry(
         Ok(delay) => delay,
         Err(CleanupError::Vetoed(doubt)) => {
             log::debug!("{job:?} postponed: {}", doubt.describe_wait());
-            Some(choose_retry_delay(cx.now().wall, &job))
+            Some(choose_retry_delay(cx.own_time(), &job))
         }
         Err(CleanupError::Failed(error)) => return postpone_entry(cx, row_key, job, error).await,
     };
     let mut ops = vec![remove_op(Table::Queue, row_key)];
-    ops.extend(retry_delay.map(|wait| Op::Enqueue { due: cx.now().wall.after(wait), job }));
+    ops.extend(retry_delay.map(|wait| Op::Enqueue { due: cx.own_time().after(wait), job }));
     commit_local(cx, ops).await
 }
 
@@ -393,14 +397,14 @@ async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, Cle
             if is_sole_holder(cx.view(), *position) {
                 upload.drop_sole_part(permit, *data).await?;
             } else if !upload.drop_part(permit, *data).await? {
-                let now = cx.now().wall;
-                let since = *since.get_or_insert(now);
+                let now = cx.own_time();
+                let since = *since.get_or_insert(now.date());
                 return Ok(Some(backoff_since(now, since, UPLOAD_BACKOFF)));
             }
         }
         QueueItem::TidyUpload { position, upload } => {
             if !at(position, upload).drop_unused_parts().await? {
-                return Ok(Some(choose_retry_delay(cx.now().wall, job)));
+                return Ok(Some(choose_retry_delay(cx.own_time(), job)));
             }
         }
         QueueItem::Promote { key } => {
@@ -419,7 +423,7 @@ async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, Cle
 }
 
 /// The delay of a job that waits for a node or for the end of a doubt.
-fn choose_retry_delay(now: Timestamp, job: &QueueItem) -> Duration {
+fn choose_retry_delay(now: OwnTime, job: &QueueItem) -> Duration {
     match upload_of(job) {
         // Such a job needs every holder. It is unknown since when it has waited, but that was after the start of the upload.
         Some(upload) => backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF),
@@ -434,7 +438,7 @@ async fn postpone_entry(
     job: QueueItem,
     error: PeerError,
 ) -> Result<(), PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time();
     let wait = match &error {
         PeerError::Store(StoreError::Engine(_) | StoreError::Closed) => return Err(error),
         PeerError::Store(StoreError::Damaged { .. }) => {

@@ -63,7 +63,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut samples = BTreeMap::new();
     for (name, finding) in &findings {
         let Some(holder) = parse_holder(name) else { continue };
-        if finding.refusal.is_some_and(|refusal| refusal.is_outdated(cx.now().wall)) {
+        if finding.refusal.is_some_and(|refusal| refusal.is_outdated(cx.own_time().date())) {
             cx.ask(control::NoteQuota { holder: holder.clone(), refused_bytes: None }).await;
         }
         let sample = take_sample(cx, &holder).await?;
@@ -138,7 +138,8 @@ async fn review_quota(
 ) -> Result<(), PeerError> {
     let Quota { name, limits, buckets } = read_quota(cx, holder).await?;
     let usage = sum_usage(cx, &buckets, RowSource::Local).await?;
-    let mut measurement = Measurement { name, limits, usage, refused_bytes, at: cx.now().wall };
+    let mut measurement =
+        Measurement { name, limits, usage, refused_bytes, at: cx.own_time().date() };
     if measurement.judge(before).as_ref() == before {
         return Ok(());
     }

@@ -122,7 +122,7 @@ impl Measurement<'_> {
         let through = |due: Timestamp| Some(key::queue_from(due.after(Duration::from_millis(1))));
         let hold_ends =
             gate.list_ends().into_iter().map(|end| (key::queue_from(end), through(end)));
-        let soon = (Vec::new(), through(cx.now().wall.after(cx.view().config.block_delay)));
+        let soon = (Vec::new(), through(cx.own_time().after(cx.view().config.block_delay)));
         let ranges: Vec<RowRange> = hold_ends.chain([soon]).collect();
         // A block or a piece of data may be queued several times.
         let mut seen_blocks = BTreeSet::new();

@@ -197,7 +197,7 @@ impl From<PeerError> for SetError {
 pub async fn set(cx: &Cx, variable: Variable, value: &str) -> Result<Vec<SnapshotId>, SetError> {
     let mut tuning = cx.view().config.tuning;
     variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
-    let stamp = Stamp::later_than(cx.now().wall, shared::read_stamp(cx, variable).await?);
+    let stamp = Stamp::later_than(cx.own_time().date(), shared::read_stamp(cx, variable).await?);
     Ok(store_value(cx, variable, value, |_| Some(stamp)).await?.unwrap_or_default())
 }
 

@@ -158,6 +158,21 @@ fn job_modules_form_no_import_cycle() {
     assert!(cyclic.is_empty(), "move the shared code down; these lead to a cycle: {cyclic:?}");
 }
 
+/// A plain timestamp would compare with any date, so a wrong choice of the clock would compile.
+#[test]
+fn jobs_read_the_wall_clock_only_by_its_types() {
+    for (file, _) in list_modules() {
+        let code: String = read_code(&file).split_whitespace().collect();
+        // The date of a batch is always that of the own clock, and `.wall()` is the time of a stamp.
+        let dates_of_batches = code
+            .split("Batch::new(")
+            .skip(1)
+            .filter(|call| call.split(',').next().is_some_and(|date| date.ends_with(".wall")));
+        let readings = code.matches(".wall").count() - code.matches(".wall(").count();
+        assert_eq!(readings, dates_of_batches.count(), "{}: use `cx.own_time()`", file.display());
+    }
+}
+
 #[test]
 fn imports_are_found_in_groups_in_expressions_and_through_super() {
     let code =

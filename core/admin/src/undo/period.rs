@@ -20,7 +20,7 @@ impl Period {
         let text = &request.since;
         let since = parse_time("since", text)?;
         let now = cx.now().wall;
-        if since.is_ahead_of(now.max(cx.view().corrected_time(cx.now()))) {
+        if cx.view().corrected_time(cx.now()).is_misdated(since) {
             let now = date::to_iso8601(now);
             let message = format!("since: `{text}` is in the future; it is {now}");
             return Err(AdminError::invalid(message));

@@ -35,7 +35,7 @@ use crate::{
         pace::Operation,
     },
     rpc::AdminCall,
-    view::View,
+    view::{OwnTime, View},
 };
 
 /// The handlers' interface to the outside world: the view by which they decide, and their effects.
@@ -92,6 +92,11 @@ impl Cx {
     /// Both clocks, at the time of this step.
     pub fn now(&self) -> Now {
         with_context(|a| a.now)
+    }
+
+    /// This node's own clock. [`View`] has the other ways to ask for the time.
+    pub fn own_time(&self) -> OwnTime {
+        OwnTime::read(self.now())
     }
 
     /// The time since the task has started.

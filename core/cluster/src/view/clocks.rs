@@ -8,7 +8,7 @@ use mews_base::{
     time::{Instant, Now, Stamp, Timestamp},
 };
 
-use super::View;
+use super::{AgreedTime, CorrectedTime, LatestTime, MedianTime, View};
 
 /// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions would also get dates
 /// that are too early by this much.
@@ -41,10 +41,9 @@ impl PeerClock {
 }
 
 impl View {
-    /// The latest time that the clocks of this node and of a majority of all storage nodes have reached. `None` if that
-    /// is long ago by this node's clock, or if too few clocks are known: a node that is down agrees to nothing.
-    /// Also `None` while the only storage node doubts its clock.
-    pub fn agreed_time(&self, now: Now) -> Option<Timestamp> {
+    /// `None` if the majority's time is long ago by this node's clock, or if too few clocks are known: a node that is down
+    /// agrees to nothing. Also `None` while the only storage node doubts its clock.
+    pub fn agreed_time(&self, now: Now) -> Option<AgreedTime> {
         let storage = &self.ring.writes.last()?.storage.nodes;
         let has_jumped =
             |trusted: PeerClock| now.wall > trusted.time_at(now.mono).after(CLOCK_JUMP_MAX);
@@ -52,7 +51,7 @@ impl View {
             return None;
         }
         let majority = self.find_majority_time(now)?;
-        (now.wall <= majority.after(CLOCK_LEAD_MAX)).then(|| now.wall.min(majority))
+        (now.wall <= majority.after(CLOCK_LEAD_MAX)).then(|| AgreedTime(now.wall.min(majority)))
     }
 
     /// Whether this node's clock is known to be far ahead of the majority of the storage nodes.
@@ -68,26 +67,17 @@ impl View {
         times.into_iter().rev().nth(storage.len() / 2)
     }
 
-    /// Whether `time` has come by the [agreed time](Self::agreed_time). Jobs ask this before they delete something
-    /// because of a date that another node may have set.
-    pub fn has_reached(&self, time: Timestamp, now: Now) -> bool {
-        self.agreed_time(now).is_some_and(|agreed| time <= agreed)
-    }
-
-    /// The time by the clocks of most nodes, or by this node's own, whichever is later. Decides whether a row is so old
-    /// that its tombstone may have been collected: a node without a clock of its own starts with an old time.
-    pub fn median_time(&self, now: Now) -> Timestamp {
+    pub fn median_time(&self, now: Now) -> MedianTime {
         let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
         let mut times: Vec<Timestamp> = others.chain([now.wall]).collect();
         times.sort_unstable();
-        times[times.len() / 2].max(now.wall)
+        MedianTime(times[times.len() / 2].max(now.wall))
     }
 
-    /// The present time for a date that begins a delay before a deletion. If this node's clock is behind, that is the time
-    /// of most nodes, or its own last known time: the delay would otherwise end with the correction of the clock.
-    pub fn corrected_time(&self, now: Now) -> Timestamp {
+    /// The time of most nodes, or this node's last known time if that is later.
+    pub fn corrected_time(&self, now: Now) -> CorrectedTime {
         let trusted = self.trusted_clock.map(|clock| clock.time_at(now.mono));
-        self.median_time(now).max(trusted.unwrap_or_default())
+        CorrectedTime(self.median_time(now).0.max(trusted.unwrap_or_default()))
     }
 
     /// The `date` for an object row with this new stamp: the present time if the stamp is far ahead of it. A clock that is
@@ -96,19 +86,18 @@ impl View {
         if !stamp.wall().is_ahead_of(now.wall) || !self.supports(Feature::ObjectDates) {
             return None;
         }
-        Some(self.median_time(now)).filter(|date| stamp.wall().is_ahead_of(*date) && date.is_set())
+        Some(self.median_time(now).0)
+            .filter(|date| stamp.wall().is_ahead_of(*date) && date.is_set())
     }
 
     /// Whether to keep waiting for a time in a shared row: [`Timestamp::is_pending`], by [`Self::latest_time`].
     pub fn is_pending(&self, time: Timestamp, now: Now, wait_max: Duration) -> bool {
-        now.wall < time && !time.is_ahead_of(self.latest_time(now).after(wait_max))
+        now.wall < time && !time.is_ahead_of(self.latest_time(now).0.after(wait_max))
     }
 
-    /// The time of the fastest clock among the nodes that are up. A date in a shared row that is ahead of it is from a
-    /// clock that was corrected since. Nodes must not overrule any other date, or two of them would do so in turn.
-    pub fn latest_time(&self, now: Now) -> Timestamp {
+    pub fn latest_time(&self, now: Now) -> LatestTime {
         let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
-        others.fold(now.wall, Timestamp::max)
+        LatestTime(others.fold(now.wall, Timestamp::max))
     }
 
     /// Whether the clocks of half of the nodes that are up are still unknown, a moment after a start.

@@ -138,7 +138,7 @@ async fn requeue_failed(cx: &Cx) -> Result<(), PeerError> {
     let view = cx.view();
     let mut pager = Pager::local(cx, Table::BlockError, key::ALL);
     while let Some(rows) = pager.next_page().await? {
-        let now = cx.now().wall;
+        let now = cx.own_time().date();
         let mut ops = Vec::new();
         for (row_key, value) in rows {
             let block = parse_block(Table::BlockError, &row_key)?;
@@ -318,7 +318,7 @@ impl FetchRun<'_> {
             before.and_then(|value| table::decode(Table::BlockError, &value).ok());
         let is_purged = before.as_ref().is_some_and(is_given_up);
         let reason = if is_purged { &FailureReason::GivenUp } else { reason };
-        let now = cx.now().wall;
+        let now = cx.own_time().date();
         let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
         let first_failure = before.map_or(now, |row| row.first_failure.min(now));
         // Reads and returning holders cause early attempts. Those must not turn a short outage into an hour's wait.

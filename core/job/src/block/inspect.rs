@@ -116,7 +116,7 @@ pub async fn list_errors(
 
 /// Queues these blocks to be checked at once, and fetched if necessary.
 pub async fn queue_retry(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
-    let due = cx.now().wall;
+    let due = cx.own_time().date();
     for page in blocks.chunks(PAGE_ROWS) {
         let ops =
             page.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
@@ -175,7 +175,7 @@ pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
     let extrapolate = |of: u64| (u128::from(of) * u128::from(queued)).checked_div(checked.into());
     let bytes_left =
         extrapolate(bytes).unwrap_or(u128::from(queued) * u128::from(cx.view().config.block_size));
-    let elapsed = cx.now().wall.0.saturating_sub(since.0);
+    let elapsed = cx.own_time().date().0.saturating_sub(since.0);
     let saturated = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
     Ok(FetchProgress {
         queued,

@@ -136,7 +136,7 @@ async fn continue_full_check(
     cx: &Cx,
     mut check: FullCheck,
 ) -> Result<Option<FullCheck>, PeerError> {
-    let started = *check.started.get_or_insert(cx.now().wall);
+    let started = *check.started.get_or_insert(cx.own_time().date());
     let page = check_page(cx, &check.from, Some(started)).await?;
     check.checked += page.checked;
     check.missing += page.missing;

@@ -289,7 +289,7 @@ fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> bool {
         // The row that keeps this version follows. Once it is deleted, an older version may become current again.
         return false;
     }
-    let is_locked = row.lock.is_some_and(|lock| lock.forbids_deletion(cx.now().wall, false));
+    let is_locked = row.lock.is_some_and(|lock| lock.forbids_deletion(cx.own_time().date(), false));
     if is_locked {
         log::warn!("a version with lost data stays, because it is protected by object lock");
     }

@@ -17,7 +17,7 @@ use mews_cluster::{
     task::Cx,
     view::{Tuning, View},
 };
-use mews_domain::{meta::MetaRow, pager::Pager};
+use mews_domain::{clock::assess_clock, meta::MetaRow, pager::Pager};
 use mews_store::{
     Table,
     block::{
@@ -30,7 +30,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     JobOutcome,
-    facts::clock::{ClockState, assess_clock},
     pacing::{TimeSlice, yield_to_requests},
     pass::FilePass,
     rows::{commit_if, get_value, is_referenced, load_progress_row, parse_block},
@@ -195,7 +194,7 @@ impl ScrubControl {
 /// Stores a command. The scrub follows it within a minute.
 pub async fn store_command(cx: &Cx, command: ScrubRequest) -> Result<(), PeerError> {
     let mut control = load_control(cx).await?;
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let unset = ScrubControl::default();
     match command {
         ScrubRequest::Start => control = ScrubControl { start: Some(now), ..unset },
@@ -223,8 +222,8 @@ pub async fn read_status(cx: &Cx) -> Result<ScrubStatus, PeerError> {
         thousandths,
         checked: row.checked,
         bad_blocks: row.bad_blocks,
-        time_left: time_left(&row, thousandths.into(), control, cx.view(), cx.now().wall),
-        paused_until: control.paused_until.filter(|_| control.is_paused(cx.now().wall)),
+        time_left: time_left(&row, thousandths.into(), control, cx.view(), cx.own_time().date()),
+        paused_until: control.paused_until.filter(|_| control.is_paused(cx.own_time().date())),
     })
 }
 
@@ -247,9 +246,9 @@ fn time_left(
 
 async fn load_control(cx: &Cx) -> Result<ScrubControl, PeerError> {
     let stored = CONTROL_ROW.get(cx).await?.unwrap_or_default();
-    let control = stored.without_misdated(cx.now().wall);
+    let control = stored.without_misdated(cx.own_time().date());
     // If this clock is the wrong one, the commands apply again after its correction.
-    if control != stored && assess_clock(cx).await? == ClockState::Trusted {
+    if control != stored && assess_clock(cx).await?.trusted_time().is_some() {
         CONTROL_ROW.save(cx, &control).await?;
     }
     Ok(control)
@@ -274,21 +273,21 @@ async fn check_due_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx);
     let interval = view.config.tuning.scrub_interval;
     let control = load_control(cx).await?;
-    if control.is_paused(cx.now().wall) {
+    if control.is_paused(cx.own_time().date()) {
         return Ok(JobOutcome::Done);
     }
-    if control.start.is_none() && assess_clock(cx).await? != ClockState::Trusted {
+    if control.start.is_none() && assess_clock(cx).await?.trusted_time().is_none() {
         return Ok(JobOutcome::Stalled(CLOCK_IN_DOUBT));
     }
     let is_current = |row: &ScrubRow| {
-        !row.is_new_pass_due(cx.now().wall, interval) && !control.wants_new_pass(row)
+        !row.is_new_pass_due(cx.own_time().date(), interval) && !control.wants_new_pass(row)
     };
     let mut row = match load_progress(cx).await?.filter(is_current) {
         Some(row) => row,
         None => {
             log::info!("scrub: starting a new pass");
             FilePass::Scrub.forget_list(cx).await;
-            let row = ScrubRow::new(cx.now().wall);
+            let row = ScrubRow::new(cx.own_time().date());
             PROGRESS_ROW.save(cx, &row).await?;
             row
         }
@@ -296,7 +295,7 @@ async fn check_due_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
     while !row.ended {
         let before = row;
         let control = load_control(cx).await?;
-        if control.is_paused(cx.now().wall) || control.wants_new_pass(&row) {
+        if control.is_paused(cx.own_time().date()) || control.wants_new_pass(&row) {
             return Ok(JobOutcome::Paused);
         }
         if control.has_cancelled(&row) {
@@ -306,12 +305,13 @@ async fn check_due_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
             break;
         }
         let is_requested = control.has_requested(&row);
-        let target = match row.find_batch_time(cx.now().wall, view.config.tuning) {
-            _ if is_requested => None,
+        let target = if is_requested {
+            None
+        } else {
             // The clock may jump during a run, too.
-            _ if assess_clock(cx).await? != ClockState::Trusted => break,
-            Some(time) => row.scheduled_hash(time, interval),
-            None => break,
+            let Some(now) = assess_clock(cx).await?.trusted_time() else { break };
+            let Some(time) = row.find_batch_time(now.date(), view.config.tuning) else { break };
+            row.scheduled_hash(time, interval)
         };
         let page = list_next_blocks(cx, &row, target).await?;
         for block in FilePass::Scrub.sort_by_position(cx, &page).await {
@@ -325,7 +325,7 @@ async fn check_due_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
         row.ended = caught_up && target.is_none();
         if row != before {
             PROGRESS_ROW.save(cx, &row).await?;
-            log_progress(&before, &row, cx.now().wall, interval);
+            log_progress(&before, &row, cx.own_time().date(), interval);
         }
         if row.ended && is_requested {
             // The next pass runs on schedule. A command that arrived just now stays.

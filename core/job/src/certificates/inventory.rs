@@ -10,6 +10,7 @@ use mews_cluster::{
     acme::{Authority, Certificate, Issuance, Validity},
     effect::PeerError,
     task::Cx,
+    view::LatestTime,
 };
 use mews_domain::{
     bucket::find::RowSource,
@@ -59,8 +60,7 @@ pub struct Inventory<'a> {
     has_other_accounts: bool,
     /// When this node has read its configuration: the origin of its monotonic clock.
     started: Timestamp,
-    /// See [`View::latest_time`](mews_cluster::view::View::latest_time).
-    pub latest_time: Timestamp,
+    pub latest_time: LatestTime,
 }
 
 impl<'a> Inventory<'a> {
@@ -86,7 +86,7 @@ impl<'a> Inventory<'a> {
         })
         .await?;
         let has_level = cx.view().supports(Feature::CertificateIssuance);
-        let started = cx.now().wall.before(cx.now().mono.since(Instant::default()));
+        let started = cx.own_time().date().before(cx.now().mono.since(Instant::default()));
         let latest_time = cx.view().latest_time(cx.now());
         Ok(Self { authority, domains, has_level, has_other_accounts, started, latest_time })
     }
@@ -107,7 +107,7 @@ impl<'a> Inventory<'a> {
     /// those with different authorities would order in turn, for ever.
     pub fn is_superseded(&self, certificate: &CertificateSummary) -> bool {
         let is_older = |issuance: &Issuance| {
-            issuance.obtained < self.started || issuance.obtained.is_ahead_of(self.latest_time)
+            issuance.obtained < self.started || self.latest_time.is_misdated(issuance.obtained)
         };
         self.is_foreign(certificate) && certificate.issuance.as_ref().is_none_or(is_older)
     }
@@ -130,7 +130,7 @@ impl<'a> Inventory<'a> {
             .directory
             .as_ref()
             .is_some_and(|directory| *directory != self.authority.directory);
-        (is_foreign && order.began < self.started) || order.began.is_ahead_of(self.latest_time)
+        (is_foreign && order.began < self.started) || self.latest_time.is_misdated(order.began)
     }
 
     /// The earliest time of the next order for a domain.

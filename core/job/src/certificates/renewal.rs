@@ -29,7 +29,7 @@ pub(super) async fn check_renewal_info(
     cx: &Cx,
     inventory: &Inventory<'_>,
 ) -> Result<(), PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let is_due = |(_, state): &(&String, &DomainState)| {
         inventory.has_level
             && state.certificate.as_ref().is_some_and(|found| !inventory.is_foreign(found))
@@ -83,7 +83,7 @@ pub(super) async fn report_failures(cx: &Cx, inventory: &Inventory<'_>) {
                     .map(|it| retry_delay(it, inventory.is_configured(name)));
                 delays.sum::<Duration>() >= DAY
             }
-            due => cx.now().wall >= due.after(DAY),
+            due => cx.own_time().date() >= due.after(DAY),
         };
         is_overdue.then(|| (name.clone(), error))
     });
@@ -108,7 +108,11 @@ async fn update_plan(cx: &Cx, name: &str, plan: &RenewalPlan) -> Result<(), Peer
         let old = RENEWAL_PLANS.parse(row)?.filter(|old| old.certificate == plan.certificate);
         if old.as_ref().is_none_or(|old| needs_check(cx, old)) {
             let renew_at = plan.renew_at.or(old.and_then(|old| old.renew_at));
-            RENEWAL_PLANS.set(row, Some(&RenewalPlan { renew_at, ..plan.clone() }), cx.now().wall);
+            RENEWAL_PLANS.set(
+                row,
+                Some(&RenewalPlan { renew_at, ..plan.clone() }),
+                cx.own_time().date(),
+            );
         }
         Ok(())
     });
@@ -129,10 +133,10 @@ fn choose_renewal_time(certificate: &CertificateSummary, info: &RenewalInfo) -> 
 
 /// Makes a domain due now, and ends its delay after failures. An order that is under way continues.
 pub async fn request_renewal(cx: &Cx, name: &str) -> Result<Option<CertificateSummary>, PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let reset = edit_setting(cx, &ORDERS, name, |row| {
         let state = ORDERS.parse(row)?.unwrap_or_default();
-        if !is_claimed(cx.view(), &state, cx.now()) && !state.is_claimed_by(cx.view().node, now) {
+        if !is_claimed(cx, &state) && !state.is_claimed_by(cx.view().node, now) {
             let reset = OrderState { began: state.began, ..OrderState::default() };
             ORDERS.set(row, Some(&reset), now);
         }

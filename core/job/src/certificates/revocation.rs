@@ -37,7 +37,8 @@ pub async fn revoke_certificate(
     name: &str,
 ) -> Result<Option<AcmeError>, OrderError> {
     let stored = read_certificate(cx, name).await?;
-    let Some(certificate) = stored.filter(|found| !found.valid.is_expired(cx.now().wall)) else {
+    let Some(certificate) = stored.filter(|found| !found.valid.is_expired(cx.own_time().date()))
+    else {
         return Ok(None);
     };
     let issuer = certificate.issuance.as_ref().map(|issuance| &issuance.directory);

@@ -46,7 +46,7 @@ fn is_only_replica(view: &View, table: Table, row_key: &[u8]) -> bool {
 
 /// Also launches the repair of tables, which counts and names the damaged rows.
 pub(crate) async fn record_withholding(cx: &Cx) -> Result<(), PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let mark = Batch::new(now, vec![meta::WITHHELD.set_op(&true)]);
     let mark = mark.with_guard(meta::WITHHELD.guard_encoded(None));
     for batch in Batch::record_damage(now).into_iter().chain([mark]) {

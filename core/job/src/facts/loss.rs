@@ -19,7 +19,7 @@ pub(crate) fn record_loss(at: Timestamp, cause: &str) -> Op {
 
 /// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
 pub async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let op = match is_certain {
         true => record_loss(now, "`mews layout recover` gave up the only copies of some data"),
         false => GIVEN_UP_ROW.set_op(&now),

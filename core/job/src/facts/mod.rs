@@ -1,9 +1,9 @@
-//! The facts that a node records about itself: its clock, lost and damaged rows, and the progress of its work.
+//! The facts that a node records about itself: lost and damaged rows, and the progress of its work.
 //!
 //! One job writes each fact, but other jobs and the rules for deleting depend on it. This layer therefore imports neither.
+//! The last known time is a layer further down, in [`mews_domain::clock`], because object locks need it too.
 
 pub(crate) mod catch_up;
-pub mod clock;
 pub mod damage;
 pub mod loss;
 pub mod offload_progress;

@@ -14,7 +14,7 @@ use crate::rows::{commit_local, get_value, parse_position, remove_op, scan_meta}
 /// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
 /// promises of those that have ended.
 pub(crate) async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let mut is_reachable = true;
     let mut pager = Pager::local(cx, Table::Claim, key::ALL);
     while let Some(rows) = pager.next_page().await? {
@@ -62,7 +62,7 @@ async fn remove_claims(
     claims: Vec<(Vec<u8>, Stored)>,
     store_forgotten: Option<Op>,
 ) -> Result<(), PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let mut commits = Vec::new();
     for (key, value) in claims {
         let mut ops = vec![remove_op(Table::Claim, key.clone())];
@@ -82,7 +82,7 @@ async fn remove_claims(
 async fn read_forgotten(cx: &Cx) -> Result<Option<VersionId>, PeerError> {
     let value = scan_meta(cx, claim::FORGOTTEN_BALLOT_KEY, 1).await?.rows.pop();
     let value = value.map(|(_, value)| value);
-    Ok(claim::decode_forgotten_ballot(value, cx.now().wall))
+    Ok(claim::decode_forgotten_ballot(value, cx.own_time().date()))
 }
 
 fn is_holder(view: &View, row_key: &[u8]) -> bool {
@@ -92,18 +92,18 @@ fn is_holder(view: &View, row_key: &[u8]) -> bool {
 /// The state of the conditional write that made this claim.
 async fn check_claim(cx: &Cx, row_key: &[u8], claim: &[u8]) -> Result<ClaimState, PeerError> {
     let claim: ClaimRow = table::decode(Table::Claim, claim)?;
-    if claim.at > cx.now().wall.after(claim::WRITE_DURATION_MAX) {
+    if claim.at > cx.own_time().after(claim::WRITE_DURATION_MAX) {
         // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
         let key = row_key.to_vec();
         let ballot = claim.promised.next(claim.promised);
         commit_local(cx, vec![Op::Claim { key, ballot, proposal: None, writer: None }]).await?;
         return Ok(ClaimState::InProgress);
     }
-    if claim.at.after(claim::WRITE_DURATION_MAX) > cx.now().wall {
+    if claim.at.after(claim::WRITE_DURATION_MAX) > cx.own_time().date() {
         // The object row does not matter yet. An undo leaves hundreds of such claims each second.
         return Ok(ClaimState::InProgress);
     }
     let row = get_value(cx, Table::Object, row_key).await?;
     let row = row.map(|row| row.require(Table::Object)).transpose()?;
-    Ok(claim.state_at(cx.now().wall, row.as_deref(), cx.view().config.tombstone_delay)?)
+    Ok(claim.state_at(cx.own_time().date(), row.as_deref(), cx.view().config.tombstone_delay)?)
 }

@@ -1,9 +1,6 @@
 //! Decides whether the writer of an unfinished write is gone, so that its data may be dropped.
-use mews_base::{
-    id::{NodeId, VersionId},
-    time::Now,
-};
-use mews_cluster::view::View;
+use mews_base::id::{NodeId, VersionId};
+use mews_cluster::view::{AgreedTime, View};
 use mews_store::table::upload::{IntentRow, RowRef};
 
 use super::drop_replicated;
@@ -17,7 +14,7 @@ pub(crate) fn is_own_intent(view: &View, writer: NodeId) -> bool {
 /// the intent.
 pub(crate) fn find_stale_referrer(
     view: &View,
-    now: Now,
+    now: Option<AgreedTime>,
     id: VersionId,
     intent: IntentRow,
 ) -> Option<Option<RowRef>> {
@@ -25,7 +22,7 @@ pub(crate) fn find_stale_referrer(
         IntentRow::Writing { boot, node, referrer, abandoned } => {
             let own = is_own_intent(view, node);
             let min_age = drop_replicated::peer_intent_min_age(view);
-            let is_old = view.has_reached(id.stamp().wall().after(min_age), now);
+            let is_old = now.is_some_and(|now| now.has_reached(id.stamp().wall().after(min_age)));
             // An abandoned intent is left from an interrupted search for rows that refer to the data.
             let gone = abandoned || if own { boot != view.boot } else { is_old };
             gone.then_some(referrer)

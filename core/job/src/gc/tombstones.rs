@@ -12,7 +12,7 @@ use mews_base::{
     id::{NodeId, Position},
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, task::Cx};
+use mews_cluster::{effect::PeerError, task::Cx, view::OwnTime};
 use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Op, Read, Table,
@@ -57,9 +57,9 @@ impl Tombstone {
 
     /// Holders allow for differing clocks, but the collecting node waits for the whole delay. After the correction of its
     /// clock, its jobs run early, and the next daily snapshot would lack the deletion.
-    fn is_recent(&self, now: Timestamp, delay: Duration) -> bool {
+    fn is_recent(&self, now: OwnTime, delay: Duration) -> bool {
         let Ok(table) = self.table() else { return false };
-        let times = [now, now.before(digest::compute_clock_tolerance(delay))];
+        let times = [now.date(), now.date().before(digest::compute_clock_tolerance(delay))];
         times.into_iter().any(|time| {
             digest::is_recent_tombstone(table, &self.value, time, delay).unwrap_or(false)
         })
@@ -124,7 +124,7 @@ async fn collect_group(
     let (tombstones, gone) = split_by_flags(tombstones, is_current);
     let mut ops: Vec<Op> =
         gone.into_iter().map(|gone| remove_op(Table::Queue, gone.queue_key)).collect();
-    let now = cx.now().wall;
+    let now = cx.own_time();
     let delay = view.config.tombstone_delay;
     let is_recent = |each: &Tombstone| each.is_recent(now, delay);
 
@@ -168,9 +168,9 @@ async fn collect_group(
         ops.extend([tombstone.collect_op()?, remove_op(Table::Queue, tombstone.queue_key)]);
     }
     ops.extend(repeat_cleanups(cx, &waiting).await?);
-    let now = cx.now().wall;
+    let now = cx.own_time();
     for mut tombstone in waiting {
-        let since = *tombstone.waiting_since.get_or_insert(now);
+        let since = *tombstone.waiting_since.get_or_insert(now.date());
         let due = now.after(backoff_since(now, since, BACKOFF));
         ops.push(remove_op(Table::Queue, tombstone.queue_key.clone()));
         ops.push(Op::Enqueue { due, job: tombstone.into_queue_item() });
@@ -198,7 +198,7 @@ async fn repeat_cleanups(cx: &Cx, waiting: &[Tombstone]) -> Result<Vec<Op>, Peer
             }
             IntentRow::Done | IntentRow::Writing { .. } | IntentRow::Abandoned => continue,
         };
-        ops.push(Op::Enqueue { due: cx.now().wall, job });
+        ops.push(Op::Enqueue { due: cx.own_time().date(), job });
     }
     Ok(ops)
 }

@@ -98,7 +98,7 @@ impl DataRef<'_> {
             if intent_state != Some(IntentRow::Done) {
                 // From now on, rows of parts are void, whichever replica sends them. Others may have got some from this one.
                 let job = QueueItem::TidyUpload { position, upload: id };
-                let tidy = Op::Enqueue { due: cx.now().wall, job };
+                let tidy = Op::Enqueue { due: cx.own_time().date(), job };
                 let done = intent_op(position, id, IntentRow::Done);
                 commit_quorum(cx, position, vec![done, tidy]).await?;
             }
@@ -255,7 +255,7 @@ impl DataRef<'_> {
                 let named = list_named_ids(table, &row_key, &value)?;
                 for data in named.into_iter().filter(|data| !spared.contains(data)) {
                     let job = QueueItem::DropData { position, data, unless: None };
-                    ops.push(Op::Enqueue { due: cx.now().wall, job });
+                    ops.push(Op::Enqueue { due: cx.own_time().date(), job });
                 }
                 ops.push(remove_op(table, row_key));
             }

@@ -261,7 +261,8 @@ impl Keeper<'_> {
             let is_due = |_: &Hash| {
                 table::decode::<KeptBlock>(Table::Meta, value).ok().is_none_or(|it| it.is_due)
             };
-            let reap = |block| Op::Enqueue { due: cx.now().wall, job: QueueItem::Reap { block } };
+            let reap =
+                |block| Op::Enqueue { due: cx.own_time().date(), job: QueueItem::Reap { block } };
             [remove_op(Table::Meta, kept_key.clone())]
                 .into_iter()
                 .chain(block.filter(is_due).map(reap))

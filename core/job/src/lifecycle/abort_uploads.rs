@@ -125,13 +125,16 @@ async fn find_abort_reason(
         return Ok(None);
     }
     let item = LifecycleItem { kind: ItemKind::Upload, key, size: None, tags: None, since };
-    let is_due =
-        |rules: &[LifecycleRule]| find_due_rule(rules, &item).is_some_and(|due| due.at <= now);
+    let is_due = |rules: &[LifecycleRule]| {
+        find_due_rule(rules, &item).is_some_and(|due| now.has_reached(due.at))
+    };
     if is_due(&bucket.lifecycle.value) && is_due(&confirm_rules(cx, upload.target.bucket).await?) {
         return Ok(Some("a lifecycle rule"));
     }
     let is_idle = match cx.view().config.upload_idle_max {
-        Some(max) if since.after(max) <= now => upload.last_activity(cx).await?.after(max) <= now,
+        Some(max) if now.has_reached(since.after(max)) => {
+            now.has_reached(upload.last_activity(cx).await?.after(max))
+        }
         Some(_) | None => false,
     };
     Ok(is_idle.then_some("no new part for too long"))

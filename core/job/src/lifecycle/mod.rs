@@ -15,7 +15,9 @@ use mews_base::{
     level::Feature,
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum, task::Cx};
+use mews_cluster::{
+    effect::PeerError, flow::Window, node::pace::WorkKind, quorum, task::Cx, view::AgreedTime,
+};
 use mews_domain::{
     data::Target,
     lifecycle::{DAY_MILLIS, ItemKind, LifecycleItem, find_due_rule, next_key},
@@ -99,7 +101,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         return Ok(JobOutcome::Stalled(NO_AGREED_TIME));
     };
     let before = load_progress(cx).await?;
-    let today = now.0 / DAY_MILLIS;
+    let today = now.date().0 / DAY_MILLIS;
     let progress = before.clone();
     let walk = VersionWalk::default();
     let mut pass = LifecyclePass { cx, now, progress, walk, removed: 0, skipped: 0 };
@@ -149,8 +151,8 @@ pub(super) async fn confirm_rules(
 
 struct LifecyclePass<'a> {
     cx: &'a Cx,
-    /// The [agreed time](mews_cluster::view::View::agreed_time) at the start of the run. It decides what is due.
-    now: Timestamp,
+    /// The time at the start of the run decides what is due.
+    now: AgreedTime,
     progress: LifecycleProgress,
     /// The versions read last.
     walk: VersionWalk,
@@ -365,11 +367,11 @@ impl LifecycleBucket {
         Target::with_bucket_rules(self.id, &self.row, key).with_events(self.occasion.as_ref())
     }
 
-    fn is_due(&self, found: &Candidate, now: Timestamp) -> bool {
+    fn is_due(&self, found: &Candidate, now: AgreedTime) -> bool {
         let Candidate { row_key, row, kind, since } = found;
         // A current version only gets a delete marker, which its lock allows.
         if *kind != ItemKind::Current
-            && row.lock.is_some_and(|lock| lock.forbids_deletion(now, false))
+            && row.lock.is_some_and(|lock| lock.forbids_deletion(now.date(), false))
         {
             return false;
         }
@@ -382,7 +384,7 @@ impl LifecycleBucket {
             tags: meta.map(|_| &row.attrs.tags.value),
             since: *since,
         };
-        find_due_rule(&self.row.lifecycle.value, &item).is_some_and(|due| due.at <= now)
+        find_due_rule(&self.row.lifecycle.value, &item).is_some_and(|due| now.has_reached(due.at))
     }
 }
 

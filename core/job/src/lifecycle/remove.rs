@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use mews_base::{
     id::{Position, VersionId},
-    time::{Stamp, Timestamp},
+    time::Stamp,
 };
 use mews_cluster::{
     effect::PeerError,
     history::{Action, ActorKind, EntryKind},
     quorum,
     task::Cx,
+    view::AgreedTime,
 };
 use mews_domain::{
     data::{Target, Version},
@@ -38,7 +39,7 @@ const TOMBSTONE_BACKDATING: Duration = Duration::from_secs(600);
 pub(super) struct Remover<'a> {
     pub cx: &'a Cx,
     pub bucket: &'a LifecycleBucket,
-    pub now: Timestamp,
+    pub now: AgreedTime,
 }
 
 impl Remover<'_> {

@@ -96,7 +96,7 @@ pub(super) async fn run_slice(cx: &Cx, quarantine: Permit) -> Result<JobOutcome,
         }
         yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
         if slice.is_over(cx) {
-            search.paused_at = Some(cx.now().wall);
+            search.paused_at = Some(cx.own_time().date());
             PROGRESS_ROW.save(cx, &search).await?;
             return Ok(JobOutcome::Paused);
         }
@@ -116,7 +116,7 @@ impl OrphanSearch {
     async fn load(cx: &Cx) -> Result<Self, PeerError> {
         let warning = "orphans: cannot read the saved progress, starting over";
         let mut search = load_progress_row(cx, &PROGRESS_ROW, warning).await?.unwrap_or_default();
-        let now = cx.now().wall;
+        let now = cx.own_time().date();
         let lately = now.before(INTERRUPTION_MAX)..now.after(INTERRUPTION_MAX);
         search.is_incomplete |= search.paused_at.is_some_and(|at| !lately.contains(&at));
         if search.boot != cx.view().boot {

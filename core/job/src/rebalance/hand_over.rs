@@ -29,7 +29,7 @@ use mews_cluster::{
     node::{control, pace::WorkKind},
     quorum,
     task::{Cx, Reason},
-    view::{Replicas, View},
+    view::{AgreedTime, Replicas, View},
 };
 use mews_domain::pager::Pager;
 use mews_store::{
@@ -91,7 +91,7 @@ impl HandOver<'_> {
     pub(super) async fn run(&self, progress: &mut HandOverProgress) -> Result<bool, PeerError> {
         if progress.tables_done == 0 && progress.after.is_empty() {
             // A time in the future would vouch for holders that lose rows until then.
-            progress.began = self.cx.view().agreed_time(self.cx.now());
+            progress.began = self.cx.view().agreed_time(self.cx.now()).map(AgreedTime::date);
         }
         let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();
         while let Some(table) = tables.get(progress.tables_done).copied() {

@@ -133,7 +133,7 @@ async fn run_phases(
                         return Ok(outcome);
                     }
                 }
-                row.record_end(cx.view(), cx.now().wall, is_clean);
+                row.record_end(cx.view(), cx.own_time().date(), is_clean);
             }
             Phase::Ended => return Ok(JobOutcome::Done),
         }

@@ -29,7 +29,7 @@ pub(super) async fn launch_due_recount(cx: &Cx) -> Result<(), PeerError> {
     {
         return Ok(());
     }
-    let begin = Repair::Counters.progress_row().set_op(&RepairRow::new(cx.now().wall));
+    let begin = Repair::Counters.progress_row().set_op(&RepairRow::new(cx.own_time().date()));
     commit_local(cx, vec![begin, meta::RECOUNT_DUE.remove_op()]).await
 }
 

@@ -36,7 +36,7 @@ pub(super) const REQUESTED_PASS: u8 = 1;
 pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {
     let Some(due) = DUE_ROW.read(cx).await? else { return Ok(()) };
     let due = due.sound().unwrap_or(AT_ONCE);
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     if due != AT_ONCE
         && (due.is_pending(now, find_retry_delay(cx)) || is_running(cx, Repair::References).await?)
     {
@@ -72,7 +72,7 @@ impl RepairRun<'_> {
         self.row.repaired +=
             results.iter().filter(|it| **it == ReferenceOutcome::Done).count() as u64;
         if results.contains(&ReferenceOutcome::Blocked) {
-            let retry = DUE_ROW.set_op(&cx.now().wall.after(find_retry_delay(cx)));
+            let retry = DUE_ROW.set_op(&cx.own_time().after(find_retry_delay(cx)));
             // An existing request stays, because it is due sooner.
             commit_if(cx, vec![retry], DUE_ROW.guard_encoded(None)).await?;
         }

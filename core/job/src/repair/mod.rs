@@ -24,26 +24,26 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
-use mews_domain::meta;
+use mews_domain::{
+    clock::{TrustedTime, assess_clock},
+    meta,
+};
 use mews_store::{
     Batch, Op, Outcome, Stored, Table,
     table::{self, names::MetaPrefix},
 };
 use unclaimed::{SearchRow, StepError};
 
-pub use crate::facts::repairs::{Repair, RepairRow};
 use crate::{
     JobOutcome,
-    facts::{
-        clock::{ClockState, assess_clock},
-        damage::read_damage_count,
-        repairs::PROGRESS_ROWS,
-    },
+    facts::{damage::read_damage_count, repairs::PROGRESS_ROWS},
     outcome::{choose_level, judge_error},
     pacing::{TimeSlice, yield_to_requests},
     pass::PassMemory,
     rows::{commit_local, remove_op, scan_meta},
 };
+
+pub use crate::facts::repairs::{Repair, RepairRow};
 
 pub(super) use rows::describe_row;
 #[cfg(test)]
@@ -82,7 +82,7 @@ pub async fn launch(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
     if is_running(cx, repair).await? {
         return Ok(false);
     }
-    let mut ops = vec![repair.progress_row().set_op(&RepairRow::new(cx.now().wall))];
+    let mut ops = vec![repair.progress_row().set_op(&RepairRow::new(cx.own_time().date()))];
     if repair == Repair::Tables {
         ops.push(meta::NEW_DAMAGE.remove_op());
     }
@@ -334,7 +334,7 @@ impl RepairRun<'_> {
         let new_damage = meta::NEW_DAMAGE.read_encoded(cx).await?;
         let mut ops = unrepaired_ops(repair, row, new_damage.is_some());
         ops.push(repair.progress_row().remove_op());
-        ops.push(repair.ended_row().set_op(&cx.view().corrected_time(cx.now())));
+        ops.push(repair.ended_row().set_op(&cx.view().corrected_time(cx.now()).date()));
         let batch = Batch::new(cx.now().wall, ops);
         Ok(match new_damage {
             None => batch.with_guard(meta::NEW_DAMAGE.guard_encoded(None)),
@@ -347,13 +347,13 @@ impl RepairRun<'_> {
 async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_row().key().to_vec()));
     let ended = quorum::get_local(cx, keys.to_vec()).await?;
-    let is_trusted = assess_clock(cx).await? == ClockState::Trusted;
-    let now = cx.now().wall;
+    let trusted = assess_clock(cx).await?.trusted_time();
+    let now = cx.own_time().date();
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
-        match value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)) {
-            Some(_) if !is_trusted => {}
-            Some(Ok(ended)) if ended <= now && ended.is_set() == now.is_set() => {
-                if now < ended.after(every) {
+        match (value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)), trusted) {
+            (Some(_), None) => {}
+            (Some(Ok(ended)), Some(trusted)) if is_plausible_end(ended, trusted) => {
+                if trusted.date() < ended.after(every) {
                     continue;
                 }
                 if repair == Repair::Rebalance && !files::needs_rebalance(cx).await? {
@@ -363,9 +363,9 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
                 }
             }
             // An earlier release may have stored the rows.
-            None if repair == Repair::Objects => drop(launch(cx, repair).await?),
+            (None, _) if repair == Repair::Objects => drop(launch(cx, repair).await?),
             // The node is new, and its first interval begins now. Or a clock was wrong.
-            Some(Ok(_) | Err(_)) | None => {
+            (Some(_), Some(_)) | (None, _) => {
                 repair.ended_row().save(cx, &now).await?;
             }
         }
@@ -373,9 +373,15 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
+/// Whether the stored end of a repair is in the past, and neither it nor the present is from a clock that was never set.
+fn is_plausible_end(ended: Timestamp, now: TrustedTime) -> bool {
+    ended <= now.date() && ended.is_set() == now.date().is_set()
+}
+
 /// Whether the data or upload has reached [`ORPHAN_AGE_MIN`].
 fn is_old(cx: &Cx, id: VersionId) -> bool {
-    cx.view().has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now())
+    let now = cx.view().agreed_time(cx.now());
+    now.is_some_and(|now| now.has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN)))
 }
 
 /// Whether this node is responsible among the holders of a position. The others need not repeat its checks.

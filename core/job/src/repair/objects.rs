@@ -130,7 +130,7 @@ async fn queue_promotions(cx: &Cx, row_keys: Vec<Vec<u8>>) -> Result<u64, PeerEr
     for (key, value) in row_keys.iter().zip(quorum::get_local(cx, lookups).await?) {
         if value.is_none() && name_version(cx, Table::Object, key).await?.is_some() {
             let job = QueueItem::Promote { key: key.clone() };
-            ops.push(Op::Enqueue { due: cx.now().wall, job });
+            ops.push(Op::Enqueue { due: cx.own_time().date(), job });
         }
     }
     let count = ops.len() as u64;

@@ -194,7 +194,7 @@ async fn drop_data(
     for &data in &closed {
         log::info!("data {data} is orphaned and has blocks");
         let job = QueueItem::DropData { position, data, unless: None };
-        ops.push(Op::Enqueue { due: cx.now().wall, job });
+        ops.push(Op::Enqueue { due: cx.own_time().date(), job });
     }
     commit_local(cx, ops).await?;
     Ok(closed.len() as u64)

@@ -165,7 +165,8 @@ async fn prove_dropped(data: DataRef<'_>) -> Result<bool, CleanupError> {
         DataRemains::Nothing => Ok(true),
         DataRemains::List => Ok(false),
         DataRemains::Unfinished(intent) => {
-            let referrer = find_stale_referrer(cx.view(), cx.now(), id, intent);
+            let now = cx.view().agreed_time(cx.now());
+            let referrer = find_stale_referrer(cx.view(), now, id, intent);
             let Some(referrer) = referrer else { return Ok(false) };
             let kind = DataKind::Data(referrer.as_ref());
             data.drop_unless_in_doubt(Deletion::InterruptedWrite, kind).await

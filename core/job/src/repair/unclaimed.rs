@@ -121,7 +121,7 @@ pub async fn launch_search(cx: &Cx, repair: Repair, freeing: Freeing) -> Result<
     if freeing == Freeing::UnlessNodesWereLost && is_running(cx, repair).await? {
         return Ok(false);
     }
-    let mut row = RepairRow::new(cx.now().wall);
+    let mut row = RepairRow::new(cx.own_time().date());
     if repair == Repair::BlockRefs {
         row.pass = missing_refs::REQUESTED_PASS;
     }

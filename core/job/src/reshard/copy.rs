@@ -239,7 +239,7 @@ impl ShardCopier {
         copy.ops.extend(object_row_ops(&new_key, &row, inline));
         if unsettled.contains(row_key) {
             let job = QueueItem::Promote { key: new_key };
-            copy.ops.push(Op::Enqueue { due: mover.cx.now().wall, job });
+            copy.ops.push(Op::Enqueue { due: mover.cx.own_time().date(), job });
         }
         Ok(copy)
     }
@@ -364,7 +364,7 @@ impl ShardCopier {
         }
         let BucketMove { cx, id, .. } = *mover;
         // A batch must not arrive after a client has deleted its key, and that tombstone is collected.
-        let deadline = cx.now().wall.after(cx.view().config.tombstone_delay / 2);
+        let deadline = cx.own_time().after(cx.view().config.tombstone_delay / 2);
         // If another node has finished the slice, this one may have read the tombstones of its cleanup.
         let row = index::read_row_at_shard(cx, (id, &mover.current_row()), self.shard).await?;
         let copied = row.reshard.map(|reshard| reshard.copied).unwrap_or_default();

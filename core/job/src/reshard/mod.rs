@@ -125,7 +125,7 @@ async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
         let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
         let Some(mut row) = row.filter(may_move) else { continue };
         let Some(first) = find_first_shard(id, row.shards, config.shards) else { continue };
-        let since = Stamp::later_than(cx.now().wall, row.rules_changed_at());
+        let since = Stamp::later_than(cx.own_time().date(), row.rules_changed_at());
         let shards = config.shards;
         row.reshard =
             Some(Box::new(Reshard { since, first_shard: first, shards, ..Reshard::default() }));
@@ -299,7 +299,7 @@ impl BucketMove<'_> {
         }
         if end > self.reshard.frozen {
             self.reshard.frozen = end.clone();
-            self.reshard.frozen_at = self.cx.now().wall;
+            self.reshard.frozen_at = self.cx.own_time().date();
         }
         self.publish_progress().await?;
         // A deleted bucket has no keys left in its old shards.
@@ -392,7 +392,7 @@ impl BucketMove<'_> {
 
     /// Deletes a slice of the old rows that have expired. Returns whether there was one.
     async fn delete_old_rows(&mut self) -> Result<bool, PeerError> {
-        let now = self.cx.now().wall;
+        let now = self.cx.own_time().date();
         let Reshard { moved, expiring: (expiring, since), cleaned, .. } = self.reshard.clone();
         if expiring == cleaned && moved > cleaned {
             self.reshard.expiring = (moved, now);

@@ -30,12 +30,14 @@ use mews_cluster::{
     task::Cx,
     view::{Tuning, View},
 };
-use mews_domain::meta;
+use mews_domain::{
+    clock::{ClockState, assess_clock},
+    meta,
+};
 use mews_store::snapshots::OwnSnapshot;
 
 use crate::{
     Job, JobOutcome,
-    facts::clock::{ClockState, assess_clock},
     gc::blocks::{DAY, expiry, hold, trashed},
     rows::commit_if,
 };
@@ -187,13 +189,13 @@ async fn follow_schedule(cx: &Cx, kind: SnapshotKind) -> Result<JobOutcome, Peer
     let Some(interval) = kind.find_interval(cx.view()) else { return Ok(JobOutcome::Done) };
     let known_time = match assess_clock(cx).await? {
         ClockState::Behind(time) => Some(time),
-        ClockState::Trusted | ClockState::Ahead => None,
+        ClockState::Trusted(_) | ClockState::Ahead(_) => None,
     };
     let own = own::list_own(cx, kind).await?;
     let last = own.iter().rfind(|own| own.is_complete).copied();
     let last_at = last.map(|last| last.state.map_or(last.at, |state| state.seen_at));
     let lacks_hold = is_hold_missing(cx, last).await?;
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let needs_copy =
         match choose_step(Schedule { kind, interval, last_at, lacks_hold, now, known_time }) {
             Step::Wait => false,

@@ -18,7 +18,10 @@ use super::{
 };
 use crate::{
     Job,
-    gc::blocks::hold::{self, StoredHold},
+    gc::blocks::{
+        expiry::has_firm_hold_ended,
+        hold::{self, StoredHold},
+    },
 };
 
 /// A complete snapshot of this database whose hold lasts.
@@ -63,7 +66,7 @@ pub async fn list_offered(cx: &Cx) -> Result<(Vec<OfferedSnapshot>, bool), PeerE
 pub async fn read_removed_until(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
     let holds = hold::list_daily_holds(cx).await?;
     let unreadable = list_unreadable(cx).await;
-    let now = cx.view().corrected_time(cx.now());
+    let now = cx.view().corrected_time(cx.now()).date();
     let until = holds.iter().filter_map(|hold| find_gap_end(hold, &unreadable, now)).max();
     Ok(until.min(Some(now)))
 }
@@ -97,7 +100,8 @@ fn is_lasting(cx: &Cx, hold: &StoredHold) -> bool {
     if duration.is_zero() || hold.has_ended() {
         return false;
     }
-    hold.row.daily.is_some() || !view.has_reached(hold.row.since.after(duration), cx.now())
+    hold.row.daily.is_some()
+        || !has_firm_hold_ended(&hold.row, duration, view.agreed_time(cx.now()))
 }
 
 /// Asks the job `snapshot` for a daily snapshot now. That gets a greater [number](OfferedSnapshot::number) than the answer.

@@ -64,7 +64,7 @@ async fn sum_fingerprints(cx: &Cx, question: CompareQuery) -> Option<Fingerprint
 
 /// Renews the newest of these daily snapshots, which are oldest first. Returns false if a new snapshot is needed instead.
 pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<bool, PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let Some(last) = own.last() else { return Ok(false) };
     let Some(copied) = last.state else { return Ok(false) };
     let is_dated_right = (copied.seen_at..copied.seen_at.after(GAP_MAX)).contains(&now)
@@ -82,7 +82,7 @@ pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<b
         log::warn!("replacing the daily snapshot of {date}: {error}");
         return Ok(false);
     }
-    let since = cx.view().corrected_time(cx.now());
+    let since = cx.view().corrected_time(cx.now()).date();
     hold::edit_hold(cx, key::daily_snapshot(id.at), Vec::new(), |hold| hold.since = since).await?;
     edit_own(cx, |own| {
         own.iter_mut().filter(|own| to_id(own) == id).for_each(|own| own.state = Some(renewed));

@@ -50,7 +50,7 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     let is_daily = kind.is_daily();
     let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?.ids;
     let earlier = list_own(cx, kind).await?;
-    let mut id = SnapshotId { at: cx.now().wall, is_daily };
+    let mut id = SnapshotId { at: cx.own_time().date(), is_daily };
     while on_disk.contains(&id) || earlier.iter().any(|other| other.at == id.at) {
         id.at = id.at.after(Duration::from_millis(1));
     }
@@ -113,7 +113,7 @@ async fn record_gap(cx: &Cx, lost: OwnSnapshot) -> Result<(), PeerError> {
     if !lost.is_daily || !lost.is_complete {
         return Ok(());
     }
-    let now = cx.view().corrected_time(cx.now());
+    let now = cx.view().corrected_time(cx.now()).date();
     hold::edit_daily(cx, lost.at, |daily| {
         daily.removed_until = daily.removed_until.max(daily.replaced_at.or(Some(now)));
     })

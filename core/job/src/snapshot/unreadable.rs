@@ -177,7 +177,7 @@ pub(super) async fn replace_if_unreadable(cx: &Cx, newest: Timestamp) -> Result<
 }
 
 async fn count_recent_losses(cx: &Cx, unreadable: &[Timestamp]) -> Result<usize, PeerError> {
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let holds = hold::list_daily_holds(cx).await?;
     let recent = holds.iter().filter(|hold| hold.at.after(DAY).is_pending(now, DAY));
     Ok(recent.filter(|hold| find_gap_end(hold, unreadable, now).is_some()).count())

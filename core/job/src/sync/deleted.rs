@@ -373,7 +373,7 @@ impl SyncRun<'_> {
 
     /// Removes rows, unless they were written again.
     async fn remove_rows(&self, rows: &[&SuspectRow]) -> Result<(), PeerError> {
-        let now = self.cx.now().wall;
+        let now = self.cx.own_time().date();
         let batch = |rows: &[&SuspectRow]| {
             let ops: Vec<Op> =
                 rows.iter().flat_map(|row| row.removal_ops(self.cx.view(), now)).collect();

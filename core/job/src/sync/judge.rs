@@ -112,5 +112,5 @@ impl Judge {
 pub(crate) fn is_young(cx: &Cx, written: Timestamp) -> bool {
     let delay = cx.view().config.tombstone_delay;
     // An eighth less, because clocks differ.
-    written.after(delay - delay / 8) > cx.view().median_time(cx.now())
+    !cx.view().median_time(cx.now()).may_have_reached(written.after(delay - delay / 8))
 }

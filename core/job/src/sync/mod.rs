@@ -206,7 +206,7 @@ impl<'a> SyncRun<'a> {
     fn new(cx: &'a Cx) -> Self {
         Self {
             cx,
-            began: cx.now().wall,
+            began: cx.own_time().date(),
             complete_peers: BTreeMap::new(),
             incomplete_peers: BTreeSet::new(),
             damaged_peers: BTreeSet::new(),

@@ -44,7 +44,7 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
 
 /// Records that the database has rows from now on that no write quorum has.
 pub(super) fn mark_foreign_op(cx: &Cx) -> Op {
-    let foreign_since = Some(cx.view().median_time(cx.now()));
+    let foreign_since = Some(cx.view().median_time(cx.now()).date());
     meta::ORIGIN.set_op(&OriginRow { cluster: cx.view().cluster, foreign_since })
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn end_foreign_time(
 ) -> Result<(), PeerError> {
     let Some(stored) = read_origin(cx).await? else { return Ok(()) };
     let Some(since) = stored.foreign_since else { return Ok(()) };
-    let now = cx.view().median_time(cx.now());
+    let now = cx.view().median_time(cx.now()).date();
     let foreign_since = if are_fetched(since) {
         None
     } else if since > now {

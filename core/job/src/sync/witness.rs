@@ -64,7 +64,8 @@ impl SyncRun<'_> {
         let lost = self.cx.view().recovering && self.cx.view().complete_version == 0;
         // Without other members, all writers have ended with the last process.
         let has_writers = self.cx.view().ring.members().len() > 1;
-        let suspension = (lost && has_writers).then(|| claim::suspend_claims(self.cx.now().wall));
+        let suspension =
+            (lost && has_writers).then(|| claim::suspend_claims(self.cx.own_time().date()));
         let loss =
             (lost && coverage < Coverage::Quorum).then(|| record_loss(self.now(), LOSS_CAUSE));
         let mut ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
@@ -80,9 +81,9 @@ impl SyncRun<'_> {
         follow_loss_ops(self.cx, latest, now).await
     }
 
-    /// See [`View::median_time`](mews_cluster::view::View::median_time).
+    /// The date for a witness, by the [`MedianTime`](mews_cluster::view::MedianTime).
     pub(super) fn now(&self) -> Timestamp {
-        self.cx.view().median_time(self.cx.now())
+        self.cx.view().median_time(self.cx.now()).date()
     }
 
     /// Whether this node had all rows of the newest layout before this run.

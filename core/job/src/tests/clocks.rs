@@ -73,7 +73,7 @@ fn down_node_does_not_count_towards_agreed_time() {
     for (absent, expected) in [(4, Some(cluster.now.wall.after(ahead))), (0, None)] {
         cluster.hosts[1].view_mut().peers.get_mut(&node_id(absent)).unwrap().up = false;
         let agreed = cluster.run_flow(1, |cx| async move { cx.view().agreed_time(cx.now()) });
-        assert_eq!(agreed, expected, "without node {absent}");
+        assert_eq!(agreed.map(|time| time.date()), expected, "without node {absent}");
     }
 }
 
@@ -98,7 +98,7 @@ fn single_node_expires_nothing_after_clock_jump_until_confirmed() {
     assert!(problem.contains("24 h of uptime") && problem.contains("run `mews fix`"), "{problem}");
     assert_eq!(cluster.run(0, Job::Lifecycle), STALLED);
     assert_eq!(count_survivors(&mut cluster), [1, 1]);
-    cluster.run_flow(0, |cx| async move { facts::clock::confirm_clock(&cx).await }).unwrap();
+    cluster.run_flow(0, |cx| async move { mews_domain::clock::confirm_clock(&cx).await }).unwrap();
     assert_eq!(read_clock_problem(&mut cluster), None);
     assert_eq!(count_survivors(&mut cluster), [0, 0]);
 }
@@ -138,7 +138,7 @@ fn clock_confirmation_survives_concurrent_clock_check() {
     while check.in_flight("Commit") == 0 {
         assert!(check.step(host), "it stores the time");
     }
-    host.run_flow(|cx| async move { facts::clock::confirm_clock(&cx).await }).unwrap();
+    host.run_flow(|cx| async move { mews_domain::clock::confirm_clock(&cx).await }).unwrap();
     while check.step(host) {}
     assert_eq!(read_clock_problem(&mut cluster), None);
 }
@@ -173,7 +173,8 @@ fn monthly_repairs_continue_after_a_wrong_clock() {
 
 #[test]
 fn wait_that_began_under_a_clock_that_was_ahead_backs_off() {
-    assert_eq!(pacing::backoff_since(START, START.after(YEAR), gc::tombstones::BACKOFF), DAY);
+    let now = bare_host(1).run_flow(|cx| async move { cx.own_time() });
+    assert_eq!(pacing::backoff_since(now, now.after(YEAR), gc::tombstones::BACKOFF), DAY);
 }
 
 #[test]
@@ -245,7 +246,7 @@ fn other_nodes_confirm_a_later_time_but_not_an_earlier_one() {
     cluster.skew.fill(YEAR.as_millis() as u64);
     cluster.gossip_clocks();
     assert_eq!(cluster.run(0, Job::Scrub), JobOutcome::Done);
-    cluster.run_flow(0, |cx| async move { facts::clock::confirm_clock(&cx).await }).unwrap();
+    cluster.run_flow(0, |cx| async move { mews_domain::clock::confirm_clock(&cx).await }).unwrap();
     cluster.skew.fill(0);
     cluster.gossip_clocks();
     assert!(matches!(cluster.run(0, Job::Scrub), JobOutcome::Stalled(_)));

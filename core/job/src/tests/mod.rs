@@ -36,6 +36,7 @@ mod snapshot;
 mod sync;
 mod sync_cost;
 mod tight_disks;
+pub(crate) mod times;
 mod tombstones;
 mod trash_rows;
 mod trashed_blocks;
@@ -87,11 +88,11 @@ use mews_store::{
     },
 };
 
-use super::*;
 use crate::{
     outcome::NO_AGREED_TIME,
     rows::{commit_quorum, merge_op, parse_position, remove_op},
     sync::doubtful_rows,
+    *,
 };
 
 const DELAYS: DeletionDelays =

@@ -2,11 +2,22 @@
 
 use mews_base::{id::BucketId, time::Stamp};
 use mews_core::testing::CommitFault;
-use mews_store::{COUNTER_REPAIR_KEY, RECOUNT_DUE_KEY, Writer as _, block::disk::Disk, table::{access::BucketRow, names::{MetaKey, MetaPrefix}, upload::UploadRow}};
+use mews_store::{
+    COUNTER_REPAIR_KEY, RECOUNT_DUE_KEY, Writer as _,
+    block::disk::Disk,
+    table::{
+        access::BucketRow,
+        names::{MetaKey, MetaPrefix},
+        upload::UploadRow,
+    },
+};
 
-use crate::{block::scrub::{ScrubRequest, store_command}, pacing::SLICE_LENGTH, repair::{Repair, RepairRow, cancel, launch, list_running}};
 use super::*;
-
+use crate::{
+    block::scrub::{ScrubRequest, store_command},
+    pacing::SLICE_LENGTH,
+    repair::{Repair, RepairRow, cancel, launch, list_running},
+};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -198,7 +209,10 @@ fn pass_over_rows_that_pauses_at_the_same_row_is_stalled() {
             let id = VersionId::new(Stamp(number), [0; 8]);
             let (row_key, value) = match table {
                 Table::Intent => (key::intent(POSITION, id), table::encode(&IntentRow::Done)),
-                _ => (key::upload(BucketId([1; 16]), 0, b"key", id), table::encode(&UploadRow::Closed { etag: None })),
+                _ => (
+                    key::upload(BucketId([1; 16]), 0, b"key", id),
+                    table::encode(&UploadRow::Closed { etag: None }),
+                ),
             };
             host.store.put(table, &row_key, &value).unwrap();
         }

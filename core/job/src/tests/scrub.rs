@@ -222,7 +222,7 @@ fn scrub_stays_paused_after_a_start_in_1970() {
         host.set_date(date);
         host.run(Job::Scrub);
     }
-    host.run_flow(|cx| async move { facts::clock::confirm_clock(&cx).await }).unwrap();
+    host.run_flow(|cx| async move { mews_domain::clock::confirm_clock(&cx).await }).unwrap();
     assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
     assert_eq!(read_scrub_row(&host), before);
 }
@@ -249,7 +249,7 @@ fn scrub_runs_under_a_clock_that_stays_in_1970_and_does_not_catch_up_afterwards(
     let row = read_scrub_row(&host);
     assert!(!row.started.is_set() && row.checked > 0, "{row:?}");
     host.set_date(right);
-    host.run_flow(|cx| async move { facts::clock::confirm_clock(&cx).await }).unwrap();
+    host.run_flow(|cx| async move { mews_domain::clock::confirm_clock(&cx).await }).unwrap();
     assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
     assert_eq!(read_scrub_row(&host).checked, 0);
 }

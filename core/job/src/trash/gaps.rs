@@ -40,7 +40,7 @@ pub(super) async fn extend_gap(
                 match entry::split_date(&value) {
                     Some((until, _)) if date <= until => return Ok(()),
                     Some(_) => {}
-                    None => date = date.max(cx.view().corrected_time(cx.now())),
+                    None => date = date.max(cx.view().corrected_time(cx.now()).date()),
                 }
                 Guard::Unchanged { table, key, value }
             }
@@ -65,7 +65,7 @@ pub(super) async fn expire_gaps(cx: &Cx, times: Times) -> Result<Timestamp, Peer
                 continue;
             }
             Some(_) | None => {
-                let now = cx.view().corrected_time(cx.now());
+                let now = cx.view().corrected_time(cx.now()).date();
                 merge_op(table, key.clone(), entry::join_date(now, &[]))
             }
         };
@@ -78,7 +78,7 @@ pub(super) async fn expire_gaps(cx: &Cx, times: Times) -> Result<Timestamp, Peer
 /// Replaces a damaged row of the trash by a gap. Without its switch or its state, the job restarts the complete period.
 pub(crate) async fn remove_damaged_row(cx: &Cx, row_key: &[u8]) -> Result<(), PeerError> {
     if let Some(Owner::Bucket(bucket)) = entry::parse_owner(row_key) {
-        extend_gap(cx, bucket, cx.view().corrected_time(cx.now())).await?;
+        extend_gap(cx, bucket, cx.view().corrected_time(cx.now()).date()).await?;
         if row_key.starts_with(GAP_PREFIX) {
             return Ok(());
         }

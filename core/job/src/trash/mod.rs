@@ -12,9 +12,10 @@ use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
     task::Cx,
-    view::View,
+    view::{LatestTime, View},
 };
 use mews_domain::{
+    clock::{ClockState, assess_clock},
     meta::{MetaRow, TRASH_SWITCH},
     pager::{Pager, Paging},
 };
@@ -26,10 +27,7 @@ use mews_store::{
 
 use crate::{
     JobOutcome,
-    facts::{
-        clock::{ClockState, assess_clock},
-        released::list_released_ranges,
-    },
+    facts::released::list_released_ranges,
     pacing::rest_after_page,
     rows::{commit_local, remove_op},
     snapshot::offer,
@@ -78,28 +76,28 @@ struct Times {
     now: Timestamp,
     /// Earlier dates have expired. It is 0 without an agreed time.
     horizon: Timestamp,
-    /// The time of the fastest clock. `None` if this node's clock is behind.
-    latest: Option<Timestamp>,
+    /// `None` if this node's clock is behind.
+    latest: Option<LatestTime>,
 }
 
 impl Times {
     async fn read(cx: &Cx, lifetime: Duration) -> Result<Self, PeerError> {
         let view = cx.view();
-        let now = view.corrected_time(cx.now());
+        let now = view.corrected_time(cx.now()).date();
         let agreed = match assess_clock(cx).await? {
             ClockState::Behind(known) => {
                 return Ok(Self { now: now.max(known), horizon: Timestamp(0), latest: None });
             }
-            ClockState::Ahead => None,
-            ClockState::Trusted => view.agreed_time(cx.now()),
+            ClockState::Ahead(_) => None,
+            ClockState::Trusted(trusted) => trusted.agreed(),
         };
-        let horizon = agreed.unwrap_or_default().before(lifetime);
-        Ok(Self { now, horizon, latest: Some(now.max(view.latest_time(cx.now()))) })
+        let horizon = agreed.map_or(Timestamp(0), |agreed| agreed.before(lifetime));
+        Ok(Self { now, horizon, latest: Some(view.latest_time(cx.now())) })
     }
 
     /// Whether a date is from a clock that was ahead, and has been corrected since.
     fn is_misdated(self, date: Timestamp) -> bool {
-        self.latest.is_some_and(|latest| date.is_ahead_of(latest))
+        date.is_ahead_of(self.now) && self.latest.is_some_and(|latest| latest.is_misdated(date))
     }
 }
 

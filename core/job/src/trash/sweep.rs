@@ -59,7 +59,7 @@ pub(super) async fn sweep_entries(
             remains.weight += trash::weigh(&key, value.as_wire());
             remains.oldest = remains.oldest.min(date.max(account_date));
             if times.is_misdated(date) {
-                let now = cx.view().corrected_time(cx.now());
+                let now = cx.view().corrected_time(cx.now()).date();
                 ops.push(merge_op(Table::Meta, key, entry::join_date(now, body)));
             }
         }

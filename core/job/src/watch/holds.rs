@@ -8,11 +8,11 @@ use mews_cluster::{
     node::{control, gossip::HoldSummary},
     task::Cx,
 };
+use mews_domain::clock::assess_clock;
 use mews_store::snapshots::{DailyHold, OwnSnapshot};
 
 use crate::{
     Job,
-    facts::clock::assess_clock,
     gc::blocks::{
         entries::has_waiting_blocks,
         expiry::{HoldFacts, HoldVerdict, judge_hold},
@@ -100,8 +100,8 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
     let newest_complete = holds.iter().rposition(|hold| is_complete(&own, hold.at)).unwrap_or(0);
     // The view does not know of a jump of the clock in the first run after a start.
     let clock = assess_clock(cx).await?;
-    let now = cx.now();
-    let corrected_time = view.corrected_time(now);
+    let corrected_time = view.corrected_time(cx.now());
+    let now = corrected_time.date();
     let unreadable = list_unreadable(cx).await;
     let mut lasting = Vec::new();
     let mut withdrawn = Vec::new();
@@ -113,14 +113,13 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
             duration: view.config.tuning.snapshot_hold,
             clock,
             corrected_time,
-            agreed_time: view.agreed_time(now),
         });
         let mut daily = hold.daily();
         match verdict {
             HoldVerdict::Lasts => {}
             HoldVerdict::NeedsDate => {
-                edit_daily(cx, hold.at, |daily| daily.replaced_at = Some(corrected_time)).await?;
-                daily.replaced_at = Some(corrected_time);
+                edit_daily(cx, hold.at, |daily| daily.replaced_at = Some(now)).await?;
+                daily.replaced_at = Some(now);
             }
             HoldVerdict::Ended => {
                 withdrawn.push(hold);
@@ -132,12 +131,12 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
         let is_lost = is_gone || unreadable.contains(&hold.at);
         lasting.push(LastingHold { at: hold.at, daily, has_file, is_lost });
     }
-    let mut summary = summarize_holds(&lasting, view.ring.version(), corrected_time);
-    add_trash(cx, &mut summary, corrected_time).await?;
+    let mut summary = summarize_holds(&lasting, view.ring.version(), now);
+    add_trash(cx, &mut summary, now).await?;
     for lost in lasting.iter().filter(|hold| hold.is_lost) {
         // The trash has skipped the rows of the lost snapshot, so its promise begins with the next snapshot.
         summary.trash_since = match (summary.trash_since, lost.daily.replaced_at) {
-            (Some(since), Some(replaced_at)) => Some(since.max(replaced_at.min(corrected_time))),
+            (Some(since), Some(replaced_at)) => Some(since.max(replaced_at.min(now))),
             (None, _) | (_, None) => None,
         };
     }

@@ -22,6 +22,7 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_domain::{
+    clock,
     loss::Loss,
     meta::{self, MetaRow},
     pager::PAGE_ROWS,
@@ -30,7 +31,7 @@ use mews_store::{Op, Table, claim, key_use, table::names::MetaKey};
 
 use crate::{
     JobOutcome,
-    facts::{clock, loss::GIVEN_UP_ROW, offload_progress::assess_doubt},
+    facts::{loss::GIVEN_UP_ROW, offload_progress::assess_doubt},
     keep,
     repair::{self, Repair},
     rows::{commit_local, scan_meta},
@@ -89,7 +90,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     let (trusted_clock, jump) = clock::check_clock(cx).await?;
     let suspension = meta::CLAIM_SUSPENSION.read_encoded(cx).await?;
-    if let Some(shorter) = claim::shorten_suspension(suspension, cx.now().wall) {
+    if let Some(shorter) = claim::shorten_suspension(suspension, cx.own_time().date()) {
         commit_local(cx, vec![shorter]).await?;
     }
     if let Some(jump) = jump.filter(|_| cx.view().ring.full_copy().nodes.len() == 1) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_core::{job::facts::clock, task::Task, view::CLOCK_JUMP_MAX};
+use mews_core::{domain::clock, task::Task, view::CLOCK_JUMP_MAX};
 
 use super::Stress;
 use crate::{
@@ -56,8 +56,9 @@ impl Stress {
     pub(crate) fn list_set_back_clocks(&self) -> Vec<usize> {
         let hosts = self.cluster.hosts.iter().filter(|host| {
             let now = host.now(&self.cluster.world);
-            host.view()
-                .is_some_and(|view| view.corrected_time(now) > now.wall.after(CLOCK_JUMP_MAX))
+            host.view().is_some_and(|view| {
+                view.corrected_time(now).date() > now.wall.after(CLOCK_JUMP_MAX)
+            })
         });
         hosts.map(|host| host.number).collect()
     }

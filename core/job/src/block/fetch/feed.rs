@@ -62,7 +62,7 @@ struct QueueFeed<'a> {
 pub(super) async fn process_queue(run: &FetchRun<'_>) -> Result<(), PeerError> {
     let FetchRun { cx, slice, .. } = *run;
     let progress = load_progress(cx).await?;
-    let since = if progress.checked == 0 { cx.now().wall } else { progress.since };
+    let since = if progress.checked == 0 { cx.own_time().date() } else { progress.since };
     let progress = FetchedRow { since, ..progress };
     let mut feed = QueueFeed {
         run,

@@ -118,7 +118,7 @@ async fn measure_lag(cx: &Cx) -> Result<Option<Problem>, PeerError> {
     let seen = format!(
         "The scrub has read {} % of the data in {} days, but its interval is {}.",
         measure_progress(&pass) / 10,
-        cx.now().wall.seconds().saturating_sub(pass.started.seconds()) / 86_400,
+        cx.own_time().date().seconds().saturating_sub(pass.started.seconds()) / 86_400,
         span::format_duration(cx.view().config.tuning.scrub_interval)
     );
     Ok(Some(code::SLOW_SCRUB.report(Subject::Node, seen)))
@@ -127,7 +127,7 @@ async fn measure_lag(cx: &Cx) -> Result<Option<Problem>, PeerError> {
 /// The present pass, if it has overdue blocks and is not paused.
 async fn find_overdue_pass(cx: &Cx) -> Result<Option<ScrubRow>, PeerError> {
     let Some(pass) = load_progress(cx).await?.filter(|pass| !pass.ended) else { return Ok(None) };
-    let now = cx.now().wall;
+    let now = cx.own_time().date();
     let interval = cx.view().config.tuning.scrub_interval;
     let target = pass.scheduled_hash(now.before(OVERDUE_AFTER), interval);
     if (target.is_some() && target <= pass.after)

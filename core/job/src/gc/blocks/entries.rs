@@ -109,7 +109,7 @@ pub(super) async fn advance_blocks(cx: &Cx, from: Timestamp) -> Result<(), PeerE
             }
         }
         let counts = read_counts(cx, &entries).await?;
-        let now = cx.now().wall;
+        let now = cx.own_time().date();
         let mut ops = Vec::new();
         for (entry, count) in entries.into_iter().zip(counts) {
             // A block that has just lost its last reference keeps its delay, because a download may still read the block.

@@ -8,16 +8,20 @@
 use std::time::Duration;
 
 use mews_base::{date::to_iso8601, time::Timestamp};
-use mews_cluster::{effect::PeerError, node::control, task::Cx};
+use mews_cluster::{
+    effect::PeerError,
+    node::control,
+    task::Cx,
+    view::{AgreedTime, CorrectedTime},
+};
+use mews_domain::clock::{ClockState, TrustedTime, assess_clock};
+use mews_store::snapshots::HoldRow;
 
 use super::{
     DAY,
     hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
 };
-use crate::{
-    Job,
-    facts::clock::{ClockState, assess_clock},
-};
+use crate::Job;
 
 /// The facts that decide whether the hold of a daily snapshot has ended.
 #[derive(Clone, Copy, Debug)]
@@ -31,10 +35,7 @@ pub(crate) struct HoldFacts {
     /// The setting `metadata-snapshot-hold`.
     pub duration: Duration,
     pub clock: ClockState,
-    /// The present time, corrected if this node's clock is behind.
-    pub corrected_time: Timestamp,
-    /// The time that the clocks of a majority have reached, if enough nodes are up.
-    pub agreed_time: Option<Timestamp>,
+    pub corrected_time: CorrectedTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +52,7 @@ pub(crate) fn judge_hold(facts: HoldFacts) -> HoldVerdict {
         return HoldVerdict::Lasts;
     }
     let Some(replaced_at) = facts.replaced_at else { return HoldVerdict::NeedsDate };
-    if replaced_at.is_ahead_of(facts.corrected_time) {
+    if facts.corrected_time.is_misdated(replaced_at) {
         // The stored date is from a clock that was ahead.
         return HoldVerdict::NeedsDate;
     }
@@ -59,12 +60,21 @@ pub(crate) fn judge_hold(facts: HoldFacts) -> HoldVerdict {
     // A snapshot that was replaced within a day, as by an undo, still holds for the whole duration.
     let end_after_start = facts.since.min(replaced_at).after(facts.duration);
     let end = end_after_replacement.max(end_after_start);
-    let is_over = facts.agreed_time.is_some_and(|agreed| end <= agreed);
-    if is_over && facts.clock == ClockState::Trusted {
+    let agreed = facts.clock.trusted_time().and_then(TrustedTime::agreed);
+    if agreed.is_some_and(|now| now.has_reached(end)) {
         HoldVerdict::Ended
     } else {
         HoldVerdict::Lasts
     }
+}
+
+/// Whether a hold that never yields has lasted for its `duration`. Without an agreed time, no hold ends.
+pub(crate) fn has_firm_hold_ended(
+    hold: &HoldRow,
+    duration: Duration,
+    now: Option<AgreedTime>,
+) -> bool {
+    now.is_some_and(|now| now.has_reached(hold.since.after(duration)))
 }
 
 /// The number of extended holds at the front of these daily holds.
@@ -79,7 +89,6 @@ pub(crate) async fn count_extended(cx: &Cx, holds: &[StoredHold]) -> Result<usiz
             duration: view.config.tuning.firm_hold(),
             clock,
             corrected_time: view.corrected_time(cx.now()),
-            agreed_time: view.agreed_time(cx.now()),
         };
         judge_hold(facts) == HoldVerdict::Ended && !hold.needs_adoption()
     };
@@ -108,6 +117,7 @@ pub(super) async fn end_extended_hold(cx: &Cx) -> Result<bool, PeerError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::times;
 
     fn day(number: u32) -> Timestamp {
         Timestamp(1_700_000_000_000).after(DAY * number)
@@ -120,10 +130,10 @@ mod tests {
             replaced_at: Some(day(5)),
             since: day(0),
             duration: 3 * DAY,
-            clock: ClockState::Trusted,
-            corrected_time: day(number),
-            agreed_time: Some(day(number)),
+            clock: ClockState::Trusted(times::trusted(day(number))),
+            corrected_time: times::corrected(day(number)),
         };
+        let without_majority = ClockState::Trusted(TrustedTime::assume(day(7), None));
         let behind = ClockState::Behind(day(7));
         for (facts, verdict) in [
             (on_day(6), HoldVerdict::Lasts),
@@ -131,8 +141,8 @@ mod tests {
             (HoldFacts { is_replaced: false, ..on_day(7) }, HoldVerdict::Lasts),
             (HoldFacts { since: day(5), ..on_day(7) }, HoldVerdict::Lasts),
             (HoldFacts { since: day(400), ..on_day(8) }, HoldVerdict::Ended),
-            (HoldFacts { agreed_time: None, ..on_day(7) }, HoldVerdict::Lasts),
-            (HoldFacts { clock: ClockState::Ahead, ..on_day(7) }, HoldVerdict::Lasts),
+            (HoldFacts { clock: without_majority, ..on_day(7) }, HoldVerdict::Lasts),
+            (HoldFacts { clock: ClockState::Ahead(day(0)), ..on_day(7) }, HoldVerdict::Lasts),
             (HoldFacts { replaced_at: None, ..on_day(7) }, HoldVerdict::NeedsDate),
             (HoldFacts { replaced_at: None, clock: behind, ..on_day(7) }, HoldVerdict::Lasts),
             (on_day(4), HoldVerdict::NeedsDate),

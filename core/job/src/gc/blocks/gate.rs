@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use mews_base::{id::Hash, time::Timestamp};
-use mews_cluster::{effect::PeerError, node::control, task::Cx};
+use mews_cluster::{effect::PeerError, node::control, task::Cx, view::OwnTime};
 use mews_store::{
     Batch, Op, Outcome, Table,
     block::chore::{BlockChore, ChoreReport},
@@ -15,6 +15,7 @@ use mews_store::{
 
 use super::{
     entries::{WaitingRange, read_counts, reschedule_ops},
+    expiry::has_firm_hold_ended,
     hold::{StoredHold, list_holds, select_daily_holds},
     trashed::{TrashLedger, TrashWindow, prepare_admission},
     unlink::{ReapEntry, Reaped, reap_entries},
@@ -47,7 +48,7 @@ pub(crate) struct BlockGate {
     pub(super) awaits_sync: bool,
     /// How long a firm hold lasts.
     duration: Duration,
-    now: Timestamp,
+    now: OwnTime,
     /// The changes that let each firm hold begin again whose date is in the future.
     corrections: Vec<Op>,
 }
@@ -69,6 +70,7 @@ impl BlockGate {
         let view = cx.view();
         let now = cx.now();
         let duration = view.config.tuning.firm_hold();
+        let own_time = cx.own_time();
         let corrected = view.corrected_time(now);
         let stored = list_holds(cx).await?;
         let mut firm_holds = Vec::new();
@@ -78,11 +80,11 @@ impl BlockGate {
             if row.daily.is_some() {
                 continue;
             }
-            if row.since.is_ahead_of(corrected) {
-                row.since = corrected;
+            if corrected.is_misdated(row.since) {
+                row.since = corrected.date();
                 corrections.push(hold.set_op(&row));
             }
-            if !duration.is_zero() && !view.has_reached(row.since.after(duration), now) {
+            if !duration.is_zero() && !has_firm_hold_ended(&row, duration, view.agreed_time(now)) {
                 firm_holds.push(row);
             }
         }
@@ -97,7 +99,7 @@ impl BlockGate {
             permit,
             awaits_sync,
             duration,
-            now: now.wall,
+            now: own_time,
             corrections,
         })
     }
@@ -177,7 +179,7 @@ impl BlockGate {
         let holds = self.firm_holds.iter().filter(|hold| hold.covers(count));
         let end = holds.map(|hold| hold.since).max()?.after(self.duration);
         // If this node's clock is far behind, the queue would take an entry at `end` for a misdated one.
-        let is_near = end.is_pending(self.now, self.duration);
+        let is_near = end.is_pending(self.now.date(), self.duration);
         Some(if is_near { end.max(soon) } else { soon })
     }
 }
@@ -237,7 +239,7 @@ pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<
     let counts = read_counts(cx, &entries).await?;
     let mut free = Vec::new();
     let mut trashed = Vec::new();
-    let mut batch = Batch::new(gate.now, Vec::new());
+    let mut batch = Batch::new(gate.now.date(), Vec::new());
     let mut parked_by_hold: Vec<Vec<Hash>> = vec![Vec::new(); gate.daily_holds.len()];
     for ((row_key, block), count) in entries.into_iter().zip(counts) {
         let Some(count) = count else {

@@ -157,7 +157,7 @@ pub(crate) fn create_daily_hold(view: &View) -> DailyHold {
 /// Begins the epoch and the hold of a snapshot. Call before the copy begins.
 pub(crate) async fn begin(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
     let epoch = read_epoch(cx).await? + 1;
-    let mut hold = HoldRow::new(epoch, cx.view().corrected_time(cx.now()));
+    let mut hold = HoldRow::new(epoch, cx.view().corrected_time(cx.now()).date());
     if id.is_daily {
         hold.daily = Some(create_daily_hold(cx.view()));
     }

@@ -156,7 +156,7 @@ async fn verify_at_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) 
 ///
 /// A node of any release reports the file of a queued block only after it has verified it.
 async fn list_unsound(cx: &Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>, PeerError> {
-    let due = cx.now().wall;
+    let due = cx.own_time().date();
     let ops =
         hashes.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
     if let Outcome::Refused { .. } = cx.commit(node, Batch::new(due, ops.collect())).await? {

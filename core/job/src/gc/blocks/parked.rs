@@ -15,6 +15,7 @@ use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
     task::Cx,
+    view::OwnTime,
 };
 use mews_domain::pager::{PAGE_ROWS, Pager};
 use mews_store::{
@@ -148,7 +149,7 @@ async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome
             break;
         }
         has_found_entries = true;
-        let page = decode_page(rows, cx.now().wall);
+        let page = decode_page(rows, cx.own_time());
         if page.has_invalid_entry {
             outcome = JobOutcome::Failed;
         }
@@ -206,7 +207,7 @@ struct ParkedPage {
     has_invalid_entry: bool,
 }
 
-fn decode_page(rows: Rows, now: Timestamp) -> ParkedPage {
+fn decode_page(rows: Rows, now: OwnTime) -> ParkedPage {
     let mut page = ParkedPage::default();
     for (row_key, value) in rows {
         match table::decode::<QueueItem>(Table::Queue, &value) {
@@ -214,7 +215,7 @@ fn decode_page(rows: Rows, now: Timestamp) -> ParkedPage {
             // Only an absurd clock gives another job such a due time.
             Ok(job) => {
                 page.repairs.push(remove_op(Table::Queue, row_key));
-                page.repairs.push(Op::Enqueue { due: now, job });
+                page.repairs.push(Op::Enqueue { due: now.date(), job });
             }
             Err(error) if value.is_damaged() => {
                 log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
@@ -266,7 +267,7 @@ async fn plan_page(
     };
     let counts = read_counts(cx, &entries).await?;
     let blocks: Vec<(ReapEntry, Option<BlockCountRow>)> = entries.into_iter().zip(counts).collect();
-    let now = cx.now().wall;
+    let now = cx.own_time();
     let after_delay = now.after(cx.view().config.block_delay);
     let mut plan = Plan::default();
     for group in blocks.chunks(GROUP_LEN) {
@@ -281,7 +282,7 @@ async fn plan_page(
                 Verdict::Forget => plan.ops.push(remove_op(Table::Queue, entry.0)),
                 Verdict::Delay => plan.ops.extend(reschedule_ops(entry, after_delay)),
                 Verdict::WaitUntil(due) => plan.ops.extend(reschedule_ops(entry, due)),
-                Verdict::Move => plan.ops.extend(reschedule_ops(entry, now)),
+                Verdict::Move => plan.ops.extend(reschedule_ops(entry, now.date())),
                 Verdict::Release | Verdict::Yield => {
                     deletions.push(departure);
                     continue;
@@ -358,7 +359,7 @@ async fn carry_out(cx: &Cx, gate: &BlockGate, plan: Plan) -> Result<(), PeerErro
         // The disks are measured only every ten seconds. Without the report, the next run would free the same bytes again.
         cx.ask(control::ReportFreed(bytes_freed)).await;
     }
-    let retry_at = cx.now().wall.after(DAMAGED_RETRY_DELAY);
+    let retry_at = cx.own_time().after(DAMAGED_RETRY_DELAY);
     let mut retries = Vec::new();
     for (entry, error) in reaped.failed {
         log::error!("cannot delete block {}: {error}; retrying in an hour", entry.1);
@@ -373,7 +374,7 @@ async fn shorten_holds(
     gate: &BlockGate,
     deletions: &[Departure],
 ) -> Result<(), PeerError> {
-    let now = cx.view().corrected_time(cx.now());
+    let now = cx.view().corrected_time(cx.now()).date();
     for (index, hold) in gate.daily_holds.iter().enumerate() {
         let mut last_deleted_at = None;
         let mut bytes = 0;

@@ -147,7 +147,8 @@ pub(crate) async fn run_orphan_chore(
         // ends.
         QUARANTINE_MIN.max(cx.view().config.tuning.snapshot_hold)
     };
-    let report = cx.run_chore(BlockChore::Orphan { block, now: cx.now().wall, keep, act }).await?;
+    let report =
+        cx.run_chore(BlockChore::Orphan { block, now: cx.own_time().date(), keep, act }).await?;
     let ChoreReport::Orphan(orphan) = report else {
         panic!("the block store answered Orphan with {report:?}")
     };

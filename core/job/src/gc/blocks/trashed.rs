@@ -8,8 +8,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::{id::Hash, time::Timestamp};
-use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
-use mews_domain::meta::{self, MetaRow};
+use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::CorrectedTime};
+use mews_domain::{
+    clock::{TrustedTime, assess_clock},
+    meta::{self, MetaRow},
+};
 use mews_store::{
     Op, Stored, Table,
     table::{block::BlockCountRow, names::MetaKey, queue::to_waiting_key},
@@ -23,10 +26,7 @@ use super::{
     hold::list_daily_holds,
     unlink::ReapEntry,
 };
-use crate::{
-    facts::clock::{ClockState, assess_clock},
-    rows::commit_if,
-};
+use crate::rows::commit_if;
 
 /// Only the job `queue` changes a sound ledger, so it needs no guard.
 pub(crate) const LEDGER_ROW: MetaRow<TrashLedger> = MetaRow::new(MetaKey::TrashBlocks);
@@ -41,8 +41,8 @@ pub(super) struct TrashWindow {
     pub(super) is_open: bool,
     duration: Duration,
     /// `None` while the clocks are in doubt. Nothing expires then.
-    agreed_time: Option<Timestamp>,
-    corrected_time: Timestamp,
+    trusted_time: Option<TrustedTime>,
+    corrected_time: CorrectedTime,
 }
 
 impl TrashWindow {
@@ -51,30 +51,28 @@ impl TrashWindow {
         let view = cx.view();
         let Some(duration) = view.config.tuning.trash_lifetime() else { return Ok(None) };
         let is_open = meta::TRASH_SWITCH.exists(cx).await?;
-        let agreed_time = match assess_clock(cx).await? {
-            ClockState::Trusted => view.agreed_time(cx.now()),
-            ClockState::Behind(_) | ClockState::Ahead => None,
-        };
+        let trusted_time = assess_clock(cx).await?.trusted_time();
         let corrected_time = view.corrected_time(cx.now());
-        Ok(Some(Self { is_open, duration, agreed_time, corrected_time }))
+        Ok(Some(Self { is_open, duration, trusted_time, corrected_time }))
     }
 
     /// `snapshot_at` is the time of the last daily snapshot before the deletion, while its hold lasts. Epochs find that
     /// snapshot, so it bounds a date from a wrong clock.
     pub(super) fn keeps(self, deleted_at: Timestamp, snapshot_at: Option<Timestamp>) -> bool {
-        if self.agreed_time.is_none() {
+        if self.trusted_time.and_then(TrustedTime::agreed).is_none() {
             return true;
         }
         let deleted_at = match snapshot_at {
             Some(snapshot_at) if snapshot_at.is_ahead_of(deleted_at) => snapshot_at.after(DAY),
-            None if deleted_at > self.corrected_time.after(DAY) => return false,
+            None if deleted_at > self.corrected_time.date().after(DAY) => return false,
             Some(_) | None => deleted_at,
         };
         !self.has_expired(deleted_at)
     }
 
     pub(super) fn has_expired(self, deleted_at: Timestamp) -> bool {
-        self.agreed_time.is_some_and(|agreed| agreed >= deleted_at.after(self.duration))
+        let agreed = self.trusted_time.and_then(TrustedTime::agreed);
+        agreed.is_some_and(|now| now.has_reached(deleted_at.after(self.duration)))
     }
 }
 
@@ -97,7 +95,9 @@ impl TrashLedger {
         Ok(match LEDGER_ROW.read(cx).await? {
             Some(Stored::Sound(ledger)) => ledger,
             // Any earlier deletion may have been evicted.
-            Some(Stored::Damaged) => Self { evicted_until: Some(cx.now().wall), ..Self::default() },
+            Some(Stored::Damaged) => {
+                Self { evicted_until: Some(cx.own_time().date()), ..Self::default() }
+            }
             None => Self::default(),
         })
     }
@@ -178,11 +178,11 @@ pub(crate) async fn replace_damaged_ledger(cx: &Cx) -> Result<(), PeerError> {
 pub(super) async fn correct_gap(cx: &Cx) -> Result<(), PeerError> {
     let mut ledger = TrashLedger::load(cx).await?;
     let now = cx.view().corrected_time(cx.now());
-    let is_misdated = ledger.evicted_until.is_some_and(|until| until.is_ahead_of(now));
-    if !is_misdated || assess_clock(cx).await? != ClockState::Trusted {
+    let is_misdated = ledger.evicted_until.is_some_and(|until| now.is_misdated(until));
+    if !is_misdated || assess_clock(cx).await?.trusted_time().is_none() {
         return Ok(());
     }
-    ledger.evicted_until = Some(now);
+    ledger.evicted_until = Some(now.date());
     LEDGER_ROW.save(cx, &ledger).await
 }
 
@@ -213,12 +213,13 @@ pub async fn read_evicted_until(cx: &Cx) -> Result<Option<Timestamp>, PeerError>
     for hold in list_daily_holds(cx).await? {
         until = until.max(hold.daily().shortened_until);
     }
-    Ok(until.min(Some(cx.view().corrected_time(cx.now()))))
+    Ok(until.min(Some(cx.view().corrected_time(cx.now()).date())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::times;
 
     #[test]
     fn snapshot_before_a_deletion_bounds_a_date_from_a_wrong_clock() {
@@ -226,8 +227,8 @@ mod tests {
         let window = TrashWindow {
             is_open: true,
             duration: 4 * DAY,
-            agreed_time: Some(day(10)),
-            corrected_time: day(10),
+            trusted_time: Some(times::trusted(day(10))),
+            corrected_time: times::corrected(day(10)),
         };
         for (deleted, snapshot, is_kept) in [
             (7, None, true),
@@ -241,6 +242,6 @@ mod tests {
             let keeps = window.keeps(day(deleted), snapshot.map(day));
             assert_eq!(keeps, is_kept, "day {deleted}, after {snapshot:?}");
         }
-        assert!(TrashWindow { agreed_time: None, ..window }.keeps(day(0), None));
+        assert!(TrashWindow { trusted_time: None, ..window }.keeps(day(0), None));
     }
 }

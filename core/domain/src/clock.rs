@@ -10,11 +10,12 @@ use mews_base::{
 use mews_cluster::{
     effect::PeerError,
     task::Cx,
-    view::{CLOCK_JUMP_MAX, PeerClock, View},
+    view::{AgreedTime, CLOCK_JUMP_MAX, PeerClock, View},
 };
-use mews_domain::meta::MetaRow;
 use mews_store::{Batch, table::names::MetaKey};
 use serde::{Deserialize, Serialize};
+
+use crate::meta::MetaRow;
 
 const CLOCK_ROW: MetaRow<ClockRow> = MetaRow::new(MetaKey::Clock);
 
@@ -67,34 +68,69 @@ impl ClockRow {
     }
 }
 
-/// Whether a schedule can go by the wall clock. Doubt ends after [`DOUBT_MAX`] of uptime, so no job waits for ever.
+/// The present time, while this node has no reason to doubt its clock. Schedules go by it, and holds and the trash end by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClockState {
-    Trusted,
-    /// It is far behind this time, which is the last known one plus the uptime since.
-    Behind(Timestamp),
-    /// It is far ahead, or the node was off for long. No other nodes confirm it.
-    Ahead,
+pub struct TrustedTime {
+    date: Timestamp,
+    agreed: Option<AgreedTime>,
 }
 
-/// Reads the row itself, because a job may run before the view has the trusted clock.
-pub(crate) async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
+impl TrustedTime {
+    /// The date for a schedule.
+    pub fn date(self) -> Timestamp {
+        self.date
+    }
+
+    /// The time for deletions, if the clocks of a majority are known.
+    pub fn agreed(self) -> Option<AgreedTime> {
+        self.agreed
+    }
+
+    #[cfg(feature = "testing")]
+    pub fn assume(date: Timestamp, agreed: Option<AgreedTime>) -> Self {
+        Self { date, agreed }
+    }
+}
+
+/// Whether the wall clock matches the last known time. Doubt ends after 24 hours of uptime, so no job waits for ever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockState {
+    Trusted(TrustedTime),
+    /// The clock is far behind this time, which is the last known one plus the uptime since.
+    Behind(Timestamp),
+    /// The clock is far ahead of this time, or the node was off for long. No other nodes confirm the clock.
+    Ahead(Timestamp),
+}
+
+impl ClockState {
+    pub fn trusted_time(self) -> Option<TrustedTime> {
+        match self {
+            Self::Trusted(time) => Some(time),
+            Self::Behind(_) | Self::Ahead(_) => None,
+        }
+    }
+}
+
+/// Reads the stored time, because the view has it only after the first run of the job `watch`.
+pub async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
     let view = cx.view();
     let stored = CLOCK_ROW.read_sound(cx).await?;
     let now = cx.now();
+    let agreed = view.agreed_time(now);
+    let trusted = ClockState::Trusted(TrustedTime { date: now.wall, agreed });
     let row = stored.map(|stored| stored.advance(view, now).0);
     let Some(row) = row.filter(|row| row.doubted_seconds.is_some()) else {
-        return Ok(ClockState::Trusted);
+        return Ok(trusted);
     };
     if now.wall < row.time {
         return Ok(ClockState::Behind(row.time));
     }
-    let is_confirmed = view.ring.full_copy().nodes.len() > 1 && view.agreed_time(now).is_some();
-    Ok(if is_confirmed { ClockState::Trusted } else { ClockState::Ahead })
+    let is_confirmed = view.ring.full_copy().nodes.len() > 1 && agreed.is_some();
+    Ok(if is_confirmed { trusted } else { ClockState::Ahead(row.time) })
 }
 
 /// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.
-pub(crate) async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), PeerError> {
+pub async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), PeerError> {
     let view = cx.view();
     let stored = CLOCK_ROW.read_sound(cx).await?;
     let now = cx.now();
