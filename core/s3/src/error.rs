@@ -335,6 +335,13 @@ impl From<ObjectError> for S3Error {
                 let message = "Access Denied because object protected by object lock.";
                 return Self::new(Code::AccessDenied, message).because(Refusal::ObjectLock);
             }
+            ObjectError::LockedUntilClockIsConfirmed => {
+                let message = "Access Denied because object protected by object lock. Its retention \
+                    has ended by the clock of this node, but that clock has jumped ahead, or the \
+                    node was off for over a day. If the clock is right, the operator can confirm \
+                    it with `mews node confirm clock`.";
+                return Self::new(Code::AccessDenied, message).because(Refusal::ObjectLock);
+            }
             ObjectError::HoldNeedsOwner => {
                 return access_denied("only a key that owns the bucket may end a legal hold.")
                     .because(Refusal::ObjectLock);
@@ -548,6 +555,7 @@ mod tests {
             ObjectError::Contended,
             ObjectError::DataDropped,
             ObjectError::Locked,
+            ObjectError::LockedUntilClockIsConfirmed,
             ObjectError::HoldNeedsOwner,
             ObjectError::Body(BodyError::TimedOut),
             ObjectError::UplinkFull,

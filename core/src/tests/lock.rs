@@ -15,7 +15,7 @@ use crate::{
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn enable_object_lock(cluster: &mut Cluster) {
+pub(super) fn enable_object_lock(cluster: &mut Cluster) {
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(cluster.send(0, Req::put("/bucket?versioning", versioning)).outcome(), "200");
     assert_eq!(cluster.send(0, lock_rules()).outcome(), "200");
@@ -34,7 +34,7 @@ fn put_version(cluster: &mut Cluster, body: &'static str) -> String {
     reply.header("x-amz-version-id").expect("an id").to_owned()
 }
 
-fn delete_version(id: &str) -> Req {
+pub(super) fn delete_version(id: &str) -> Req {
     Req::new("DELETE", &format!("/bucket/k?versionId={id}"))
 }
 

@@ -23,6 +23,7 @@ mod linearizable;
 mod listings;
 mod local_alias;
 mod lock;
+mod lock_clock;
 mod multipart;
 mod outages;
 mod proposals;

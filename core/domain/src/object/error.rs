@@ -29,6 +29,9 @@ pub enum ObjectError {
     /// The version's lock forbids the change.
     #[error("object lock protects the version")]
     Locked,
+    /// The retention has ended by this node's clock, but that clock has jumped, and nobody has confirmed it.
+    #[error("object lock protects the version until the clock is confirmed")]
+    LockedUntilClockIsConfirmed,
     /// Only an owner of the bucket may end a legal hold.
     #[error("only an owner may end a legal hold")]
     HoldNeedsOwner,

@@ -4,7 +4,7 @@
 //! [register](super::register). So a lock and a deletion at the same time have the same order on every node: either the deletion is refused,
 //! or there is nothing left to lock.
 
-use mews_base::{id::VersionId, time::Timestamp};
+use mews_base::id::VersionId;
 use mews_cluster::{
     effect::PeerError,
     quorum::{self, ClaimQuorum, Proposal, ProposalOutcome},
@@ -19,14 +19,13 @@ use mews_store::{
     },
 };
 
-use crate::{
-    data::{Target, Version},
-    object::{
-        ObjectError,
-        register::{CLAIM_TIMEOUT, ROUNDS_MAX, RowRegister},
-        row::{self, StoredObject},
-    },
+use super::{
+    ObjectError,
+    lock_time::LockTime,
+    register::{CLAIM_TIMEOUT, ROUNDS_MAX, RowRegister},
+    row::{self, StoredObject},
 };
+use crate::data::{Target, Version};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockChange {
@@ -70,9 +69,10 @@ pub async fn apply_change(
         if cx.now().mono.since(began) > CLAIM_TIMEOUT {
             break;
         }
+        let now = LockTime::read(cx, known_lock).await?;
         let ballot = cx.new_version_after(seen);
         // The claim has these guards, too. So no replica accepts a proposal that others would refuse for ever.
-        let conditions = change_guards(target, known_lock, change, cx.now().wall);
+        let conditions = change_guards(target, known_lock, change, now);
         let claimed = register
             .claim_guarded(ballot, ClaimQuorum::Majority, &mut seen, conditions.clone())
             .await?;
@@ -89,7 +89,7 @@ pub async fn apply_change(
         let is_ours = earlier.is_none();
         let row = match earlier {
             Some(row) => row,
-            None => build_changed_row(&current, change, bypass, ballot, cx.now().wall)?,
+            None => build_or_explain(&current, change, bypass, ballot, now)?,
         };
         // A job that completes the proposal may write it to a replica that has missed the version.
         let payload = stored.inline.clone().filter(|_| matches!(row.content, Content::Inline(_)));
@@ -119,7 +119,7 @@ pub async fn delete_if_unlocked(
 ) -> Result<bool, PeerError> {
     match apply_change(cx, target, version, None, LockChange::Delete, false).await {
         Ok(deleted) => Ok(deleted),
-        Err(ObjectError::Locked) => Ok(false),
+        Err(ObjectError::Locked | ObjectError::LockedUntilClockIsConfirmed) => Ok(false),
         Err(error) => {
             log::info!("a version in a bucket with object lock stays for now: {error}");
             Err(PeerError::Busy)
@@ -155,13 +155,30 @@ async fn ensure_version_row(
     Ok(row.to_version_row(&target.row_key, true).map(|(_, row)| StoredObject { row, ..current }))
 }
 
+/// [`build_changed_row`], whose refusal says so if a confirmation of the clock would lift it.
+fn build_or_explain(
+    current: &ObjectRow,
+    change: LockChange,
+    bypass: bool,
+    ballot: VersionId,
+    now: LockTime,
+) -> Result<ObjectRow, ObjectError> {
+    let build = |time| build_changed_row(current, change, bypass, ballot, time);
+    match build(now) {
+        Err(ObjectError::Locked) if build(now.without_doubt()).is_ok() => {
+            Err(ObjectError::LockedUntilClockIsConfirmed)
+        }
+        result => result,
+    }
+}
+
 /// The new row. Its place follows from its ballot only, for locks and tombstones alike.
 fn build_changed_row(
     current: &ObjectRow,
     change: LockChange,
     bypass: bool,
     ballot: VersionId,
-    now: Timestamp,
+    now: LockTime,
 ) -> Result<ObjectRow, ObjectError> {
     let before = current.lock.unwrap_or_default();
     let row = match change {
@@ -169,7 +186,7 @@ fn build_changed_row(
         LockChange::Hold { .. } | LockChange::Retention(_) => current.clone(),
     };
     let lock = match change {
-        LockChange::Delete if before.forbids_deletion(now, bypass) => {
+        LockChange::Delete if now.forbids_deletion(before, bypass) => {
             return Err(ObjectError::Locked);
         }
         LockChange::Delete => Lock::default(),
@@ -177,7 +194,7 @@ fn build_changed_row(
             return Err(ObjectError::HoldNeedsOwner);
         }
         LockChange::Hold { on, .. } => Lock { legal_hold: Some(on), ..before },
-        LockChange::Retention(retention) => match before.retention_at(now) {
+        LockChange::Retention(retention) => match now.find_retention(before) {
             Some(before) if !may_replace_retention(before, retention, bypass) => {
                 return Err(ObjectError::Locked);
             }
@@ -199,10 +216,10 @@ fn change_guards(
     target: &Target,
     lock: Option<Lock>,
     change: LockChange,
-    now: Timestamp,
+    now: LockTime,
 ) -> Vec<Guard> {
     let retention = lock.and_then(|lock| lock.retention);
-    let ended = retention.filter(|retention| retention.until <= now);
+    let ended = retention.filter(|retention| now.has_ended(*retention));
     let ended = ended.filter(|_| !matches!(change, LockChange::Hold { .. }));
     let ended = ended.map(|retention| Guard::After { time: retention.until });
     target.rules_guard().into_iter().chain(ended).collect()
@@ -223,7 +240,7 @@ async fn write_accepted_row(
 
 #[cfg(test)]
 mod tests {
-    use mews_base::time::Stamp;
+    use mews_base::time::{Stamp, Timestamp};
 
     use super::*;
 
@@ -240,7 +257,14 @@ mod tests {
             let lock = Some(Lock { retention: before, ..Lock::default() });
             let version = VersionId::new(Stamp(1), [0; 8]);
             let row = ObjectRow { lock, ..ObjectRow::new(version, Content::Marker) };
-            build_changed_row(&row, LockChange::Retention(after), bypass, version, NOW).is_ok()
+            build_changed_row(
+                &row,
+                LockChange::Retention(after),
+                bypass,
+                version,
+                LockTime::assume(NOW),
+            )
+            .is_ok()
         };
         for (before, after, without, with) in [
             (retention_until(Governance, 2000), retention_until(Governance, 3000), true, true),

@@ -8,6 +8,7 @@ mod error;
 pub mod in_flight;
 pub mod listed_block;
 pub mod lock;
+pub mod lock_time;
 pub mod manifest;
 mod promised;
 pub mod reencrypt;

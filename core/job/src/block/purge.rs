@@ -6,7 +6,7 @@ use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, flow, quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
-    object::lock,
+    object::{lock, lock_time::LockTime},
     pager::{Pager, page_limit},
     version,
 };
@@ -200,7 +200,7 @@ async fn purge_shard(
     let mut rows = Vec::new();
     for row in find_affected_rows(cx, position, data).await? {
         match &row.object {
-            Some(object) if !may_delete(cx, &row.key, object) => {
+            Some(object) if !may_delete(cx, &row.key, object).await? => {
                 purge.left.extend(row.data.iter().filter(|_| object.lock.is_some()));
             }
             Some(_) | None => rows.push(row),
@@ -284,16 +284,23 @@ async fn delete_row(cx: &Cx, position: Position, row: &AffectedRow) -> Result<bo
     }
 }
 
-fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> bool {
+async fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> Result<bool, PeerError> {
     if !key::is_version(row_key) && row.slot.is_some() {
         // The row that keeps this version follows. Once it is deleted, an older version may become current again.
-        return false;
+        return Ok(false);
     }
-    let is_locked = row.lock.is_some_and(|lock| lock.forbids_deletion(cx.own_time().date(), false));
-    if is_locked {
+    let now = LockTime::read(cx, row.lock).await?;
+    let is_locked =
+        |time: LockTime| row.lock.is_some_and(|lock| time.forbids_deletion(lock, false));
+    if is_locked(now.without_doubt()) {
         log::warn!("a version with lost data stays, because it is protected by object lock");
+    } else if is_locked(now) {
+        log::warn!(
+            "a version with lost data stays, because its retention has ended only by a clock that \
+             has jumped; if the clock is right, run `mews node confirm clock`"
+        );
     }
-    !is_locked
+    Ok(!is_locked(now))
 }
 
 /// Deletes the version in this row, unless it was locked or has changed meanwhile. Returns whether it did.

@@ -23,6 +23,7 @@ use mews_domain::{
     lifecycle::{DAY_MILLIS, ItemKind, LifecycleItem, find_due_rule, next_key},
     meta::MetaRow,
     notification::EventContext,
+    object::lock_time::LockTime,
     pager::{Pager, RowPage},
 };
 use mews_store::{
@@ -371,7 +372,7 @@ impl LifecycleBucket {
         let Candidate { row_key, row, kind, since } = found;
         // A current version only gets a delete marker, which its lock allows.
         if *kind != ItemKind::Current
-            && row.lock.is_some_and(|lock| lock.forbids_deletion(now.date(), false))
+            && row.lock.is_some_and(|lock| LockTime::from(now).forbids_deletion(lock, false))
         {
             return false;
         }

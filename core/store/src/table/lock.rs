@@ -36,21 +36,6 @@ pub enum RetentionMode {
     Compliance,
 }
 
-impl Lock {
-    /// The retention that is still in force.
-    pub fn retention_at(&self, now: Timestamp) -> Option<Retention> {
-        self.retention.filter(|retention| now < retention.until)
-    }
-
-    /// Whether the version must not be deleted now. `bypass` ignores the governance mode.
-    pub fn forbids_deletion(&self, now: Timestamp, bypass: bool) -> bool {
-        let is_bypassed =
-            |retention: Retention| bypass && retention.mode == RetentionMode::Governance;
-        self.legal_hold == Some(true)
-            || self.retention_at(now).is_some_and(|retention| !is_bypassed(retention))
-    }
-}
-
 /// The settings of a bucket with object lock.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
