@@ -70,7 +70,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                     verdict = verdict.and(outcome);
                 }
             }
-            // Each drop asks other nodes, so a page can take minutes.
+            // Check after each drop, because it asks other nodes, and a whole page could take minutes.
             if pass.is_slice_over() {
                 pager.next = Some(key::successor(&row_key));
                 break 'slice;
@@ -87,8 +87,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     pass.end_slice(pager.next, verdict).await
 }
 
-/// Whether an intent is another node's, and its age is unknown. The first run after a start often knows too few clocks,
-/// and the next regular run is a day later.
+/// Whether an intent is another node's, and its age is unknown. The job then retries soon: the first run after a start often
+/// knows too few clocks, and the next regular run would be a day later.
 fn waits_for_agreed_time(view: &View, now: Option<AgreedTime>, value: &Stored) -> bool {
     let Ok(IntentRow::Writing { node, abandoned: false, .. }) = table::decode(Table::Intent, value)
     else {

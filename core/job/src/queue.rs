@@ -92,16 +92,16 @@ async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let until = key::queue_from(now.after(Duration::from_millis(1)));
     let due = process_range(cx, (Vec::new(), Some(until))).await?;
     if matches!(assess_clock(cx).await?, ClockState::Behind(_)) {
-        // All jobs would look misdated, and get new dates that have passed once the clock is corrected.
+        // Skip the search for misdated jobs. All would look misdated, and get new dates that have passed once the clock is corrected.
         return Ok(due);
     }
-    // No job is due later than this, unless it was queued under a wrong clock. It would wait for as long as that clock
-    // was off.
+    // A job that is due later than any delay allows was queued under a wrong clock. Run it now, or it would wait for as long as
+    // that clock was off.
     let config = &cx.view().config;
     let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::BACKOFF.max);
     let longest = longest.max(config.tuning.firm_hold());
     let beyond = now.after(longest).after(MISDATED_MARGIN);
-    // The due times of trashed and parked blocks are no dates.
+    // The range ends before the trashed and parked blocks, whose due times are no dates.
     let misdated = (key::queue_from(beyond), Some(key::queue_from(key::TRASHED_FROM)));
     Ok(due.and(process_range(cx, misdated).await?))
 }
@@ -250,7 +250,7 @@ async fn process_entries(
         pacer.admit_entries(cx, page.len()).await;
         process_single_entries(cx, page).await?;
     }
-    // A large group fills the window by itself.
+    // Small groups run beside each other. A large group runs alone, because it fills the window by itself.
     let (exclusive, small): (Vec<_>, Vec<_>) = groups
         .iter()
         .partition(|(group, drops)| group.is_upload || drops.len() >= CONCURRENT_ITEMS);
@@ -425,7 +425,7 @@ async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, Cle
 /// The delay of a job that waits for a node or for the end of a doubt.
 fn choose_retry_delay(now: OwnTime, job: &QueueItem) -> Duration {
     match upload_of(job) {
-        // Such a job needs every holder. It is unknown since when it has waited, but that was after the start of the upload.
+        // Such a job needs every holder, and may wait for long. It backs off from the start of the upload, for lack of a better date.
         Some(upload) => backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF),
         None => RETRY_DELAY,
     }

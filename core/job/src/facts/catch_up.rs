@@ -83,7 +83,7 @@ impl Step {
         Ok(())
     }
 
-    /// Without `next`, the node has caught up.
+    /// Stores the key at which the fetch continues. Without `next`, removes the row, which means that the node has caught up.
     async fn save(&mut self, cx: &Cx, next: Option<Vec<u8>>) -> Result<(), PeerError> {
         let Some((value, before)) = self.0.take() else { return Ok(()) };
         let row = next.map(|next| CatchUp { next: Some(next), ..before.clone() });

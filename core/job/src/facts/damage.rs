@@ -44,7 +44,7 @@ fn is_only_replica(view: &View, table: Table, row_key: &[u8]) -> bool {
     sets.iter().any(|set| set.nodes == [view.node])
 }
 
-/// Also launches the repair of tables, which counts and names the damaged rows.
+/// Records and gossips that this node withholds a row. That also launches the repair of tables, which counts and names such rows.
 pub(crate) async fn record_withholding(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.own_time().date();
     let mark = Batch::new(now, vec![meta::WITHHELD.set_op(&true)]);
@@ -57,11 +57,11 @@ pub(crate) async fn record_withholding(cx: &Cx) -> Result<(), PeerError> {
 }
 
 pub(crate) async fn is_withholding(cx: &Cx) -> Result<bool, PeerError> {
-    // The repair of an earlier release removes only the count.
+    // Both rows must exist, because the repair of an earlier release removes only the count.
     Ok(meta::DAMAGED_COUNT.exists(cx).await? && meta::WITHHELD.exists(cx).await?)
 }
 
-/// The number of damaged rows in the status. The repair of tables may take days to reach a withheld one.
+/// The number of damaged rows in the status. A withheld row counts at once, because the repair of tables may take days to reach it.
 pub(crate) async fn count_reported_rows(cx: &Cx) -> Result<u64, PeerError> {
     match read_damage_count(cx).await? {
         None => Ok(0),

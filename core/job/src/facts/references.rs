@@ -24,7 +24,7 @@ pub(crate) fn request_restoration_op() -> Op {
     DUE_ROW.set_op(&AT_ONCE)
 }
 
-/// The changes that request one pass for each loss. A handled time after `now` is from a wrong clock.
+/// The changes that request one pass for each loss. A handled time after `now` is from a wrong clock, and is ignored.
 pub(crate) async fn follow_loss_ops(
     cx: &Cx,
     lost_at: Timestamp,
@@ -43,7 +43,7 @@ pub(crate) async fn follow_loss_ops(
 /// Whether a connected storage node has yet to end a pass, or has left a reference to a retry.
 pub(crate) async fn is_restoring_anywhere(cx: &Cx) -> Result<bool, PeerError> {
     let view = cx.view();
-    // A node of an earlier release stores a request, and never ends it.
+    // Waiting would never end, because a node of an earlier release stores a request without ever serving it.
     if !view.supports(Feature::RestorationRequests) {
         return Ok(false);
     }

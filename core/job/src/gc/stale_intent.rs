@@ -5,7 +5,7 @@ use mews_store::table::upload::{IntentRow, RowRef};
 
 use super::drop_replicated;
 
-/// Releases for a single node have recorded no writer.
+/// An intent without a writer counts as this node's, because only releases for a single node have recorded none.
 pub(crate) fn is_own_intent(view: &View, writer: NodeId) -> bool {
     writer == view.node || writer == NodeId::default()
 }

@@ -213,6 +213,9 @@ impl DataRef<'_> {
     }
 
     /// Whether the completed object contains this data, according to any holder.
+    ///
+    /// A read quorum is asked first, because its "yes" ends the job even while another holder is down. A "no" permits a
+    /// deletion, so it needs the answer of every possible holder.
     async fn is_part_used(self, data: VersionId) -> Result<bool, PeerError> {
         let Self { cx, position, .. } = self;
         let ask = |holder| self.is_part_used_at(holder, data);

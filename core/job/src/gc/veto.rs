@@ -1,4 +1,4 @@
-//! The one table that says when data may be deleted.
+//! The table that says which doubts stop which deletions. A block file must also pass the checks of [`super::blocks`].
 //!
 //! A proof that no row refers to some data covers only the rows that reads find. A [`Doubt`] is a reason why further rows may
 //! exist. [`decide`] says for each kind of [`Deletion`] whether it waits for that doubt to end. The functions that delete

@@ -238,7 +238,10 @@ impl Keeper<'_> {
         if !is_needed {
             return Ok(Progress::Made);
         }
-        if peers.iter().any(|(_, peer)| (peer.round, !peer.is_in_round) < (round, true)) {
+        // The nodes of a site go through the rounds together, so the next one waits until each has ended this one.
+        let has_ended_round =
+            |peer: &KeepState| peer.round > round || (peer.round == round && !peer.is_in_round);
+        if !peers.iter().all(|(_, peer)| has_ended_round(peer)) {
             return Ok(Progress::Waiting);
         }
         self.state.round += 1;

@@ -49,7 +49,7 @@ async fn search_if_allowed(cx: &Cx) -> Result<JobOutcome, PeerError> {
         Err(CleanupError::Failed(error)) => return Err(error),
     };
     if view.corrected_time(cx.now()).date() > cx.own_time().after(CLOCK_JUMP_MAX) {
-        // The date of a file begins its quarantine, which would end with the correction of the clock.
+        // Set nothing aside: the date of a file begins its quarantine, which would end with the correction of the clock.
         log::warn!("orphans: skipped, because the clock of this node is behind");
         return Ok(JobOutcome::Done);
     }

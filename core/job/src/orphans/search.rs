@@ -30,7 +30,8 @@ use crate::{
 /// pages of rows and before that of their files.
 const SUSPECT_ORPHANS_MAX: u64 = 1000;
 
-/// After a longer interruption, the files that a crash has left in the earlier folders are old enough to be orphans.
+/// After a longer interruption, another search follows at once, because the files that a crash has left in the earlier folders
+/// are old enough to be orphans by then.
 const INTERRUPTION_MAX: Duration = Duration::from_secs(3600);
 
 const PROGRESS_ROW: MetaRow<OrphanSearch> = MetaRow::new(MetaKey::OrphanSearch);
@@ -39,7 +40,7 @@ const PROGRESS_ROW: MetaRow<OrphanSearch> = MetaRow::new(MetaKey::OrphanSearch);
 struct OrphanShare {
     #[serde(rename = "b")]
     blocks: u64,
-    /// Quarantined files stay for any time, and are no problem.
+    /// Without the quarantined files. These stay for any time, and say nothing about the present database.
     #[serde(rename = "n")]
     new_orphans: u64,
 }
@@ -75,7 +76,7 @@ struct OrphanSearch {
     has_failed: bool,
     #[serde(rename = "p")]
     paused_at: Option<Timestamp>,
-    /// Another search follows at once.
+    /// The search may have missed orphans, so another one follows at once.
     #[serde(rename = "i")]
     is_incomplete: bool,
 }
@@ -152,7 +153,7 @@ impl OrphanSearch {
             remove_progress(cx).await?;
             return Err(PeerError::Disk(describe_too_many(view, share.blocks, share.new_orphans)));
         }
-        // More files may become old enough meanwhile.
+        // A small count allows some more, because further files may become old enough meanwhile.
         self.allowance = Some(self.total.new_orphans.max(SUSPECT_ORPHANS_MAX));
         Ok(())
     }

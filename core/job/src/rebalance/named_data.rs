@@ -67,7 +67,8 @@ impl NamedData {
 }
 
 impl HandOver<'_> {
-    /// Sends the rows that the holders' objects, parts or uploads in this range of one partition name.
+    /// Looks at the holders' objects, parts or uploads in a range of one partition, and sends the block lists, manifests and
+    /// parts that these refer to.
     ///
     /// The holders' rows count, not this node's: an overwrite may have moved an object to the key of a version.
     pub(super) async fn complete_owners(

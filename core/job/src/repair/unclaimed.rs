@@ -165,7 +165,8 @@ impl From<CleanupError> for StepError {
 }
 
 impl RepairRun<'_> {
-    /// Reads the order of a running search. A repair that an earlier release has launched has none, and begins again as a count.
+    /// Loads the state of a running search, with the operator's consent to free data. A repair that an earlier release has
+    /// launched has no such state, so it begins again, and only counts.
     pub(super) async fn load_search(&mut self, repair: Repair) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
         let started = self.row.started;

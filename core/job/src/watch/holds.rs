@@ -46,7 +46,7 @@ fn summarize_holds(holds: &[LastingHold], layout_version: u64, now: Timestamp) -
         summary.bytes = summary.bytes.saturating_add(hold.daily.bytes);
         shortened_until = shortened_until.max(hold.daily.shortened_until);
         if hold.is_lost {
-            // The earlier snapshots lack the objects that were new in this one.
+            // The promise begins after this snapshot, because the earlier ones lack the objects that were new in it.
             summary.since = None;
         }
         if hold.is_lost || !hold.has_file {
@@ -60,7 +60,7 @@ fn summarize_holds(holds: &[LastingHold], layout_version: u64, now: Timestamp) -
     }
     if let Some(shortened_until) = shortened_until {
         summary.is_yielding = true;
-        // A time in the future is from a clock that was ahead.
+        // A time in the future is from a clock that was ahead, so it counts as now.
         summary.since = summary.since.map(|since| since.max(shortened_until.min(now)));
     }
     summary
@@ -98,7 +98,7 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
     }
     let own = list_own(cx, SnapshotKind::Daily).await?;
     let newest_complete = holds.iter().rposition(|hold| is_complete(&own, hold.at)).unwrap_or(0);
-    // The view does not know of a jump of the clock in the first run after a start.
+    // Read the stored time, because the view does not know of a jump of the clock in the first run after a start.
     let clock = assess_clock(cx).await?;
     let corrected_time = view.corrected_time(cx.now());
     let now = corrected_time.date();

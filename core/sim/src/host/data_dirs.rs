@@ -59,7 +59,7 @@ impl Host {
         if let Database::Redb(db) = &process.db
             && let Err(error) = db.write_stashed_blocks()
         {
-            world.trace.record(world.now, format_args!("blocks stay parked: {error}"));
+            world.trace.record(world.now, format_args!("blocks stay stashed: {error}"));
         }
         let mut report = DiskReport::default();
         if is_reported {

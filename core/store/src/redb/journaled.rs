@@ -285,7 +285,8 @@ impl Db {
                     .iter_mut()
                     .for_each(|batch| batch.ops.retain(|op| !matches!(op, Op::Correct(_))));
             } else {
-                // The guards have held once. A row that a bad cable has garbled may be sound at this start.
+                // Drop the guards that expect a damaged row. They held when the batch was acknowledged, but would refuse it now if
+                // only a bad cable had garbled that row.
                 for batch in &mut batches {
                     batch.guards.retain(|guard| !may_rely_on_damage(guard));
                 }

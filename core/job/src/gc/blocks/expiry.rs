@@ -53,7 +53,7 @@ pub(crate) fn judge_hold(facts: HoldFacts) -> HoldVerdict {
     }
     let Some(replaced_at) = facts.replaced_at else { return HoldVerdict::NeedsDate };
     if facts.corrected_time.is_misdated(replaced_at) {
-        // The stored date is from a clock that was ahead.
+        // The stored date is from a clock that was ahead. Replace it, or the hold would last until that date.
         return HoldVerdict::NeedsDate;
     }
     let end_after_replacement = replaced_at.after(facts.duration.saturating_sub(DAY));

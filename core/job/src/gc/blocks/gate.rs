@@ -34,7 +34,7 @@ const SYNC_DELAY: Duration = Duration::from_secs(60);
 /// The files that are measured for each page of the queue. Each costs a seek.
 const FILES_SAMPLED: usize = 16;
 
-/// The holds that are in force now.
+/// Everything that may keep an unreferenced block now: the holds, the trash, a doubt, and a pending sync.
 pub(crate) struct BlockGate {
     /// The holds of explicit snapshots, and of snapshots before upgrades. They never yield.
     firm_holds: Vec<HoldRow>,
@@ -178,14 +178,16 @@ impl BlockGate {
         }
         let holds = self.firm_holds.iter().filter(|hold| hold.covers(count));
         let end = holds.map(|hold| hold.since).max()?.after(self.duration);
-        // If this node's clock is far behind, the queue would take an entry at `end` for a misdated one.
+        // If this node's clock is far behind, the queue would take an entry at `end` for a misdated one, so check again soon instead.
         let is_near = end.is_pending(self.now.date(), self.duration);
         Some(if is_near { end.max(soon) } else { soon })
     }
 }
 
-/// A missed write may be a copy that refers to an unreferenced block, and the other files of that block may have rotted.
-/// A nearly full disk cannot wait: it may be the reason for the missed writes.
+/// Whether deletions wait for a sync, because this node may have missed a write. That write may be a copy that refers to an
+/// unreferenced block, and this node may have the block's last sound file.
+///
+/// A nearly full disk deletes without waiting, because it may itself be the reason for the missed writes.
 async fn must_await_sync(cx: &Cx) -> bool {
     if !cx.ask(control::MayLackWrites).await {
         return false;
@@ -229,8 +231,8 @@ pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<
         return Ok(Reaped::default());
     }
     let mut gate = BlockGate::load(cx).await?;
-    // Dates are corrected only when a deletion is due. Under a clock that is behind, every hold seems to be from the future,
-    // and its new date would end it as soon as the clock is right. But no earlier deletion is due under such a clock.
+    // Correct the dates only here, when a deletion is due, because no earlier deletion is due under a clock that is behind. Under
+    // such a clock, every hold seems to be from the future, and its new date would end it as soon as the clock is right.
     commit_local(cx, std::mem::take(&mut gate.corrections)).await?;
     let has_holds = !gate.firm_holds.is_empty() || !gate.daily_holds.is_empty();
     if !has_holds && !gate.is_trash_open() && gate.permit.is_some() {
@@ -247,7 +249,7 @@ pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<
             continue;
         };
         match judge_block(&count, gate.find_new_cover(&count)) {
-            // A reap would delete this block without a look at the holds, if the block lost its references meanwhile.
+            // Only the entry goes. If the block lost its references meanwhile, a reap would delete it without a look at the holds.
             BlockVerdict::InUse => batch.ops.push(remove_op(Table::Queue, row_key)),
             BlockVerdict::Free => free.push((row_key, block)),
             BlockVerdict::Trashed => trashed.push(((row_key, block), count)),

@@ -39,12 +39,12 @@ pub(crate) struct StoredHold {
 impl StoredHold {
     fn parse((key, value): (Vec<u8>, Stored)) -> Option<Self> {
         let (at, _) = key::parse_snapshot(&key)?;
-        // The rows of releases before 0.4.0 are empty, and from epoch 0. A damaged row may be from any epoch.
+        // The rows of releases before 0.4.0 are empty, and cover epoch 0. A damaged row may be from any epoch, so it covers all.
         let last_epoch = if value.is_damaged() { u64::MAX } else { 0 };
         let unknown = HoldRow { last_epoch, ..HoldRow::new(0, at) };
         let mut row = meta::SNAPSHOT_HOLDS.decode(&value).unwrap_or(unknown);
         if key == key::daily_snapshot(at) {
-            // The daily part is missing after damage, and if release 0.4.0 has corrected the date of the row.
+            // The key decides that the hold is a daily one, because damage or release 0.4.0 may have removed the daily part.
             row.daily.get_or_insert_default();
         }
         Some(Self { at, row, key, value })

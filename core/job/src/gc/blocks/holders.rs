@@ -15,7 +15,7 @@ use crate::{
     rows::{commit_local, malformed_key},
 };
 
-/// Blocks that a holder reads for one question. A slow disk must answer before the timeout.
+/// Blocks that a holder reads for one question: so few that a slow disk answers before the timeout.
 const VERIFIED_PER_QUESTION: usize = 8;
 
 /// A block of a page, with the answers of its holders.
@@ -50,7 +50,8 @@ pub(crate) async fn release_page(cx: &Cx, rows: Rows, verifies: bool) -> Result<
     Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
 }
 
-/// Lets the references go whose blocks this node lacks, too. If such a block is lost everywhere, its holders never get it.
+/// Lets the references go whose blocks this node lacks, too. Otherwise, the offload would wait for ever for a block that is
+/// lost everywhere.
 async fn release_absent_blocks(
     cx: &Cx,
     blocks: &mut BTreeMap<Hash, ReleasedBlock>,
@@ -112,7 +113,7 @@ async fn ask_holder(
     if rows.len() != hashes.len() {
         return Err(PeerError::Malformed);
     }
-    // The holder would read its files of the others, and a bad sector in such garbage would fail the whole question.
+    // Ask only about the blocks that the holder needs. A bad sector in one of its unneeded files would fail the whole question.
     let mut needed = Vec::new();
     for (hash, count) in hashes.iter().zip(rows) {
         let count: Option<BlockCountRow> = table::decode_optional(Table::BlockCount, count)?;
@@ -152,9 +153,9 @@ async fn verify_at_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) 
     }
 }
 
-/// The blocks of which a holder has no sound file. It fetches them.
+/// The blocks of which a holder has no sound file. The holder then fetches them.
 ///
-/// A node of any release reports the file of a queued block only after it has verified it.
+/// The blocks are first queued for a fetch there, because a node of any release verifies a queued block before it reports its file.
 async fn list_unsound(cx: &Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>, PeerError> {
     let due = cx.own_time().date();
     let ops =

@@ -182,7 +182,7 @@ async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome
         }
         pager = pager.limit(PAGE_ROWS);
     }
-    // The range is empty now.
+    // The range is empty now, so any bytes that are still counted for it are an error of the estimates.
     if tier == Tier::Trashed {
         trashed::clear_bytes(cx).await?;
     } else if has_found_entries {
@@ -212,7 +212,7 @@ fn decode_page(rows: Rows, now: OwnTime) -> ParkedPage {
     for (row_key, value) in rows {
         match table::decode::<QueueItem>(Table::Queue, &value) {
             Ok(QueueItem::Reap { block }) => page.entries.push((row_key, block)),
-            // Only an absurd clock gives another job such a due time.
+            // Only an absurd clock gives another job such a due time, so the job becomes due now.
             Ok(job) => {
                 page.repairs.push(remove_op(Table::Queue, row_key));
                 page.repairs.push(Op::Enqueue { due: now.date(), job });
@@ -395,7 +395,7 @@ async fn shorten_holds(
                 date::to_iso8601(hold.at)
             );
         }
-        // A deletion in the future is from a clock that was ahead.
+        // A deletion in the future is from a clock that was ahead, so it counts as happening now.
         let until = Some(last_deleted_at.min(now));
         edit_daily(cx, hold.at, move |daily| {
             daily.bytes = daily.bytes.saturating_sub(bytes);
@@ -406,7 +406,8 @@ async fn shorten_holds(
     Ok(())
 }
 
-/// Sets the estimated bytes of each daily hold to 0. The estimates still count the blocks that have got references again.
+/// Sets the estimated bytes of each daily hold to 0, once no block is parked. The estimates would otherwise keep counting the
+/// blocks that have got references again.
 async fn clear_estimates(cx: &Cx) -> Result<(), PeerError> {
     for hold in list_daily_holds(cx).await? {
         if hold.daily().bytes > 0 {

@@ -140,7 +140,7 @@ pub(crate) async fn run_orphan_chore(
 ) -> Result<OrphanState, PeerError> {
     let act = permit.is_some();
     let keep = if permit.is_some_and(|permit| permit.is_for(Deletion::Quarantine)) {
-        // This permit deletes nothing, even if the clock jumps.
+        // This permit only sets files aside, so no jump of the clock may make one count as expired.
         Duration::MAX
     } else {
         // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold

@@ -94,7 +94,7 @@ impl TrashLedger {
     pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
         Ok(match LEDGER_ROW.read(cx).await? {
             Some(Stored::Sound(ledger)) => ledger,
-            // Any earlier deletion may have been evicted.
+            // The damaged row may have recorded any eviction, so report a gap up to now.
             Some(Stored::Damaged) => {
                 Self { evicted_until: Some(cx.own_time().date()), ..Self::default() }
             }
@@ -156,7 +156,7 @@ pub(super) async fn prepare_admission(
     Ok(ops)
 }
 
-/// Call when the range is empty. Release 0.6.0 empties the range, but not the ledger.
+/// Resets the counted bytes. Call when the range is empty, because release 0.6.0 empties the range without updating the ledger.
 pub(super) async fn clear_bytes(cx: &Cx) -> Result<(), PeerError> {
     let mut ledger = TrashLedger::load(cx).await?;
     if ledger.bytes.is_empty() {
@@ -169,7 +169,7 @@ pub(super) async fn clear_bytes(cx: &Cx) -> Result<(), PeerError> {
 /// Replaces a damaged ledger by a gap. The present blocks then count for no budget, until they expire.
 pub(crate) async fn replace_damaged_ledger(cx: &Cx) -> Result<(), PeerError> {
     let ops = vec![TrashLedger::load(cx).await?.set_op()];
-    // A refusal means that the job `queue` has replaced the row.
+    // A refusal is no error: it means that the job `queue` has already replaced the row.
     commit_if(cx, ops, LEDGER_ROW.guard_encoded(Some(Stored::Damaged))).await?;
     Ok(())
 }
@@ -194,7 +194,7 @@ pub(crate) async fn is_metadata_disk_full(cx: &Cx) -> Result<bool, PeerError> {
 /// The bytes that the trash must evict now to meet its budget.
 pub(super) async fn read_excess(cx: &Cx) -> Result<u64, PeerError> {
     if is_metadata_disk_full(cx).await? {
-        // Each block has two rows.
+        // Evict everything, because each trashed block keeps two rows on the full disk.
         return Ok(u64::MAX);
     }
     let shortage = cx.ask(control::MeasureShortage).await;

@@ -1,5 +1,5 @@
-//! Reaps blocks, and unlinks their files. A row leads to each file until it is gone. So neither a crash nor a disk that
-//! is away or fails keeps deleted data for good.
+//! Reaps blocks, and unlinks their files. A row leads to each file until it is gone, so the unlink is repeated after a crash,
+//! and after a disk was away or has failed.
 
 use mews_base::id::Hash;
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx};
@@ -102,7 +102,7 @@ pub(crate) async fn retry_pending(cx: &Cx) -> Result<JobOutcome, PeerError> {
     pass.end_slice(pager.next, JobOutcome::Done).await
 }
 
-/// The rows of the blocks that may still have a file stay.
+/// Unlinks the files of reaped blocks. A block whose unlink fails keeps its row, so that [`retry_pending`] finds it.
 async fn unlink_files(cx: &Cx, blocks: Vec<Hash>) -> Result<(), PeerError> {
     if blocks.is_empty() {
         return Ok(());
