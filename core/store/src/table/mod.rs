@@ -7,6 +7,7 @@
 pub mod access;
 pub mod ballot;
 pub mod block;
+pub mod conditional;
 pub mod event;
 pub mod key;
 pub mod lifecycle;
