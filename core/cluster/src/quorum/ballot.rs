@@ -12,6 +12,8 @@
 //! A proposal carries all rows that belong to it. A proposer that finds an accepted proposal finishes it first. So a
 //! change that a crash has interrupted is either complete or gone, never partial.
 
+use std::collections::BTreeSet;
+
 use mews_base::{
     backoff::Backoff,
     id::{BucketId, NodeId},
@@ -68,12 +70,13 @@ pub async fn change_alias(
 ) -> Result<AliasRow, PeerError> {
     let mut failures = 0;
     let mut finished = None;
+    let mut proposer = Proposer::new(cx, name);
     for round in 0..ROUNDS_MAX {
         if round > 0 {
             let pause = ROUND_BACKOFF.random_delay(round, cx.random());
             cx.sleep(pause, Reason("letting another proposer finish")).await;
         }
-        match Proposer::new(cx, name).run_round(&decide, finished.as_ref()).await {
+        match proposer.run_round(&decide, finished.as_ref()).await {
             Ok(RoundOutcome::Decided(settled)) => return Ok(settled),
             Ok(RoundOutcome::FinishedOther(ballot)) => finished = Some(ballot),
             Ok(RoundOutcome::Lost) => {}
@@ -150,17 +153,24 @@ struct Proposer<'a> {
     cx: &'a Cx,
     key: Vec<u8>,
     sets: Vec<Replicas<'a>>,
+    /// The nodes whose commits are late or have failed. With a hung or full disk, a node still answers reads at once.
+    sick_nodes: BTreeSet<NodeId>,
 }
 
 impl<'a> Proposer<'a> {
     fn new(cx: &'a Cx, name: &str) -> Self {
         let sets = cx.view().ring.full_copy_write_sets();
-        Self { cx, key: name.as_bytes().to_vec(), sets }
+        Self {
+            cx,
+            key: name.as_bytes().to_vec(),
+            sets,
+            sick_nodes: cx.view().late_nodes.iter().copied().collect(),
+        }
     }
 
     /// `finished` is the value that earlier rounds have written to the tables.
     async fn run_round(
-        &self,
+        &mut self,
         decide: impl Fn(&AliasRow) -> Option<NameChange>,
         finished: Option<&AliasRow>,
     ) -> Result<RoundOutcome, RoundError> {
@@ -229,6 +239,7 @@ impl<'a> Proposer<'a> {
         }
     }
 
+    /// Reads a majority. A round asks only these nodes, so the read goes on while others could replace the sick ones.
     async fn read_acceptors(&self) -> Result<Vec<(NodeId, Acceptor)>, PeerError> {
         let keys = vec![(Table::Ballot, self.key.clone()), (Table::Alias, self.key.clone())];
         let read = Read::Get(keys);
@@ -238,7 +249,9 @@ impl<'a> Proposer<'a> {
         }
         let mut answers = Vec::new();
         let mut failure = None;
-        while !self.is_majority(&answers, |(node, _)| *node) {
+        while !self.is_majority(&answers, |(node, _)| *node)
+            || self.can_avoid_sick_nodes(&answers, pending.keys().copied())
+        {
             if pending.is_empty() {
                 return Err(failure.unwrap_or(PeerError::Unreachable));
             }
@@ -252,9 +265,23 @@ impl<'a> Proposer<'a> {
         Ok(answers)
     }
 
+    /// Whether the healthy nodes that have answered are no majority, but would be one with those that are about to answer.
+    fn can_avoid_sick_nodes(
+        &self,
+        answers: &[(NodeId, Acceptor)],
+        pending: impl Iterator<Item = NodeId>,
+    ) -> bool {
+        let is_healthy =
+            |node: &NodeId| !self.sick_nodes.contains(node) && self.cx.view().is_up(*node);
+        let mut healthy = Vec::from_iter(answers.iter().map(|(node, _)| *node).filter(is_healthy));
+        let has_majority = self.is_majority(&healthy, |node| *node);
+        healthy.extend(pending.filter(is_healthy));
+        !has_majority && self.is_majority(&healthy, |node| *node)
+    }
+
     /// Swaps the acceptors' rows, if unchanged. Returns the swapped ones if they are a majority.
     async fn compare_and_swap(
-        &self,
+        &mut self,
         rows: Vec<(NodeId, Option<Stored>, BallotRow)>,
     ) -> Result<Option<Vec<(NodeId, BallotRow)>>, RoundError> {
         let table = Table::Ballot;
@@ -281,7 +308,10 @@ impl<'a> Proposer<'a> {
             match outcome {
                 Ok(Outcome::Applied(_)) => swapped.push(what),
                 Ok(Outcome::Refused { .. }) => {}
-                Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
+                Err(error) => {
+                    self.sick_nodes.insert(what.0);
+                    failure = Some(prefer_temporary(failure.take(), error));
+                }
             }
         }
         Ok(Some(swapped))
