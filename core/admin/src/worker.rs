@@ -166,9 +166,10 @@ fn describe_failures(repair: Repair, Unrepaired { count, names }: Unrepaired) ->
         ),
         (_, 0) => format!("the last repair {name} was cancelled; run `mews repair {name}` again"),
         (Repair::BlockRefs, _) => format!(
-            "quarantined files that were not deleted: {count}. So many files are unclaimed that \
-             the database may be outdated or wrong. If it is right, run `mews worker set \
-             orphans-max-percent 100` on this node, and repeat the repair"
+            "quarantined files that were not deleted: {count}. Too many files are unclaimed. Either \
+             failed or refused writes have left them, or the database is outdated or wrong. If no \
+             object is missing, run `mews worker set orphans-max-percent 100` on this node, and \
+             repeat the repair. A restore of the database loses all writes since its snapshot"
         ),
         (Repair::Objects, _) => format!(
             "objects or versions that cannot be read: {count}. The log of the node names all: \

@@ -103,6 +103,8 @@ pub enum Feature {
     FilteredScans,
     /// Searches of the history for bursts of deletions.
     Bursts,
+    /// Conditional writes that remember their predecessors, and that any writer completes at once.
+    ConditionalVotes,
 }
 
 impl Feature {
@@ -150,6 +152,7 @@ impl Feature {
             | Self::Undo => Level(6),
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
+            Self::ConditionalVotes => Level(9),
         }
     }
 }

@@ -137,7 +137,11 @@ async fn handle_request(
             check_layout(view, layout)?;
             let block = verify_payload(block, payload)?;
             let ops = if view.recovering { then.ops.clone() } else { Vec::new() };
+            let hash = block.hash();
             let outcome = cx.store_block(at, block, with_local_time(cx, then)).await?;
+            if matches!(outcome, Outcome::Refused { .. }) {
+                Box::pin(quorum::release_refused_block(cx, hash)).await;
+            }
             Reply::Outcome(adjust_for_recovery(view, outcome, &ops))
         }
         Request::LoadBlock { hash, .. } => {

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     job::{Job, JobOutcome},
+    level::Level,
     store::claim::WRITE_DURATION_MAX,
     testing::{
         Req,
@@ -20,7 +21,7 @@ use crate::{
     },
 };
 
-fn put_if_absent(body: &'static str) -> Req {
+pub(super) fn put_if_absent(body: &'static str) -> Req {
     Req::put("/bucket/k", body).header("if-none-match", "*")
 }
 
@@ -34,7 +35,7 @@ fn read_etag(cluster: &mut Cluster) -> String {
 }
 
 /// Three nodes, of which so many hold everything.
-fn cluster_with_replicas(replicas: usize) -> Cluster {
+pub(super) fn cluster_with_replicas(replicas: usize) -> Cluster {
     Cluster::new(3, &build_layout(1, 3, |_| (0..replicas).collect()))
 }
 
@@ -257,8 +258,9 @@ fn conditional_put_finds_row_on_distant_replica() {
 }
 
 #[test]
-fn conditional_put_of_dead_node_is_completed_after_a_minute() {
+fn conditional_put_of_dead_node_is_completed_after_a_minute_below_level_9() {
     let mut cluster = cluster_with_gateways(3);
+    cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = Level(8));
     cluster.set_network(|call| {
         if call.effect.contains("object and") { Delivery::Unreachable } else { Delivery::Answered }
     });
@@ -266,7 +268,7 @@ fn conditional_put_of_dead_node_is_completed_after_a_minute() {
     cluster.set_network(|_| Delivery::Answered);
     let early = cluster.send(4, put_if_absent("b"));
     assert_eq!(early.outcome(), "503 SlowDown", "the first one may still be at work");
-    assert!(early.text().contains("or after a minute"), "{}", early.text());
+    assert!(early.text().contains("has not ended"), "{}", early.text());
     assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
     assert_eq!(get_object(&mut cluster, 0, "k"), Err("404 NoSuchKey".to_owned()));
     cluster.elapse(WRITE_DURATION_MAX);

@@ -5,6 +5,7 @@ mod bucket_creation;
 mod buckets;
 mod compression;
 mod conditional;
+mod conditional_races;
 mod copies;
 mod copy_trips;
 mod dates;

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     job::{Job, JobOutcome},
+    level::Level,
     store::{Table, claim::WRITE_DURATION_MAX},
     testing::{
         Req,
@@ -116,9 +117,10 @@ fn conditional_write_data_is_kept_only_while_referenced() {
 const SEEDS: u64 = 60;
 
 #[test]
-fn writer_restart_ends_wait_for_its_proposal() {
+fn writer_restart_ends_wait_for_its_proposal_below_level_9() {
     for has_restarted in [false, true] {
         let mut cluster = cluster_with_gateways(3);
+        cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = Level(8));
         let create = |body| Req::put("/bucket/k", body).header("if-none-match", "*");
         let mut writer = cluster.begin(3, create("first"));
         // The process ends before it writes the accepted row.

@@ -132,10 +132,18 @@ impl<'a> BatchApplier<'a> {
             Op::Enqueue { due, job } => self.enqueue(*due, job),
             Op::Reap { block } => self.reap_block(*block),
             Op::Claim { key, ballot, proposal, writer } => {
-                let proposal = proposal.as_ref().map(|found| (found, writer.as_deref().copied()));
+                let proposal = proposal.as_ref();
+                let sender = writer.as_deref().copied();
                 let delay = self.delays.tombstone;
-                let claimed =
-                    claim::apply_claim(self.writer, self.at, key, *ballot, proposal, delay)?;
+                let claimed = claim::apply_claim(
+                    self.writer,
+                    self.at,
+                    key,
+                    *ballot,
+                    proposal,
+                    sender,
+                    delay,
+                )?;
                 self.applied.claimed = Some(Box::new(claimed));
                 Ok(())
             }

@@ -12,7 +12,7 @@ use super::{
     ClaimReply, DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, ObjectReply, Stored, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     recount,
-    table::{encode, key, merge::Row},
+    table::{block::BlockRefRow, encode, key, merge::Row},
 };
 
 /// A set of changes that become visible and durable together, or not at all.
@@ -26,8 +26,8 @@ pub struct Batch {
     /// All must hold, or nothing changes.
     pub guards: Vec<Guard>,
     pub ops: Vec<Op>,
-    /// A block whose file is on this node, and durable with this batch: its first reference need not queue a fetch. Set only where
-    /// `PeerEffect::StoreBlock` turns into a commit.
+    /// A block whose file is on this node, and durable with this batch: its first reference need not queue a fetch. Set where
+    /// `PeerEffect::StoreBlock` turns into a commit, and by [`Batch::release_block`].
     #[serde(skip)]
     pub stored: Option<Hash>,
 }
@@ -46,6 +46,16 @@ impl Batch {
             let op = Op::Merge { table, key: key.to_vec(), value: encode(&0_u64), inline: None };
             Self::new(at, vec![op]).with_guard(Guard::Absent { table, key: key.to_vec() })
         })
+    }
+
+    /// Queues the deletion of a block that has no count, by adding a reference and removing it again. So the block passes the
+    /// same delay, holds and checks as that of a deleted object. An existing count stays as it is, because it has the holds.
+    pub fn release_block(at: Timestamp, block: Hash) -> Self {
+        let key = key::block_ref(block, VersionId::default());
+        let add = Op::merge(key.clone(), &BlockRefRow::Live { owner: None });
+        let remove = Op::Remove { table: Table::BlockRef, key };
+        let is_uncounted = Guard::Absent { table: Table::BlockCount, key: key::block_count(block) };
+        Self::new(at, vec![add, remove]).with_guard(is_uncounted).with_stored_block(block)
     }
 
     /// Whether it writes rows that other replicas get, too.
@@ -122,7 +132,7 @@ pub enum Op {
         ballot: VersionId,
         /// The object row to accept, with its payload. `None` asks for a promise.
         proposal: Option<ObjectReply>,
-        /// The process that proposes it. `None` below level 3.
+        /// The process that sends this. `None` below level 3, and in a request for a promise below level 9.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         writer: Option<Box<crate::claim::ProcessId>>,
     },

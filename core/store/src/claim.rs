@@ -21,7 +21,7 @@ use crate::table::{
 };
 
 /// Longer than any conditional write takes: 20 s until its last claim, 30 s for that and its reads, and 10 s for its proposal. After
-/// this time, a lost promise does no harm, and another writer may complete a proposal.
+/// this time, a lost promise does no harm, and another writer may complete any proposal.
 pub const WRITE_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// The key in [`Table::Meta`] of the greatest ballot among the promises that this replica has deleted. A proposal under
@@ -44,6 +44,7 @@ pub struct ProcessId {
 
 /// A replica's answer to [`Op::Claim`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "its holder has it in a box")]
 pub enum ClaimReply {
     Granted {
         /// The current object row, without its payload.
@@ -55,6 +56,10 @@ pub enum ClaimReply {
         /// The writer of the proposal. If its node has started again, it has ended, too.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         writer: Option<ProcessId>,
+        /// The end of this replica's last suspension. It may have forgotten proposals from before that time. Reported only
+        /// to a claim that names its writer, because earlier releases do not know the field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        suspended_until: Option<Timestamp>,
     },
     /// This replica has promised to refuse ballots smaller than this one.
     Refused { promised: VersionId },
@@ -85,11 +90,12 @@ pub(super) fn apply_claim(
     at: Timestamp,
     key: &[u8],
     ballot: VersionId,
-    proposal: Option<(&ObjectReply, Option<ProcessId>)>,
+    proposal: Option<&ObjectReply>,
+    sender: Option<ProcessId>,
     tombstone_ttl: Duration,
 ) -> Result<ClaimReply, StoreError> {
-    if decode_suspension(writer.get(Table::Meta, CLAIM_SUSPENSION_KEY)?).is_some_and(|end| at < end)
-    {
+    let suspended_until = decode_suspension(writer.get(Table::Meta, CLAIM_SUSPENSION_KEY)?);
+    if suspended_until.is_some_and(|end| at < end) {
         return Ok(ClaimReply::Unable);
     }
     let stored = writer.get(Table::Claim, key)?;
@@ -111,7 +117,7 @@ pub(super) fn apply_claim(
         return Ok(ClaimReply::Refused { promised });
     }
     let row = read::read_object(key, false, &*writer)?;
-    let current = row.as_ref().map(decode_place).transpose()?;
+    let current = row.as_ref().map(decode_rank).transpose()?;
     let known = match stored.and_then(|stored| Some((stored.accepted?, stored.writer))) {
         Some(((_, found), _))
             if is_proposal_expired(&found, ballot.stamp().wall(), tombstone_ttl)? =>
@@ -120,16 +126,16 @@ pub(super) fn apply_claim(
         }
         known => known,
     };
-    let proposed = proposal.map(|(found, proposer)| ((at, found.clone()), proposer));
+    let proposed = proposal.map(|found| ((at, found.clone()), sender));
     let mut claim = ClaimRow { at, promised: ballot, accepted: None, writer: None };
     let mut latest = current;
     for ((accepted, found), proposer) in known.into_iter().chain(proposed) {
-        let place = Some(decode_place(&found)?);
-        if place > latest {
+        let rank = Some(decode_rank(&found)?);
+        if rank > latest {
             // A date in the future is from a clock that has been corrected since.
             claim.accepted = Some((accepted.min(at), found));
             claim.writer = proposer;
-            latest = place;
+            latest = rank;
         }
     }
     debug_assert!(promised <= Some(claim.promised), "a promise is never taken back");
@@ -143,7 +149,9 @@ pub(super) fn apply_claim(
     let abandoned =
         reported.as_ref().is_some_and(|(accepted, _)| accepted.after(WRITE_DURATION_MAX) <= at);
     let writer = claim.writer.filter(|_| reported.is_some());
-    Ok(ClaimReply::Granted { row, proposal: reported.map(|(_, found)| found), abandoned, writer })
+    let suspended_until = suspended_until.filter(|_| proposal.is_none() && sender.is_some());
+    let proposal = reported.map(|(_, found)| found);
+    Ok(ClaimReply::Granted { row, proposal, abandoned, writer, suspended_until })
 }
 
 /// Whether a proposal is so old that nobody may complete it: its row may have been written and deleted again, and the
@@ -156,7 +164,8 @@ fn is_proposal_expired(
     tombstone_ttl: Duration,
 ) -> Result<bool, StoreError> {
     let row: ObjectRow = table::decode(Table::Object, &proposal.row)?;
-    Ok(row.changed_at().wall().after((tombstone_ttl / 2).max(WRITE_DURATION_MAX)) <= now)
+    let proposed_at = row.changed_at().max(row.rank().stamp());
+    Ok(proposed_at.wall().after((tombstone_ttl / 2).max(WRITE_DURATION_MAX)) <= now)
 }
 
 /// The state of a conditional write at one replica.
@@ -194,8 +203,8 @@ impl ClaimRow {
         // Its tombstone may be collected already.
         let deletes_nothing = current.is_none()
             && accepted.as_ref().is_some_and(|row| row.content == Content::Deleted);
-        let place = |row: Option<ObjectRow>| row.map(|row| row.write_order());
-        let is_stored = place(accepted) <= place(current);
+        let rank = |row: Option<ObjectRow>| row.map(|row| row.rank());
+        let is_stored = rank(accepted) <= rank(current);
         Ok(if is_stored || deletes_nothing { ClaimState::Finished } else { ClaimState::Unfinished })
     }
 }
@@ -239,8 +248,8 @@ pub fn shorten_suspension(value: Option<Stored>, at: Timestamp) -> Option<Op> {
     (decode_suspension(value)? > at.after(WRITE_DURATION_MAX * 2)).then(|| suspend_claims(at))
 }
 
-fn decode_place(found: &ObjectReply) -> Result<WriteOrder, StoreError> {
-    table::decode::<ObjectRow>(Table::Object, &found.row).map(|row| row.write_order())
+fn decode_rank(found: &ObjectReply) -> Result<WriteOrder, StoreError> {
+    table::decode::<ObjectRow>(Table::Object, &found.row).map(|row| row.rank())
 }
 
 #[cfg(test)]
@@ -294,18 +303,34 @@ mod tests {
         let mut store = MapStore::default();
         assert_eq!(
             send_claim(&mut store, 5, None),
-            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None }
+            ClaimReply::Granted {
+                row: None,
+                proposal: None,
+                abandoned: false,
+                writer: None,
+                suspended_until: None
+            }
         );
         let refused = ClaimReply::Refused { promised: ballot_no(5) };
         assert_eq!(send_claim(&mut store, 5, None), refused, "two writers never share a ballot");
         let early = to_found(&write_row(None, 4));
         let row = to_found(&write_row(None, 5));
         assert_eq!(send_claim(&mut store, 4, Some(&early)), refused);
-        let granted =
-            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
+        let granted = ClaimReply::Granted {
+            row: None,
+            proposal: None,
+            abandoned: false,
+            writer: None,
+            suspended_until: None,
+        };
         assert_eq!(send_claim(&mut store, 5, Some(&row)), granted);
-        let granted =
-            ClaimReply::Granted { row: None, proposal: Some(row), abandoned: false, writer: None };
+        let granted = ClaimReply::Granted {
+            row: None,
+            proposal: Some(row),
+            abandoned: false,
+            writer: None,
+            suspended_until: None,
+        };
         assert_eq!(send_claim(&mut store, 6, None), granted);
     }
 
@@ -343,6 +368,7 @@ mod tests {
             proposal: None,
             abandoned: false,
             writer: None,
+            suspended_until: None,
         };
         assert_eq!(send_claim(&mut store, 3, None), granted);
     }
@@ -363,8 +389,13 @@ mod tests {
         assert_eq!(claim.state_at(NOW, Some(&row.row), DAY), Ok(ClaimState::InProgress));
         let op =
             Op::Claim { key: KEY.to_vec(), ballot: ballot_no(3), proposal: None, writer: None };
-        let granted =
-            ClaimReply::Granted { row: None, proposal: Some(row), abandoned: true, writer: None };
+        let granted = ClaimReply::Granted {
+            row: None,
+            proposal: Some(row),
+            abandoned: true,
+            writer: None,
+            suspended_until: None,
+        };
         assert_eq!(apply_op(&mut store, later, op).claimed, Some(Box::new(granted)));
     }
 
@@ -376,8 +407,13 @@ mod tests {
         let later = NOW.after(DAY);
         let ballot_then = VersionId::new(Stamp::from_wall(later), [0; 8]);
         let op = Op::Claim { key: KEY.to_vec(), ballot: ballot_then, proposal: None, writer: None };
-        let granted =
-            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
+        let granted = ClaimReply::Granted {
+            row: None,
+            proposal: None,
+            abandoned: false,
+            writer: None,
+            suspended_until: None,
+        };
         assert_eq!(apply_op(&mut store, later, op).claimed, Some(Box::new(granted)));
         let claim = ClaimRow {
             at: NOW,
@@ -427,8 +463,13 @@ mod tests {
         let claim =
             Op::Claim { key: KEY.to_vec(), ballot: ballot_no(1), proposal: None, writer: None };
         let later = apply_op(&mut store, NOW.after(WRITE_DURATION_MAX), claim);
-        let granted =
-            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
+        let granted = ClaimReply::Granted {
+            row: None,
+            proposal: None,
+            abandoned: false,
+            writer: None,
+            suspended_until: None,
+        };
         assert_eq!(later.claimed, Some(Box::new(granted)));
     }
 
@@ -443,8 +484,13 @@ mod tests {
         let claim =
             Op::Claim { key: KEY.to_vec(), ballot: ballot_no(1), proposal: None, writer: None };
         let later = apply_op(&mut store, NOW.after(WRITE_DURATION_MAX), claim);
-        let granted =
-            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
+        let granted = ClaimReply::Granted {
+            row: None,
+            proposal: None,
+            abandoned: false,
+            writer: None,
+            suspended_until: None,
+        };
         assert_eq!(later.claimed, Some(Box::new(granted)));
     }
 
@@ -465,6 +511,7 @@ mod tests {
                 proposal: Some(row.clone()),
                 abandoned,
                 writer: None,
+                suspended_until: None,
             };
             assert_eq!(apply_op(&mut store, at, claim(by, None)).claimed, Some(Box::new(granted)));
         }

@@ -138,6 +138,13 @@ pub(super) fn queue_promotion(
     applier.enqueue(applier.at.after(PROMOTION_DELAY), &QueueItem::Promote { key })
 }
 
+/// Whether a version that arrives late is newer than what a promotion has made current. This happens to a conditional write
+/// whose base is deleted by its ID before the row is written.
+pub(super) fn is_hidden_by_promotion(late: &ObjectRow, current: &ObjectRow) -> bool {
+    let is_newer = current.is_restored() && late.version_rank() > current.version_rank();
+    late.content != Content::Deleted && (is_newer || current.is_final_tombstone())
+}
+
 /// Queues a promotion if the null version is left after all. The node that has deleted the last other version may not
 /// have found it, because replicas that miss that one have the null version in the object row.
 pub(super) fn promote_remaining_null(

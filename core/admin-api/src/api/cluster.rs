@@ -413,7 +413,7 @@ pub struct SpaceUsage {
     pub held_by_snapshots: u64,
     /// Data that was deleted in the last minutes. A block without references counts with the full block size.
     pub free_soon: u64,
-    /// The files in quarantine, as of their daily search. Unlike the other sizes, it is the sum over all disks.
+    /// The files in quarantine, or too many to be put there, as of their daily search. Unlike the other sizes, it is the sum over all disks.
     #[serde(default)]
     pub quarantined: u64,
     /// Old versions, or nodes without an answer, are extrapolated.

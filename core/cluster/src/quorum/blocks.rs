@@ -8,7 +8,7 @@ use mews_base::{
 };
 use mews_store::{
     Batch, Guard, Op, Outcome, Table,
-    block::Payload,
+    block::{Payload, chore::BlockChore},
     table::{key, queue::QueueItem},
 };
 
@@ -22,7 +22,7 @@ use super::{
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},
-    view::View,
+    view::{Replicas, View},
 };
 
 /// After this time, a check of files is hedged.
@@ -31,7 +31,8 @@ const SLOW_CHECK_TIME: Duration = Duration::from_millis(500);
 /// Stores a block on a write quorum of its position, together with the rows of `then`, which must belong to the same
 /// replica set (see [`have_same_replicas`](super::have_same_replicas)). Outcome and errors as in [`write`](super::write()).
 pub async fn store_block(cx: &Cx, block: Payload, then: Batch) -> Result<Outcome, PeerError> {
-    let position = Position::of_block(block.hash());
+    let hash = block.hash();
+    let position = Position::of_block(hash);
     let sets = cx.view().ring.write_sets(position);
     let timer = &mut WriteTimer::for_block(cx, &sets);
     let slow = slow_lines::list_slow_holders(cx, &block);
@@ -43,11 +44,31 @@ pub async fn store_block(cx: &Cx, block: Payload, then: Batch) -> Result<Outcome
         Box::pin(slow_lines::store_on_quorum(cx, timer, block.clone(), then.clone(), spare)).await?
     };
     drop(block);
+    let is_own_node = |set: &Replicas<'_>| set.nodes == [cx.view().node];
+    if matches!(outcome, Outcome::Refused { .. }) && sets.iter().all(is_own_node) {
+        Box::pin(release_refused_block(cx, hash)).await;
+    }
     if matches!(outcome, Outcome::Applied(_)) && timer.has_expired_ack() {
         // A replica that has lost the rows meanwhile gets them again, and then fetches the block.
         return Box::pin(write(cx, position, then)).await;
     }
     Ok(outcome)
+}
+
+/// Frees the file of a block whose rows this node has just refused, unless the block had a file or a count before. Not for a
+/// commit that has failed or timed out, because that may still be applied.
+pub async fn release_refused_block(cx: &Cx, block: Hash) {
+    let released = async {
+        for block in cx.run_chore(BlockChore::TakeFresh(block)).await?.into_files() {
+            cx.commit(cx.view().node, Batch::release_block(cx.now().wall, block)).await?;
+        }
+        Ok::<(), PeerError>(())
+    };
+    if let Err(error) = released.await {
+        log::warn!(
+            "cannot free block {block} of a refused write, left to the orphans job: {error}"
+        );
+    }
 }
 
 /// The round-trip time of [`store_block`]: to the farthest node of the nearest write quorum.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use mews_base::{
     id::{NodeId, Position, VersionId},
     level::Feature,
+    time::{Instant, Timestamp},
 };
 use mews_store::{
     Answer, Batch, ClaimReply, Guard, ObjectReply, Op, Outcome, Read, Stored, Table,
@@ -21,8 +22,9 @@ use super::{
 };
 use crate::{
     effect::PeerError,
-    task::{Cx, Wait},
-    view::Replicas,
+    flow::{Either, either},
+    task::{Cx, Reason, Wait},
+    view::{Replicas, View},
 };
 
 /// The outcome of a claim.
@@ -57,8 +59,8 @@ pub struct GrantedClaim {
     pub rows: Vec<(NodeId, Option<ObjectReply>)>,
     /// A proposal that comes after the row.
     pub proposal: Option<Proposal>,
-    /// Whether the writer of the proposal has ended. Otherwise, it may be about to write the row.
-    pub abandoned: bool,
+    /// Whether a writer other than its own may complete the proposal now.
+    pub is_completable: bool,
 }
 
 /// The outcome of a proposal.
@@ -96,11 +98,13 @@ pub async fn claim_key(
     grant: ClaimQuorum,
     guards: Vec<Guard>,
 ) -> Result<ClaimOutcome, PeerError> {
-    let sets = cx.view().ring.write_sets(position);
-    let op = Op::Claim { key: key.to_vec(), ballot, proposal: None, writer: None };
+    let view = cx.view();
+    let sets = view.ring.write_sets(position);
+    let writer = name_writer(view, Feature::ConditionalVotes);
+    let op = Op::Claim { key: key.to_vec(), ballot, proposal: None, writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
-    let answers = collect_grants(cx, &sets, batch, grant).await;
-    if !answers.are_enough(&sets, grant) {
+    let answers = collect_grants(cx, &sets, batch, Step::Claim(grant)).await;
+    if !answers.is_majority(&sets) || (grant == ClaimQuorum::All && !answers.are_unanimous()) {
         if let Some(guard) = answers.failed_guard {
             return Ok(ClaimOutcome::GuardFailed { guard });
         }
@@ -109,45 +113,30 @@ pub async fn claim_key(
             (None, failure) => Err(failure.unwrap_or(PeerError::Unreachable)),
         };
     }
-    let mut row: Option<ObjectRow> = None;
-    let mut proposal: Option<Proposal> = None;
-    let mut rows = Vec::new();
-    let mut places = Vec::new();
-    let mut abandoned = true;
-    for (node, found, accepted, is_old) in answers.granted {
-        let stored = found.as_ref().map(decode_object_row).transpose()?;
-        row = match (row, stored.clone()) {
-            (Some(row), Some(stored)) => Some(row.merge(stored)),
-            (row, stored) => row.or(stored),
-        };
-        places.push((node, stored.as_ref().map(ObjectRow::write_order)));
-        rows.push((node, found));
-        if let Some(found) = accepted {
-            let accepted = decode_object_row(&found)?;
-            abandoned &= is_old;
-            if proposal
-                .as_ref()
-                .is_none_or(|latest| accepted.write_order() > latest.row.write_order())
-            {
-                let payload = found.inline;
-                let mut manifest = Vec::new();
-                for (key, page) in found.blocks {
-                    manifest.push((key, page.require(Table::Manifest)?));
-                }
-                proposal = Some(Proposal { row: accepted, payload, manifest });
-            }
+    let proposal = answers.find_proposal().cloned();
+    let is_completable = match &proposal {
+        Some(proposal) if proposal.row.is_completed_by_vote() => {
+            // A request from before the rise of the level has not asked for the suspensions.
+            view.supports(Feature::ConditionalVotes)
+                && (answers.are_unanimous() || answers.knows_all_rivals(&sets))
         }
-    }
-    let place = row.as_ref().map(ObjectRow::write_order);
-    let have = places.into_iter().filter(|(_, stored)| *stored == place);
-    let have: Vec<NodeId> = have.map(|(node, _)| node).collect();
+        Some(_) | None => answers.granted.iter().all(|it| it.proposal.is_none() || it.is_abandoned),
+    };
+    let row = answers.granted.iter().filter_map(|it| it.row.clone()).reduce(ObjectRow::merge);
+    let position_of =
+        |row: &Option<ObjectRow>| row.as_ref().map(|it| (it.write_order(), it.rank()));
+    let have_row = answers.list_nodes(|grant| position_of(&grant.row) == position_of(&row));
     Ok(ClaimOutcome::Granted(Box::new(GrantedClaim {
-        row_stands: sets.iter().all(|set| set.has_write_quorum(&have)),
-        proposal: proposal.filter(|proposal| Some(proposal.row.write_order()) > place),
+        row_stands: is_majority(&sets, &have_row),
+        rows: answers.granted.into_iter().map(|it| (it.node, it.encoded_row)).collect(),
         row,
-        rows,
-        abandoned,
+        proposal,
+        is_completable,
     })))
+}
+
+fn name_writer(view: &View, needed: Feature) -> Option<Box<ProcessId>> {
+    view.supports(needed).then(|| Box::new(ProcessId { node: view.node, boot: view.boot }))
 }
 
 /// Writes the latest of these rows back, like a read of these replicas. A read of others may find neither that row nor
@@ -186,11 +175,10 @@ pub async fn propose_row(
     let sets = view.ring.write_sets(position);
     let blocks = manifest.iter().cloned().map(|(key, page)| (key, Stored::Sound(page))).collect();
     let proposal = ObjectReply { row: table::encode(row), inline: payload.clone(), blocks };
-    let is_understood = view.supports(Feature::ClaimWriters);
-    let writer = is_understood.then(|| Box::new(ProcessId { node: view.node, boot: view.boot }));
+    let writer = name_writer(view, Feature::ClaimWriters);
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
-    let answers = collect_grants(cx, &sets, batch, ClaimQuorum::Majority).await;
+    let answers = collect_grants(cx, &sets, batch, Step::Proposal).await;
     if answers.is_majority(&sets) {
         return ProposalOutcome::Accepted;
     }
@@ -207,36 +195,137 @@ fn decode_object_row(found: &ObjectReply) -> Result<ObjectRow, PeerError> {
     table::decode(Table::Object, &found.row).map_err(PeerError::Store)
 }
 
+fn decode_proposal(found: ObjectReply) -> Result<Proposal, PeerError> {
+    let row = decode_object_row(&found)?;
+    let mut manifest = Vec::new();
+    for (key, page) in found.blocks {
+        manifest.push((key, page.require(Table::Manifest)?));
+    }
+    Ok(Proposal { row, payload: found.inline, manifest })
+}
+
+fn is_majority(sets: &[Replicas<'_>], nodes: &[NodeId]) -> bool {
+    sets.iter().all(|set| set.has_write_quorum(nodes))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Claim(ClaimQuorum),
+    Proposal,
+}
+
+/// What a replica has reported with its grant.
+struct Grant {
+    node: NodeId,
+    row: Option<ObjectRow>,
+    encoded_row: Option<ObjectReply>,
+    proposal: Option<Proposal>,
+    /// Whether the writer of the proposal has ended.
+    is_abandoned: bool,
+    suspended_until: Option<Timestamp>,
+}
+
 #[derive(Default)]
 struct ClaimResponses {
-    /// Each replica's row and proposal, and whether that is abandoned.
-    granted: Vec<(NodeId, Option<ObjectReply>, Option<ObjectReply>, bool)>,
+    granted: Vec<Grant>,
     /// The greatest ballot that a refusing replica has promised.
     promised: Option<VersionId>,
     /// The guard that did not hold on some replica.
     failed_guard: Option<usize>,
+    /// Set if the answer of some replica is unknown. That replica may have granted the request.
     failure: Option<PeerError>,
+    /// Whether the round has ended before the last answer.
+    has_unheard_replicas: bool,
 }
 
 impl ClaimResponses {
-    fn is_majority(&self, sets: &[Replicas<'_>]) -> bool {
-        let granted: Vec<NodeId> = self.granted.iter().map(|(node, ..)| *node).collect();
-        sets.iter().all(|set| set.has_write_quorum(&granted))
+    fn record_answer(
+        &mut self,
+        view: &View,
+        node: NodeId,
+        answer: Result<Outcome, PeerError>,
+    ) -> Result<(), PeerError> {
+        let applied = match answer? {
+            Outcome::Applied(applied) => applied,
+            Outcome::Refused { guard } => {
+                self.failed_guard = Some(guard);
+                return Ok(());
+            }
+        };
+        match *applied.claimed.ok_or(PeerError::Malformed)? {
+            ClaimReply::Granted { row, proposal, abandoned, writer, suspended_until } => {
+                self.granted.push(Grant {
+                    node,
+                    row: row.as_ref().map(decode_object_row).transpose()?,
+                    encoded_row: row,
+                    proposal: proposal.map(decode_proposal).transpose()?,
+                    is_abandoned: abandoned || writer.is_some_and(|it| view.has_ended(it)),
+                    suspended_until,
+                });
+            }
+            ClaimReply::Refused { promised } => self.promised = self.promised.max(Some(promised)),
+            ClaimReply::Unable => return Err(PeerError::Syncing),
+        }
+        Ok(())
     }
 
-    fn are_enough(&self, sets: &[Replicas<'_>], grant: ClaimQuorum) -> bool {
-        let are_all =
-            || self.promised.is_none() && self.failed_guard.is_none() && self.failure.is_none();
-        self.is_majority(sets) && (grant == ClaimQuorum::Majority || are_all())
+    fn record_failure(&mut self, error: PeerError) {
+        self.failure = Some(prefer_temporary(self.failure.take(), error));
+    }
+
+    fn list_nodes(&self, is_wanted: impl Fn(&Grant) -> bool) -> Vec<NodeId> {
+        self.granted.iter().filter(|grant| is_wanted(grant)).map(|grant| grant.node).collect()
+    }
+
+    fn is_majority(&self, sets: &[Replicas<'_>]) -> bool {
+        is_majority(sets, &self.list_nodes(|_| true))
+    }
+
+    /// Whether every replica has granted the request.
+    fn are_unanimous(&self) -> bool {
+        let has_refusal = self.promised.is_some() || self.failed_guard.is_some();
+        !has_refusal && self.failure.is_none() && !self.has_unheard_replicas
+    }
+
+    /// The latest proposal, if it comes after all rows.
+    fn find_proposal(&self) -> Option<&Proposal> {
+        let rows = self.granted.iter().filter_map(|grant| grant.row.as_ref());
+        let latest_row = rows.map(ObjectRow::rank).max();
+        let proposals = self.granted.iter().filter_map(|grant| grant.proposal.as_ref());
+        let latest = proposals.max_by_key(|proposal| proposal.row.rank());
+        latest.filter(|proposal| Some(proposal.row.rank()) > latest_row)
+    }
+
+    /// Whether a majority has granted the claim, and none of it can have forgotten a rival of the latest proposal. The row of
+    /// such a rival may wait at an absent replica. It has a later place, so it would replace a write completed by a vote.
+    fn knows_all_rivals(&self, sets: &[Replicas<'_>]) -> bool {
+        let proposal = self.find_proposal().filter(|it| it.row.is_completed_by_vote());
+        let proposed_at = proposal.and_then(|it| it.row.ballot()).map(|it| it.stamp().wall());
+        let remembers =
+            |grant: &Grant| proposed_at.is_none_or(|at| grant.suspended_until <= Some(at));
+        is_majority(sets, &self.list_nodes(remembers))
+    }
+
+    /// Whether the round has failed, so that the answers of late replicas are not worth a wait.
+    fn is_refused(&self, sets: &[Replicas<'_>], step: Step, pending: &[NodeId]) -> bool {
+        let may_succeed = || is_majority(sets, &[&self.list_nodes(|_| true), pending].concat());
+        match step {
+            Step::Claim(ClaimQuorum::All) => false,
+            Step::Claim(ClaimQuorum::Majority) => {
+                self.promised.is_some() || (self.failed_guard.is_some() && !may_succeed())
+            }
+            // A failed guard ends the write only if all replicas confirm it.
+            Step::Proposal => self.promised.is_some(),
+        }
     }
 }
 
-/// Asks all replicas, until enough have granted it or all have answered.
+/// Asks all replicas, until enough have granted the request, or only late ones could still save it.
 async fn collect_grants(
     cx: &Cx,
     sets: &[Replicas<'_>],
     batch: Batch,
-    grant: ClaimQuorum,
+    step: Step,
 ) -> ClaimResponses {
     let view = cx.view();
     let mut pending = PendingCalls::new();
@@ -248,36 +337,42 @@ async fn collect_grants(
     for node in nodes {
         if node == view.node && view.recovering {
             // It has lost its promises.
-            answers.failure = Some(PeerError::Syncing);
+            answers.record_failure(PeerError::Syncing);
             continue;
         }
         pending.push(node, cx.commit(node, batch.clone()));
     }
-    while !pending.is_empty() && (grant == ClaimQuorum::All || !answers.is_majority(sets)) {
-        let (node, answer) = timer.wait_for_answer(&mut pending, |node| *node).await;
-        let error = match answer {
-            Ok(Outcome::Applied(applied)) => match applied.claimed.map(|claimed| *claimed) {
-                Some(ClaimReply::Granted { row, proposal, abandoned, writer }) => {
-                    let abandoned =
-                        abandoned || writer.is_some_and(|writer| view.has_ended(writer));
-                    answers.granted.push((node, row, proposal, abandoned));
-                    continue;
+    let sent_at = cx.now().mono;
+    let needs_all = step == Step::Claim(ClaimQuorum::All);
+    while !pending.is_empty() && (needs_all || !answers.knows_all_rivals(sets)) {
+        let awaited: Vec<NodeId> = pending.keys().copied().collect();
+        let next = timer.wait_for_answer(&mut pending, |node| *node);
+        let (node, answer) = if answers.is_refused(sets, step, &awaited) {
+            match either(next, wait_until_late(cx, &awaited, sent_at)).await {
+                Either::Left(answer) => answer,
+                Either::Right(()) => {
+                    answers.record_failure(PeerError::TimedOut);
+                    break;
                 }
-                Some(ClaimReply::Refused { promised }) => {
-                    answers.promised = answers.promised.max(Some(promised));
-                    continue;
-                }
-                Some(ClaimReply::Unable) => PeerError::Syncing,
-                None => PeerError::Malformed,
-            },
-            Ok(Outcome::Refused { guard }) => {
-                answers.failed_guard = Some(guard);
-                continue;
             }
-            Err(error) => error,
+        } else {
+            next.await
         };
-        answers.failure = Some(prefer_temporary(answers.failure.take(), error));
+        if let Err(error) = answers.record_answer(view, node, answer) {
+            answers.record_failure(error);
+        }
     }
+    answers.has_unheard_replicas = !pending.is_empty();
     pending.into_calls().for_each(Wait::detach);
     answers
+}
+
+/// Returns once all these nodes are late. The view of a request does not show the nodes that have become late since its start.
+async fn wait_until_late(cx: &Cx, nodes: &[NodeId], sent_at: Instant) {
+    let view = cx.view();
+    let prompt = nodes.iter().filter(|node| !view.is_late(**node));
+    if let Some(time) = prompt.map(|node| view.estimate_commit_time(*node)).max() {
+        let pause = sent_at.after(time).since(cx.now().mono);
+        cx.sleep(pause, Reason("the last answers to a refused round")).await;
+    }
 }

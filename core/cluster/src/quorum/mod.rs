@@ -26,7 +26,9 @@ mod usage;
 mod write;
 
 pub use ballot::{NameChange, ROUND_BACKOFF, change_alias, finish_alias_change, release_alias};
-pub use blocks::{load_rtt, queue_block_repair, store_block, store_rtt, write_references};
+pub use blocks::{
+    load_rtt, queue_block_repair, release_refused_block, store_block, store_rtt, write_references,
+};
 pub use claim::{
     ClaimOutcome, ClaimQuorum, GrantedClaim, Proposal, ProposalOutcome, claim_key, propose_row,
     write_back_latest,

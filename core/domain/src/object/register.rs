@@ -50,8 +50,8 @@ pub struct ClaimResult {
     pub current: Option<ObjectRow>,
     /// A later row that some replicas have accepted.
     pub proposal: Option<Proposal>,
-    /// Whether the writer of the proposal has ended.
-    pub abandoned: bool,
+    /// Whether a writer other than its own may complete the proposal now.
+    pub is_completable: bool,
 }
 
 impl RowRegister<'_> {
@@ -103,9 +103,9 @@ impl RowRegister<'_> {
                 return Err(row::guard_error(cx, target, Guard::at(&guards, guard)?).await);
             }
         };
-        let quorum::GrantedClaim { row, row_stands, rows, proposal, abandoned } = granted;
+        let quorum::GrantedClaim { row, row_stands, rows, proposal, is_completable } = granted;
         let known = [row.as_ref(), proposal.as_ref().map(|proposal| &proposal.row)];
-        let latest = known.into_iter().flatten().filter_map(ObjectRow::ballot).max();
+        let latest = known.into_iter().flatten().filter_map(ObjectRow::latest_ballot).max();
         if latest >= Some(ballot) {
             // A row under this ballot would come before the one that it follows.
             *seen = latest.map_or(*seen, VersionId::stamp);
@@ -119,17 +119,17 @@ impl RowRegister<'_> {
             return Ok((cx.now().mono <= deadline).then_some(ClaimResult {
                 current: row,
                 proposal,
-                abandoned,
+                is_completable,
             }));
         }
         // The row is replaced, the bucket is sealed, or the row is so old that a tombstone may have replaced it.
         let current = Box::pin(row::read(cx, target, false)).await?.map(|stored| stored.row);
-        let place = |row: &Option<ObjectRow>| row.as_ref().map(ObjectRow::write_order);
+        let place = |row: &Option<ObjectRow>| row.as_ref().map(|it| (it.write_order(), it.rank()));
         let is_same = place(&current) == place(&row);
         Ok((is_same && cx.now().mono <= deadline).then_some(ClaimResult {
             current,
             proposal: None,
-            abandoned: false,
+            is_completable: false,
         }))
     }
 
@@ -208,7 +208,7 @@ pub async fn needs_consensus(cx: &Cx, target: &Target) -> Result<bool, PeerError
 /// afterwards, except those that their writer repeats from memory.
 ///
 /// # Errors
-/// A necessary replica does not answer, the writer of a proposal may still be at work, or the bucket is deleted.
+/// A necessary replica does not answer, a proposal must wait for its own writer, or the bucket is deleted.
 pub async fn complete_proposals(
     cx: &Cx,
     target: &Target,
@@ -227,7 +227,7 @@ pub async fn complete_proposals(
         let Some(claimed) = register.claim(ballot, grant, &mut seen).await? else { continue };
         match claimed.proposal {
             None => return Ok(()),
-            Some(_) if !claimed.abandoned => break,
+            Some(_) if !claimed.is_completable => break,
             Some(proposal) => drop(register.complete_proposal(ballot, proposal).await?),
         }
     }

@@ -19,19 +19,19 @@ use mews_store::{
         self,
         access::BucketRow,
         lock::Lock,
-        object::{AttrValues, Content, MutableAttrs, ObjectRow, VersionSlot},
+        object::{AttrValues, Content, MutableAttrs, ObjectRow, PastWrite, VersionSlot},
         upload::ManifestRow,
     },
 };
 
+use super::{
+    ObjectError,
+    block_writer::{self, StoredBody},
+    promised::write_promised,
+};
 use crate::{
     bucket::seal,
     data::{Target, Version},
-    object::{
-        ObjectError,
-        block_writer::{self, StoredBody},
-        promised::write_promised,
-    },
     version::object_row_ops,
 };
 
@@ -138,6 +138,8 @@ pub struct ObjectWrite {
     pub manifest: Vec<ManifestRow>,
     /// Identifies the client's request, if it has a condition.
     pub invocation_id: Option<u64>,
+    /// See [`ObjectRow::predecessors`].
+    pub predecessors: Vec<PastWrite>,
     /// The ID that the client has got already. Only for a plain write of a version with an ID, and later than the
     /// version that was current at some time during the request.
     pub promised: Option<WriteAttempt>,
@@ -156,6 +158,7 @@ impl ObjectWrite {
             ops,
             manifest,
             invocation_id: None,
+            predecessors: Vec::new(),
             promised: None,
         }
     }
@@ -478,6 +481,7 @@ fn build_batch(
     let version = attempt.version;
     let mut row = row.with_local_request_id(write.invocation_id);
     row.attrs = MutableAttrs::new(version.stamp(), write.attrs.clone());
+    row.predecessors.clone_from(&write.predecessors);
     let mut ops = Vec::new();
     if let (Content::Parts(_, parts), false) = (&mut row.content, write.manifest.is_empty()) {
         let pages = parts.mark_completion(target.position, version, &write.manifest);

@@ -16,8 +16,8 @@ use crate::{
     JobOutcome,
     gc::{
         blocks::quarantine::{
-            QUARANTINED_BYTES, exceeds_limit, measure_quarantined, read_quarantined_bytes,
-            run_orphan_chore, scan_page,
+            QUARANTINED_BYTES, exceeds_limit, measure_files, measure_quarantined,
+            read_quarantined_bytes, run_orphan_chore, scan_page,
         },
         veto::Permit,
     },
@@ -66,6 +66,9 @@ struct OrphanSearch {
     orphans: u64,
     #[serde(rename = "q")]
     quarantined_bytes: u64,
+    /// The size of the new orphans during the count.
+    #[serde(rename = "n", default)]
+    found_bytes: u64,
     /// The first bytes of the new orphans' hashes.
     #[serde(rename = "f")]
     folders: BTreeSet<u8>,
@@ -143,6 +146,7 @@ impl OrphanSearch {
         self.folders.extend(page.found.iter().map(|block| block.0[0]));
         self.quarantined_bytes +=
             measure_quarantined(cx, [page.kept, page.expired].concat()).await?;
+        self.found_bytes += measure_files(cx, page.found).await?;
         Ok(())
     }
 
@@ -150,6 +154,8 @@ impl OrphanSearch {
         let view = cx.view();
         view.metrics.blocks.orphans.set(self.orphans);
         if let Some(share) = [self.total, self.recent].iter().find(|it| it.is_suspect(view)) {
+            // The files stay where they are, and the statistics must still explain their space.
+            QUARANTINED_BYTES.save(cx, &(self.quarantined_bytes + self.found_bytes)).await?;
             remove_progress(cx).await?;
             return Err(PeerError::Disk(describe_too_many(view, share.blocks, share.new_orphans)));
         }
@@ -219,10 +225,11 @@ fn find_hash_before(folder: u8) -> Option<Hash> {
 
 fn describe_too_many(view: &View, blocks: u64, orphans: u64) -> String {
     format!(
-        "{orphans} of {blocks} blocks are orphans, so the metadata database is probably outdated \
-         or wrong. No block was deleted. Stop the daemon and restore the right database, for \
-         example from a snapshot with `mewsd restore`. If the database is right, allow more than \
-         {} % orphans: mews worker set --node {} orphans-max-percent 100",
+        "{orphans} of {blocks} blocks are orphans. No block was deleted. Either failed or refused \
+         writes have left these files, or the metadata database is outdated or wrong. If no object \
+         is missing, allow more than {} % orphans: mews worker set --node {} orphans-max-percent \
+         100. Otherwise, stop the daemon and bring back the right database. `mewsd restore` takes \
+         it from a snapshot, but loses all writes since that snapshot",
         view.config.tuning.orphans_max, view.node
     )
 }

@@ -10,6 +10,7 @@ use mews_store::{
 };
 
 use super::*;
+use crate::gc::blocks::quarantine::read_quarantined_bytes;
 
 const UPLOAD_ID: u64 = 77;
 
@@ -241,6 +242,8 @@ fn wrong_database_does_not_delete_blocks() {
             host.elapse(Duration::from_secs(24 * 3600));
             assert_eq!(host.run(Job::Orphans), verdict);
         }
+        let unclaimed = host.run_flow(|cx| async move { read_quarantined_bytes(&cx).await });
+        assert!(unclaimed.unwrap() > 0, "the statistics explain the space");
         host.store = right;
         host.assert_blocks_sound();
     }

@@ -4,8 +4,8 @@
 //! step, so a majority of the replicas has to agree on the order of such writes (CASPaxos, with the object row as
 //! register). A writer
 //!
-//! 1. *claims* the key under a ballot, and learns the current row and any proposal whose writer may be about to write it,
-//! 2. waits for such a writer, or completes its proposal if it is gone, and claims again,
+//! 1. *claims* the key under a ballot, and learns the current row and any proposal that may still take effect,
+//! 2. completes such a proposal, and claims again,
 //! 3. checks the condition on the current row,
 //! 4. *proposes* its own row, placed directly after the current one, and
 //! 5. writes it like any other row.
@@ -14,7 +14,8 @@
 
 use mews_base::{
     date,
-    id::{Hash, VersionId},
+    id::VersionId,
+    level::Feature,
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{
@@ -35,14 +36,17 @@ use mews_domain::{
 };
 use mews_store::{
     Guard, Stored, Table,
-    table::object::{Content, MutableAttrs, ObjectRow},
+    table::{
+        conditional::{self, ProposalFate},
+        object::{Content, MutableAttrs, ObjectRow, PastWrite},
+    },
 };
 
+use super::{get, preconditions};
 use crate::{
     call::S3Call,
     error::{Code, S3Error},
     event,
-    object::{get, preconditions},
 };
 
 /// The conditions of a write or a deletion.
@@ -179,21 +183,26 @@ impl WriteCondition {
     /// Fails early if the condition does not hold now, before the client sends a long body.
     pub(crate) async fn precheck(&self, cx: &Cx, target: &Target) -> Result<(), S3Error> {
         let current = row::read(cx, target, false).await?.map(|stored| stored.row);
-        // The row may be from an earlier try of this request.
-        if current.as_ref().is_some_and(|row| self.is_same_request(row)) {
+        // An earlier try of this request may have succeeded. Only the body tells.
+        if self.list_earlier_tries(current.as_ref()).next().is_some() {
             return Ok(());
         }
         self.check(target, current.as_ref())
     }
 
-    /// Whether an earlier try of the same request has written this row.
-    fn is_from_earlier_try(&self, row: &ObjectRow, content: &Content) -> bool {
-        let etag = |content: &Content| content.meta().map(|meta| meta.etag.clone());
-        self.is_same_request(row) && etag(&row.content) == etag(content)
+    /// The outcome of an earlier try of the same request, if the current row remembers its success.
+    fn find_earlier_success(
+        &self,
+        current: Option<&ObjectRow>,
+        content: &Content,
+    ) -> Option<WriteOutcome> {
+        let write = self.list_earlier_tries(current).find(|write| write.has_content(content))?;
+        Some(WriteOutcome::Done(write.version, write.last_modified))
     }
 
-    fn is_same_request(&self, row: &ObjectRow) -> bool {
-        self.invocation_id.is_some() && row.request_id() == self.invocation_id
+    fn list_earlier_tries(&self, current: Option<&ObjectRow>) -> impl Iterator<Item = PastWrite> {
+        let writes = current.into_iter().flat_map(ObjectRow::list_past_writes);
+        writes.filter(|write| write.request_id.is_some() && write.request_id == self.invocation_id)
     }
 }
 
@@ -201,8 +210,7 @@ impl WriteCondition {
 fn hash_invocation_id(call: &S3Call) -> Option<u64> {
     let id = call.request.head.get("amz-sdk-invocation-id")?;
     let sender = call.signer.as_ref().map_or("", |signer| &signer.id);
-    let Hash(hash) = Hash::of(&[sender.as_bytes(), b"\0", id].concat());
-    Some(hash.iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte)))
+    Some(conditional::digest_bytes(&[sender.as_bytes(), b"\0", id].concat()))
 }
 
 /// The result of a write, and whether its data needs cleanup.
@@ -251,13 +259,16 @@ pub(crate) async fn write_by_consensus(
     writer: Option<&mut BlockWriter<'_>>,
 ) -> WriteReport {
     let cx = &cx.for_deletion();
-    let register = RowRegister { cx, target, bucket };
-    let id = cx.new_version_after(Stamp(0));
-    let latest_ballot = Stamp(0);
-    let last_proposal = None;
-    let is_blocked = false;
-    let mut attempt =
-        ConsensusWrite { register, condition, write, latest_ballot, last_proposal, is_blocked, id };
+    let mut attempt = ConsensusWrite {
+        register: RowRegister { cx, target, bucket },
+        condition,
+        write,
+        latest_ballot: Stamp(0),
+        last_proposal: None,
+        may_be_accepted: false,
+        is_blocked: false,
+        id: cx.new_version_after(Stamp(0)),
+    };
     let mut result = attempt.run(writer).await;
     // Another writer may have completed the proposal, and it cannot queue this request's event.
     if let (Ok(WriteOutcome::Done(version, at)), Some(_)) = (&result, &target.event_context) {
@@ -266,7 +277,7 @@ pub(crate) async fn write_by_consensus(
             result = Err(error);
         }
     }
-    WriteReport { result, is_data_unused: attempt.last_proposal.is_none() }
+    WriteReport { result, is_data_unused: !attempt.may_be_accepted }
 }
 
 /// Writes where one replica decides. Its transaction checks that the row on which the condition held is still current.
@@ -285,10 +296,14 @@ pub(crate) async fn write_locally(
             Err(error) => return WriteReport { result: Err(error.into()), is_data_unused: true },
         };
         let current = stored.as_ref().map(|stored| &stored.row);
+        if let Some(outcome) = condition.find_earlier_success(current, &write.content) {
+            return WriteReport { result: Ok(outcome), is_data_unused: true };
+        }
         if let Err(failed) = condition.check(target, current) {
-            let before = current.filter(|row| condition.is_from_earlier_try(row, &write.content));
-            let result = before.map(WriteOutcome::of).ok_or(failed);
-            return WriteReport { result, is_data_unused: true };
+            return WriteReport { result: Err(failed), is_data_unused: true };
+        }
+        if cx.view().supports(Feature::ConditionalVotes) {
+            write.predecessors = ObjectRow::list_predecessors(current);
         }
         let table = Table::Object;
         let key = target.row_key.clone();
@@ -318,6 +333,8 @@ struct ConsensusWrite<'a> {
     latest_ballot: Stamp,
     /// `None` also if the last proposal can never take effect.
     last_proposal: Option<ObjectRow>,
+    /// Whether some replica may have accepted any of the proposals. Then only the job `intents` may drop the data.
+    may_be_accepted: bool,
     /// Whether another writer's proposal was in the way.
     is_blocked: bool,
     /// The id of our next proposal, which it keeps when it is repeated.
@@ -335,6 +352,11 @@ impl ConsensusWrite<'_> {
             self.register.back_off(round).await;
             if cx.now().mono.since(began) > CLAIM_TIMEOUT {
                 break;
+            }
+            if round > 0
+                && let Some(written) = self.read_outcome().await?
+            {
+                return Ok(written);
             }
             let ballot = cx.new_version_after(self.latest_ballot);
             let claim = self.register.claim(ballot, ClaimQuorum::Majority, &mut self.latest_ballot);
@@ -361,6 +383,37 @@ impl ConsensusWrite<'_> {
         })
     }
 
+    /// Looks for the outcome with a plain read. Unlike a claim, a read is never refused and disturbs no rival. So the writer
+    /// learns of a lost race while the row still remembers the winner.
+    async fn read_outcome(&mut self) -> Result<Option<WriteOutcome>, S3Error> {
+        let RowRegister { cx, target, .. } = self.register;
+        if !cx.view().supports(Feature::ConditionalVotes) {
+            return Ok(None);
+        }
+        let stored = Box::pin(row::read_from_write_quorum(cx, target)).await?;
+        self.find_outcome(stored.as_ref().map(|stored| &stored.row))
+    }
+
+    /// The outcome that a row which stands decides. `None` if the write can follow this row.
+    fn find_outcome(
+        &mut self,
+        current: Option<&ObjectRow>,
+    ) -> Result<Option<WriteOutcome>, S3Error> {
+        if let Some(outcome) = self.condition.find_earlier_success(current, &self.write.content) {
+            return Ok(Some(outcome));
+        }
+        if let Some(before) = &self.last_proposal {
+            match before.find_fate(current) {
+                ProposalFate::Pending => {}
+                ProposalFate::Written => return Ok(Some(WriteOutcome::of(before))),
+                ProposalFate::Lost => self.last_proposal = None,
+                ProposalFate::Unknown => return Err(unknown_outcome_error()),
+            }
+        }
+        self.condition.check(self.register.target, current)?;
+        Ok(None)
+    }
+
     /// Proposes the row under a ballot that was granted. `None` if it takes another round.
     async fn run_round(
         &mut self,
@@ -368,33 +421,24 @@ impl ConsensusWrite<'_> {
         claimed: ClaimResult,
     ) -> Result<Option<WriteOutcome>, S3Error> {
         let RowRegister { cx, target, .. } = self.register;
-        let ClaimResult { current, proposal, abandoned } = claimed;
+        let ClaimResult { current, proposal, is_completable } = claimed;
         if let Some(proposal) = proposal {
-            // While its writer may be at work, only that one may propose the row again: once the row is written, a change
-            // of its tags would be lost.
             let written = WriteOutcome::of(&proposal.row);
             let ours =
                 self.last_proposal.as_ref().is_some_and(|row| row.version == proposal.row.version);
-            self.is_blocked = !(ours || abandoned);
+            // A completion without a vote moves the place, which only the writer of the proposal may risk.
+            let may_move = ours && !proposal.row.is_completed_by_vote();
+            self.is_blocked = !(is_completable || may_move);
             let completed =
                 !self.is_blocked && self.register.complete_proposal(ballot, proposal).await?;
             return Ok((ours && completed).then_some(written));
         }
-        if let Some(before) = &self.last_proposal {
-            match proposal_state(before, current.as_ref()) {
-                ProposalState::Pending => {}
-                ProposalState::Written => return Ok(Some(WriteOutcome::of(before))),
-                ProposalState::Lost => self.last_proposal = None,
-                ProposalState::Unknown => return Err(unknown_outcome_error()),
-            }
-        }
-        if let Err(failed) = self.condition.check(target, current.as_ref()) {
-            let content = &self.write.content;
-            let before = current.filter(|row| self.condition.is_from_earlier_try(row, content));
-            return before.map(|row| Some(WriteOutcome::of(&row))).ok_or(failed);
+        if let Some(outcome) = self.find_outcome(current.as_ref())? {
+            return Ok(Some(outcome));
         }
         if self.last_proposal.is_none() {
-            self.id = cx.new_version_after(current.as_ref().map_or(Stamp(0), ObjectRow::stamp));
+            let seen = current.as_ref().map(|row| row.stamp().max(row.rank().stamp()));
+            self.id = cx.new_version_after(seen.unwrap_or_default());
         }
         let proposal = self.build_proposal(current.as_ref(), ballot);
         let written = WriteOutcome::of(&proposal.row);
@@ -417,7 +461,10 @@ impl ConsensusWrite<'_> {
             ProposalOutcome::Accepted
             | ProposalOutcome::Refused(_)
             | ProposalOutcome::GuardFailed { .. }
-            | ProposalOutcome::Uncertain => self.last_proposal = Some(proposal.row.clone()),
+            | ProposalOutcome::Uncertain => {
+                self.last_proposal = Some(proposal.row.clone());
+                self.may_be_accepted = true;
+            }
         }
         if proposed != ProposalOutcome::Accepted {
             return Ok(None);
@@ -436,6 +483,9 @@ impl ConsensusWrite<'_> {
         let oldest = self.register.oldest_place_time(ballot);
         let row = ObjectRow::conditional(self.id, content, base, ballot, oldest);
         let mut row = row.with_request_id(self.condition.invocation_id);
+        if self.register.cx.view().supports(Feature::ConditionalVotes) {
+            row = row.with_base(base);
+        }
         row.attrs = MutableAttrs::new(self.id.stamp(), attrs);
         row.slot = self.register.target.slot;
         row.lock = self.register.target.lock;
@@ -473,35 +523,11 @@ impl ConsensusWrite<'_> {
     }
 }
 
-enum ProposalState {
-    /// Its base is still current.
-    Pending,
-    Written,
-    /// Another row has followed its base, so it can never take effect.
-    Lost,
-    Unknown,
-}
-
-fn proposal_state(tried: &ObjectRow, current: Option<&ObjectRow>) -> ProposalState {
-    let version = current.map(|row| row.version);
-    if version == Some(tried.version) {
-        ProposalState::Written
-    } else if version == tried.base_version() {
-        ProposalState::Pending
-    } else if current
-        .is_some_and(|row| row.is_conditional() && row.base_version() == tried.base_version())
-    {
-        ProposalState::Lost
-    } else {
-        ProposalState::Unknown
-    }
-}
-
 fn unfinished_write_error() -> S3Error {
     S3Error::new(
         Code::SlowDown,
-        "An earlier conditional write to this key has not ended. If its node has failed, it is \
-         completed when that is back, or after a minute. Please try again.",
+        "An earlier conditional write to this key has not ended. If a node has failed, the write \
+         is completed at the latest when that node is back. Please try again.",
     )
 }
 

@@ -48,6 +48,8 @@ pub enum BlockChore {
     /// Unlink the files of [reaped](crate::Op::Reap) blocks, unless they are pinned or counted again →
     /// [`ChoreReport::Files`], with the blocks for which that has failed.
     Unlink(Vec<Hash>),
+    /// Tell whether the last write of a block has made its first file → [`ChoreReport::Files`], with the block if it has.
+    TakeFresh(Hash),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +67,9 @@ pub enum ChoreReport {
 impl ChoreReport {
     /// Panics on a report of another kind, as do the methods below: it would be a bug.
     pub fn into_files(self) -> Vec<Hash> {
-        let Self::Files(files) = self else { self.panic_wrong_report("Search or Unlink") };
+        let Self::Files(files) = self else {
+            self.panic_wrong_report("Search, Unlink or TakeFresh")
+        };
         files
     }
 

@@ -40,6 +40,10 @@ impl BlockStore {
                 .handle_orphan(*block, *now, *keep, *act, is_referenced)
                 .map(ChoreReport::Orphan),
             BlockChore::Rebalance(hash) => self.rebalance(*hash).map(ChoreReport::Moved),
+            BlockChore::TakeFresh(hash) => {
+                let fresh = self.take_fresh_block(*hash)?.then_some(*hash);
+                Ok(ChoreReport::Files(Vec::from_iter(fresh)))
+            }
             BlockChore::IdentifyDirs => Ok(ChoreReport::Dirs(self.identify_dirs())),
             BlockChore::Search { blocks, copied_before } => {
                 self.search_files(blocks, *copied_before, is_referenced).map(ChoreReport::Files)

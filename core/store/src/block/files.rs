@@ -18,16 +18,18 @@ use std::{
 
 use mews_base::{error::PeerError, id::Hash, metrics::Metrics, time::Timestamp};
 
-pub use super::pins::BlockPin;
 use super::{
     BlockEncoding, LoadForm, Payload,
     chore::BlockHealth,
     dirs::{BlockDirs, CORRUPTED_SUFFIX, ORPHAN_SUFFIX},
     disk::{Disk, DiskError},
     encoding::decode_block_as,
+    fresh::FreshBlocks,
     pins::PinCounts,
 };
 use crate::StoreError;
+
+pub use super::pins::BlockPin;
 
 /// A directory that holds blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +105,7 @@ pub struct BlockStore {
     pub(super) next_tmp_id: AtomicU64,
     /// False while the database has stashed blocks.
     pub(super) may_defer: AtomicBool,
+    pub(super) fresh_blocks: FreshBlocks,
     metrics: Arc<Metrics>,
 }
 
@@ -142,6 +145,7 @@ impl BlockStore {
         Ok(Self {
             dirs: BlockDirs::open(disk, dirs, reserve, used_before, left_out)?,
             may_defer: AtomicBool::new(true),
+            fresh_blocks: FreshBlocks::default(),
             pins: Arc::default(),
             fsync,
             block_size,

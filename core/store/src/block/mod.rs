@@ -9,6 +9,7 @@ pub mod dirs;
 pub mod disk;
 pub mod encoding;
 pub mod files;
+mod fresh;
 #[cfg(any(test, feature = "testing"))]
 pub mod mem;
 mod orphans;

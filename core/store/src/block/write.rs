@@ -131,7 +131,9 @@ impl BlockStore {
         is_direct: bool,
     ) -> Result<(usize, StagedFile), PeerError> {
         let hash = block.hash();
-        if let Some((dir, file)) = self.find_intact_file(block) {
+        let found = self.find_intact_file(block);
+        self.record_write(hash, found.is_some());
+        if let Some((dir, file)) = found {
             return Ok((dir, StagedFile { index, hash, tmp: None, file }));
         }
         let (form, bytes) = block.stored_bytes();

@@ -19,8 +19,8 @@ use crate::{
     },
     trash::{self, hook::Payload},
     versions::{
-        is_current, is_kept_under_id, is_payload_shared, needs_promotion, promote_remaining_null,
-        queue_promotion, version_row_of_loser, version_row_of_replaced,
+        is_current, is_hidden_by_promotion, is_kept_under_id, is_payload_shared, needs_promotion,
+        promote_remaining_null, queue_promotion, version_row_of_loser, version_row_of_replaced,
     },
     weight::weigh_object,
 };
@@ -115,6 +115,12 @@ pub(crate) fn on_object_merged(
     };
     if !key::is_version(row_key) {
         record_replacement(applier, row_key, before, incoming);
+    }
+    if let Some((version_key, version)) = &kept
+        && before.write_order() > incoming.write_order()
+        && is_hidden_by_promotion(version, after)
+    {
+        queue_promotion(applier, version_key)?;
     }
     let payload = if kept.is_some() { Payload::Live } else { Payload::Dropped(inline) };
     trash::hook::keep_loser(applier, row_key, loser, after, payload)?;

@@ -34,22 +34,28 @@ fn max_by_encoding<R: Serialize>(a: R, b: R) -> R {
 impl Row for ObjectRow {
     const TABLE: Table = Table::Object;
 
-    fn merge(self, other: Self) -> Self {
-        let ours = self.write_order();
-        let theirs = other.write_order();
-        if !ours.is_same_write(theirs) {
-            return if ours > theirs { self } else { other };
-        }
-        // An object's tags may change while it is copied onto itself: neither change is lost.
-        let attrs = self.attrs.clone().merge(other.attrs.clone());
-        let without_attrs = |row: Self| Self { attrs: MutableAttrs::default(), ..row };
-        let row = match ours.cmp(&theirs) {
-            std::cmp::Ordering::Greater => self,
-            std::cmp::Ordering::Less => other,
-            std::cmp::Ordering::Equal => max_by_encoding(without_attrs(self), without_attrs(other)),
-        };
-        Self { attrs, ..row }
+    fn merge(mut self, mut other: Self) -> Self {
+        let vote = self.vote.take().max(other.vote.take());
+        let row = merge_by_place(self, other);
+        // A rank never falls, so the winner inherits the vote of the loser.
+        Self { vote: vote.filter(|vote| vote.rank() > row.write_order()), ..row }
     }
+}
+
+fn merge_by_place(a: ObjectRow, b: ObjectRow) -> ObjectRow {
+    let (a_place, b_place) = (a.write_order(), b.write_order());
+    if !a_place.is_same_write(b_place) {
+        return if a_place > b_place { a } else { b };
+    }
+    // An object's tags may change while it is copied onto itself: neither change is lost.
+    let attrs = a.attrs.clone().merge(b.attrs.clone());
+    let without_attrs = |row: ObjectRow| ObjectRow { attrs: MutableAttrs::default(), ..row };
+    let row = match a_place.cmp(&b_place) {
+        std::cmp::Ordering::Greater => a,
+        std::cmp::Ordering::Less => b,
+        std::cmp::Ordering::Equal => max_by_encoding(without_attrs(a), without_attrs(b)),
+    };
+    ObjectRow { attrs, ..row }
 }
 
 impl Row for UploadRow {

@@ -79,16 +79,15 @@ fn any_object() -> impl Strategy<Value = ObjectRow> {
         lock.map(|(ballot, legal_hold)| Lock { ballot, legal_hold, retention: None })
     });
     let row = (any_version(), option::of(any_version()), cas_order, content, attrs, slot, lock);
-    row.prop_map(|(version, copy_source, cas_order, content, attrs, slot, lock)| ObjectRow {
-        written_at: None,
-        date: None,
-        version,
-        copy_source,
-        cas_order,
-        content,
-        attrs,
-        slot,
-        lock,
+    let row = row.prop_map(|(version, copy_source, cas_order, content, attrs, slot, lock)| {
+        ObjectRow { copy_source, cas_order, attrs, slot, lock, ..ObjectRow::new(version, content) }
+    });
+    (row, option::of((any_version(), any_version()))).prop_map(|(row, vote)| {
+        let Some((onto, ballot)) = vote else { return row };
+        let base = ObjectRow::new(onto, Content::Deleted);
+        let other = ObjectRow::conditional(onto, Content::Deleted, Some(&base), onto, Timestamp(0));
+        let vote = other.with_base(Some(&base)).with_ballot(ballot, Timestamp(0)).vote;
+        ObjectRow { vote: vote.filter(|vote| vote.rank() > row.write_order()), ..row }
     })
 }
 

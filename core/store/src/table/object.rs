@@ -12,7 +12,7 @@ use serde::{
     de::{IgnoredAny, MapAccess, Visitor},
 };
 
-pub use super::conditional::CasOrder;
+pub use super::conditional::{CasOrder, PastWrite, Vote};
 use super::{access::Lww, key, lock::Lock, public::Acl, upload::ManifestRow};
 use crate::{Encoded, StoreError, Table};
 
@@ -48,6 +48,12 @@ pub struct ObjectRow {
     /// The time of the write, if its stamp had to follow one from a clock that was far ahead. It orders nothing.
     #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
     pub date: Option<Timestamp>,
+    /// Set if the proposal of this row, or of one that it has replaced, was completed under a later ballot.
+    #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
+    pub vote: Option<Vote>,
+    /// Only in a conditional write: the conditional writes that have led to it without a gap, the latest first.
+    #[serde(rename = "h", default, skip_serializing_if = "Vec::is_empty")]
+    pub predecessors: Vec<PastWrite>,
 }
 
 /// The kind of version row that keeps a version.
@@ -137,6 +143,18 @@ impl WriteOrder {
         Self { is_protected: false, at: version, ballot: None, revision: None }
     }
 
+    /// The place of a conditional write.
+    pub(super) fn conditional(after: VersionId, ballot: VersionId) -> Self {
+        Self { ballot: Some(ballot), ..Self::of(after) }
+    }
+
+    /// The bytes that identify this place. Digests of them are stored, so they must never change.
+    pub(super) fn to_bytes(self) -> Vec<u8> {
+        let Self { is_protected, at, ballot, revision } = self;
+        let ids = [at, ballot.unwrap_or_default(), revision.unwrap_or_default()];
+        ids.iter().flat_map(|id| id.0).chain([u8::from(is_protected)]).collect()
+    }
+
     /// The time that decides between ordinary writes.
     pub fn stamp(self) -> Stamp {
         self.ballot.map_or(self.at.stamp(), |ballot| ballot.stamp().max(self.at.stamp()))
@@ -161,6 +179,8 @@ impl ObjectRow {
             lock: None,
             written_at: None,
             date: None,
+            vote: None,
+            predecessors: Vec::new(),
         }
     }
 
@@ -179,6 +199,8 @@ impl ObjectRow {
             lock: None,
             written_at: None,
             date: None,
+            vote: None,
+            predecessors: Vec::new(),
         }
     }
 
@@ -198,13 +220,14 @@ impl ObjectRow {
         let protected = |lock: Lock| Lock { ballot: lock.ballot.or(Some(self.version)), ..lock };
         let lock = self.lock.map(protected);
         let kept = Self { content, slot: Some(slot), lock, ..self.clone() };
+        let kept = Self { vote: None, predecessors: Vec::new(), ..kept };
         // The place of a version with an id only matters in the object row.
         let kept =
             if id.is_some() { Self { copy_source: None, cas_order: None, ..kept } } else { kept };
         Some((key::version(row_key, id), kept))
     }
 
-    /// Whether the rows differ in their attributes and locks at most.
+    /// Whether the rows differ in their attributes, locks and votes at most.
     pub fn is_same_version(&self, other: &Self) -> bool {
         let Self {
             version,
@@ -216,6 +239,8 @@ impl ObjectRow {
             lock: _,
             written_at: _,
             date: _,
+            vote: _,
+            predecessors: _,
         } = self;
         (version, content, copy_source, cas_order)
             == (&other.version, &other.content, &other.copy_source, &other.cas_order)
@@ -243,7 +268,7 @@ impl ObjectRow {
 
     /// When the row was written or last changed.
     pub fn changed_at(&self) -> Stamp {
-        // The other fields never change without a new stamp.
+        // A vote changes nothing that users see. The other fields never change without a new stamp.
         let Self {
             attrs,
             lock,
@@ -254,6 +279,8 @@ impl ObjectRow {
             slot: _,
             written_at: _,
             date: _,
+            vote: _,
+            predecessors: _,
         } = self;
         let locked = lock.and_then(|lock| lock.ballot).map_or(Stamp(0), VersionId::stamp);
         self.stamp().max(attrs.changed_at()).max(locked)

@@ -25,7 +25,7 @@ pub struct Feature {
     verify: fn(&BucketClient<'_>),
 }
 
-const FEATURES: [Feature; 16] = [
+const FEATURES: [Feature; 17] = [
     // First, because its snapshot empties the journal. A stored sample should have the other writes in its journal.
     Feature { name: "undo", level: Level(6), store: store_undone, verify: verify_undone },
     Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
@@ -58,6 +58,7 @@ const FEATURES: [Feature; 16] = [
     Feature { name: "key-quota", level: Level(4), store: store_quota, verify: verify_quota },
     Feature { name: "backups", level: Level(4), store: store_report, verify: verify_report },
     Feature { name: "absence", level: Level(6), store: store_absence, verify: verify_absence },
+    Feature { name: "retries", level: Level(9), store: store_retries, verify: verify_retries },
 ];
 
 /// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for the Admin API.
@@ -363,6 +364,18 @@ fn store_conditional(bucket: &BucketClient<'_>) {
 fn verify_conditional(bucket: &BucketClient<'_>) {
     bucket.expect(412, "PUT", "k", &[("if-none-match", "*")], b"second");
     bucket.check_body("k", b"first");
+}
+
+const FIRST_TRY: [(&str, &str); 2] = [("if-none-match", "*"), ("amz-sdk-invocation-id", "first")];
+
+fn store_retries(bucket: &BucketClient<'_>) {
+    bucket.expect(200, "PUT", "k", &FIRST_TRY, b"first");
+    bucket.expect(200, "PUT", "k", &[("if-match", "*")], b"second");
+}
+
+fn verify_retries(bucket: &BucketClient<'_>) {
+    bucket.expect(200, "PUT", "k", &FIRST_TRY, b"first");
+    bucket.check_body("k", b"second");
 }
 
 const BLOCKED_XML: &str =

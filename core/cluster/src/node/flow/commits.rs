@@ -21,6 +21,14 @@ const RTT_MAX: Duration = Duration::from_millis(500);
 /// How long a node stays late after an answer. On a full disk or a thin line, only some commits fail or are slow.
 const LATE_PERIOD: Duration = Duration::from_secs(5);
 
+impl View {
+    /// After this time without an answer to a commit, a node is late.
+    pub(crate) fn estimate_commit_time(&self, node: NodeId) -> Duration {
+        let rtt = self.peers.get(&node).and_then(|peer| peer.rtt).unwrap_or_default();
+        COMMIT_TIME + rtt.min(RTT_MAX)
+    }
+}
+
 #[derive(Default)]
 pub(in crate::node) struct CommitWatch {
     /// When the next answer of each node is due. Any answer counts, so a cancelled commit needs no report.
@@ -30,10 +38,7 @@ pub(in crate::node) struct CommitWatch {
 
 impl CommitWatch {
     pub(in crate::node) fn record_start(&mut self, now: Now, at: NodeId, view: &View) {
-        self.due_at.entry(at).or_insert_with(|| {
-            let rtt = view.peers.get(&at).and_then(|peer| peer.rtt).unwrap_or_default();
-            now.mono.after(COMMIT_TIME + rtt.min(RTT_MAX))
-        });
+        self.due_at.entry(at).or_insert_with(|| now.mono.after(view.estimate_commit_time(at)));
     }
 
     pub(in crate::node) fn record_end(&mut self, now: Now, at: NodeId, has_failed: bool) {

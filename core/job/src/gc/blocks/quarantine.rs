@@ -108,12 +108,25 @@ async fn delete_expired(cx: &Cx, permit: Permit, blocks: Vec<Hash>) -> Result<u6
 }
 
 pub(crate) async fn measure_quarantined(cx: &Cx, blocks: Vec<Hash>) -> Result<u64, PeerError> {
+    measure(cx, blocks, BlockChore::MeasureOrphans).await
+}
+
+/// The size of files that are not in quarantine.
+pub(crate) async fn measure_files(cx: &Cx, blocks: Vec<Hash>) -> Result<u64, PeerError> {
+    measure(cx, blocks, BlockChore::Measure).await
+}
+
+async fn measure(
+    cx: &Cx,
+    blocks: Vec<Hash>,
+    build_chore: fn(Vec<Hash>) -> BlockChore,
+) -> Result<u64, PeerError> {
     if blocks.is_empty() {
         return Ok(0);
     }
-    let report = cx.run_chore(BlockChore::MeasureOrphans(blocks)).await?;
+    let report = cx.run_chore(build_chore(blocks)).await?;
     let ChoreReport::Bytes(bytes) = report else {
-        panic!("the block store answered MeasureOrphans with {report:?}")
+        panic!("the block store answered a measurement with {report:?}")
     };
     Ok(bytes)
 }
