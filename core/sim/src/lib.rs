@@ -26,6 +26,7 @@ pub mod fault_injection;
 pub mod host;
 mod level_check;
 pub mod linearizability;
+mod liveness;
 mod nemesis;
 pub mod net;
 pub mod operator;

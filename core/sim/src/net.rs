@@ -391,6 +391,20 @@ impl Net {
         self.conns.values().all(|conn| conn.calls.is_empty())
     }
 
+    /// Breaks all connections of a host, as the restart of its router does.
+    pub(crate) fn reset_connections_of(
+        &mut self,
+        world: &mut World,
+        hosts: &mut [Host],
+        host: usize,
+    ) {
+        let own =
+            self.conns.iter().filter(|(_, conn)| conn.ends.iter().any(|end| end.host == host));
+        for conn in own.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.reset_connection(world, hosts, conn);
+        }
+    }
+
     /// Breaks a random connection, if there is any.
     pub fn reset_random_connection(&mut self, world: &mut World, hosts: &mut [Host]) {
         let conns: Vec<u64> = self.conns.keys().copied().collect();

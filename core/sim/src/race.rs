@@ -1,14 +1,16 @@
-//! Races between requests: a block without references is reaped while a client writes it again, in every order; and an
-//! upload is aborted after its completion.
+//! Races between requests: a block without references is reaped while a client writes it again, in every order; an
+//! upload is aborted after its completion; and conditional writes lose against each other.
 
 use crate::{
     client::{ClientRequest, TestContent, xml_texts},
     crash_matrix::call_ok,
-    host::HostOptions,
+    host::{ClientEvent, HostOptions},
     sim::SingleNodeSim,
 };
 
 const ONE_BLOCK: TestContent = TestContent { number: 2, len: 3000 };
+
+const RIVAL_COUNT: u64 = 4;
 
 /// How many events before the file is unlinked the earliest second write begins. Longer than a write takes.
 const RACE_WINDOW_EVENTS: u64 = 60;
@@ -40,6 +42,39 @@ pub fn abort_after_completion(seed: u64, options: &HostOptions) -> Result<(), St
         return Err("other bytes than were written".to_owned());
     }
     sim.run_until_idle()?;
+    sim.check_consistency().into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Several clients create each key at once. After the deletion of the winners, no file is left, not even in quarantine.
+///
+/// # Errors
+/// The first error found.
+pub fn lose_conditional_writes(seed: u64, options: &HostOptions) -> Result<(), String> {
+    let mut sim = SingleNodeSim::new(seed, options.clone())?;
+    for round in 0..5 {
+        let key = format!("key-{round}");
+        for client in 0..RIVAL_COUNT {
+            let content = TestContent { number: round * RIVAL_COUNT + client, ..ONE_BLOCK };
+            sim.send(&ClientRequest::PutIfAbsent(key.clone(), content));
+        }
+        let mut statuses = Vec::new();
+        while (statuses.len() as u64) < RIVAL_COUNT {
+            for event in sim.cluster.step().ok_or("nothing happens any more")? {
+                if let ClientEvent::Response(_, response) = event {
+                    statuses.push(response.ok_or("a write was broken off")?.head.status);
+                }
+            }
+        }
+        statuses.sort_unstable();
+        if statuses != [200, 412, 412, 412] {
+            return Err(format!("the rivals were answered {statuses:?}"));
+        }
+        call_for_body(&mut sim, &ClientRequest::Delete(key))?;
+    }
+    sim.run_until_idle()?;
+    if has_block_file(&sim) {
+        return Err("the empty store has block files".to_owned());
+    }
     sim.check_consistency().into_iter().next().map_or(Ok(()), Err)
 }
 

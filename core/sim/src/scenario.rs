@@ -206,6 +206,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = script.or_else(|| crate::operator::scripts::find_script(value));
             plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
         }
+        "liveness" => crate::liveness::enable_liveness(plan, seed, value)?,
         "operator" if value == "yes" => plan.enable_operator(seed),
         "moves" => {
             let find = |name| Move::from_name(name).ok_or_else(|| format!("no move `{name}`"));

@@ -354,7 +354,7 @@ fn is_block_fetch(effect: &Effect, me: NodeId) -> bool {
     matches!(effect, Effect::At(at, PeerEffect::LoadBlock { .. }) if *at != me)
 }
 
-fn writes_object_row(effect: &Effect) -> bool {
+pub(crate) fn writes_object_row(effect: &Effect) -> bool {
     let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
     batch.ops.iter().any(|op| matches!(op, Op::Merge { table: Table::Object, .. }))
 }

@@ -190,6 +190,8 @@ pub struct Host {
     backup: Option<DatabaseSnapshot>,
     /// Selects the effects to hold back.
     hold_filter: Option<EffectFilter>,
+    /// Whether the process handles no events for now.
+    pub(crate) is_frozen: bool,
     /// The next start has `--adopt-data`.
     adopts_data: bool,
     snapshots: BTreeMap<SnapshotId, DatabaseDisk>,
@@ -223,6 +225,7 @@ impl Host {
             start_attempts: 0,
             backup: None,
             hold_filter: None,
+            is_frozen: false,
             adopts_data: false,
             snapshots: BTreeMap::new(),
             offers: BTreeMap::new(),

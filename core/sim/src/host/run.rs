@@ -105,7 +105,7 @@ impl Host {
 
     /// Handles an event in this process.
     pub fn handle_event(&mut self, world: &mut World, event: HostEvent) {
-        if self.is_held_up_by_disk(&event) {
+        if self.is_frozen || self.is_held_up_by_disk(&event) {
             return self.schedule(world, Duration::from_millis(100), event);
         }
         let now = self.now(world);

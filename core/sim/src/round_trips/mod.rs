@@ -5,9 +5,9 @@
 //! request counts its round trips in sequence. A timer for which it waits counts too.
 
 mod coverage;
-mod play;
-mod request;
-mod table;
+pub(crate) mod play;
+pub(crate) mod request;
+pub(crate) mod table;
 
 use std::collections::BTreeMap;
 

@@ -72,7 +72,8 @@ pub(super) fn play_table(
     Ok(player.trips)
 }
 
-fn build_plan(nodes: usize) -> RunPlan {
+/// A cluster that supports all requests of the table.
+pub(crate) fn build_plan(nodes: usize) -> RunPlan {
     let authority = Authority {
         directory: "https://acme.example/directory".to_owned(),
         email: None,
@@ -223,14 +224,8 @@ impl Player {
         turn: usize,
     ) -> Result<(HttpResponse, u32), String> {
         let name = step.row().map_or("", Row::subject);
-        let mut headers = Vec::new();
-        for (field, value) in &step.headers {
-            headers.push(((*field).to_owned(), self.variables.expand(value, turn)?.into()));
-        }
-        let token = self.variables.expand("$token", 0)?;
-        let expanded = self.variables.expand(text, turn)?;
         let now = self.stress.cluster.world.true_time();
-        let sent = request::build_request(&expanded, headers, &token, now)?;
+        let sent = self.variables.build_request(text, &step.headers, turn, now)?;
         if let Some(operation) = name.strip_prefix("S3 ") {
             let parsed = parse_unchecked(sent.head.clone(), &self.stress.plan.options.config);
             let actual = parsed.map_err(|error| error.to_string())?.op.name();

@@ -19,9 +19,9 @@ use crate::{
     sim::access_key,
 };
 
-pub(super) const BLOCK_SIZE: u32 = 1024;
+pub(crate) const BLOCK_SIZE: u32 = 1024;
 
-pub(super) struct Variables {
+pub(crate) struct Variables {
     size: usize,
     /// Within a repetition, a variable with several values stands for each in turn.
     values: BTreeMap<String, Vec<String>>,
@@ -51,6 +51,22 @@ impl Variables {
         Ok(self.substitute(before, turn)? + &items + &self.expand(after, turn)?)
     }
 
+    /// The request of a step, with its variables replaced.
+    pub fn build_request(
+        &mut self,
+        text: &str,
+        fields: &[(&str, &str)],
+        turn: usize,
+        now: Timestamp,
+    ) -> Result<SentRequest, String> {
+        let mut headers = Vec::new();
+        for (field, value) in fields {
+            headers.push(((*field).to_owned(), self.expand(value, turn)?.into()));
+        }
+        let token = self.expand("$token", 0)?;
+        build_request(&self.expand(text, turn)?, headers, &token, now)
+    }
+
     fn substitute(&mut self, text: &str, turn: usize) -> Result<String, String> {
         let mut pieces = text.split('$');
         let mut result = pieces.next().unwrap_or_default().replace("\\n", "\r\n");
@@ -74,7 +90,7 @@ impl Variables {
 }
 
 /// `text` is `METHOD TARGET [BODY]` for S3, and `CALL[?QUERY] [BODY]` or a path for the Admin API.
-pub(super) fn build_request(
+fn build_request(
     text: &str,
     headers: Vec<(String, Bytes)>,
     token: &str,
@@ -127,7 +143,7 @@ pub(super) fn build_request(
 }
 
 /// Fails unless the response has this status, or else reports a success in its head and in its body.
-pub(super) fn check_response(response: &HttpResponse, status: Option<u16>) -> Result<(), String> {
+pub(crate) fn check_response(response: &HttpResponse, status: Option<u16>) -> Result<(), String> {
     let text = String::from_utf8_lossy(&response.body);
     let has_errors = text.contains("<Error>") || text.contains(r#""error":{""#);
     let actual = response.head.status;
@@ -138,7 +154,7 @@ pub(super) fn check_response(response: &HttpResponse, status: Option<u16>) -> Re
 }
 
 /// The values of `<Element>` in XML, of `.field` in JSON, or of a header field.
-pub(super) fn select_values(response: &HttpResponse, selector: &str) -> Vec<String> {
+pub(crate) fn select_values(response: &HttpResponse, selector: &str) -> Vec<String> {
     let text = String::from_utf8_lossy(&response.body);
     if let Some(tag) = selector.strip_prefix('<') {
         xml_texts(&text, tag.trim_end_matches('>')).into_iter().map(str::to_owned).collect()

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 const SMALL: &str = include_str!("../../round-trips/small.txt");
 const FILL: &str = include_str!("../../round-trips/fill.txt");
 const ABSENCE: &str = include_str!("../../round-trips/absence.txt");
+const S3: &str = include_str!("../../round-trips/s3.txt");
 const REST: [&str; 4] = [
-    include_str!("../../round-trips/s3.txt"),
+    S3,
     include_str!("../../round-trips/console.txt"),
     include_str!("../../round-trips/admin.txt"),
     include_str!("../../round-trips/nodes.txt"),
@@ -15,7 +16,7 @@ const REST: [&str; 4] = [
 /// The beginnings of the reasons for an exception.
 const EXCEPTION_KINDS: [&str; 3] = ["data must move: ", "pages: ", "timer: "];
 
-pub(super) struct Table {
+pub(crate) struct Table {
     pub small: Vec<Block>,
     /// Fills the cluster for all other blocks.
     pub fill: Vec<Block>,
@@ -25,9 +26,9 @@ pub(super) struct Table {
 }
 
 /// Steps that need only each other, and the fill.
-type Block = Vec<Step>;
+pub(crate) type Block = Vec<Step>;
 
-pub(super) struct Step {
+pub(crate) struct Step {
     pub kind: StepKind,
     /// A request, the requests of a page, or an event.
     pub text: String,
@@ -39,7 +40,7 @@ pub(super) struct Step {
     pub host: usize,
 }
 
-pub(super) enum StepKind {
+pub(crate) enum StepKind {
     Measure(Row),
     Prepare,
     /// Runs as often as the size says.
@@ -47,12 +48,12 @@ pub(super) enum StepKind {
     Event,
 }
 
-pub(super) struct Row {
+pub(crate) struct Row {
     pub name: String,
     pub limit: Limit,
 }
 
-pub(super) enum Limit {
+pub(crate) enum Limit {
     /// Ten times the size may add two round trips.
     Flat,
     OneTrip,
@@ -101,6 +102,11 @@ impl Table {
         self.small.retain(matches);
         self.rest.retain(matches);
     }
+}
+
+/// The blocks that send every S3 operation. They need the fill.
+pub(crate) fn load_s3_blocks() -> Result<Vec<Block>, String> {
+    parse_blocks(&[SMALL, S3])
 }
 
 fn parse_blocks(files: &[&'static str]) -> Result<Vec<Block>, String> {

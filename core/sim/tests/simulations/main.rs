@@ -7,6 +7,7 @@ mod deterministic;
 mod first_start;
 mod fresh_seeds;
 mod journal;
+mod lost_races;
 mod planted_faults;
 mod reaped_while_written;
 mod round_trips;

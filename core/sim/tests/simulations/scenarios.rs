@@ -77,6 +77,7 @@ test_scenarios! {
     lines_unequal,
     lines_upload_once,
     listed_without_the_sound_row,
+    liveness,
     locked_while_layouts_change,
     losses_one_after_another,
     lost_nodes_return_together,
