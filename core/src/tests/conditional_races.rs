@@ -23,7 +23,7 @@ use crate::{
 
 const LOST: &str = "412 PreconditionFailed";
 
-fn overwrite(body: &'static str) -> Req {
+fn put_if_present(body: &'static str) -> Req {
     Req::put("/bucket/k", body).header("if-match", "*")
 }
 
@@ -49,7 +49,7 @@ fn begin_until(
     session
 }
 
-fn finish(cluster: &mut Cluster, mut session: Session) -> String {
+fn run_to_outcome(cluster: &mut Cluster, mut session: Session) -> String {
     session.run(cluster);
     session.running.reply.outcome()
 }
@@ -80,7 +80,7 @@ fn refused_round_does_not_wait_for_a_hung_replica() {
     cluster.skew[1] = 60_000;
     assert_eq!(cluster.send(1, put_if_absent("a")).outcome(), "200");
     cluster.set_network(|call| if call.to == 2 { Delivery::Lost } else { Delivery::Answered });
-    let mut session = cluster.begin(0, overwrite("b"));
+    let mut session = cluster.begin(0, put_if_present("b"));
     session.run_until_response(&mut cluster);
     assert_eq!(session.running.reply.outcome(), "200");
     assert!(session.latency() < Duration::from_secs(1), "{:?}", session.latency());
@@ -120,7 +120,7 @@ fn change_during_completion(cluster: &mut Cluster, request: Req, change: impl Fn
     let completion = begin_until(cluster, 4, put_if_absent("rival"), is_row_write);
     cluster.deliver_delayed();
     change(cluster);
-    assert_eq!(finish(cluster, completion), LOST);
+    assert_eq!(run_to_outcome(cluster, completion), LOST);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn completion_brings_no_deleted_version_back() {
     let mut cluster = cluster_with_gateways(3);
     enable_versioning(&mut cluster);
     put_object(&mut cluster, 0, "k", "old");
-    change_during_completion(&mut cluster, overwrite("new"), delete_current_version);
+    change_during_completion(&mut cluster, put_if_present("new"), delete_current_version);
     assert_eq!(get_object(&mut cluster, 1, "k"), Ok(b"old".to_vec()));
 }
 
@@ -159,7 +159,7 @@ fn write_whose_base_is_deleted_before_its_row_arrives_becomes_current() {
     enable_versioning(&mut cluster);
     put_object(&mut cluster, 0, "k", "oldest");
     put_object(&mut cluster, 0, "k", "base");
-    fail_after_proposal(&mut cluster, overwrite("new"), Delivery::Delayed);
+    fail_after_proposal(&mut cluster, put_if_present("new"), Delivery::Delayed);
     cluster.skew[0] = 5000;
     delete_current_version(&mut cluster);
     // The promotions that the deletion has queued find nothing to do.
@@ -193,12 +193,12 @@ fn lose_race(rivals: impl IntoIterator<Item = Req>) -> String {
     for rival in rivals {
         assert_eq!(cluster.send(4, rival).outcome(), "200");
     }
-    finish(&mut cluster, loser)
+    run_to_outcome(&mut cluster, loser)
 }
 
 #[test]
 fn lost_race_gets_412_while_the_row_remembers_the_winner() {
-    let later_writes = |count| (0..count).map(|_| overwrite("later"));
+    let later_writes = |count| (0..count).map(|_| put_if_present("later"));
     assert_eq!(lose_race(later_writes(PREDECESSORS_MAX)), LOST);
     assert_eq!(lose_race(later_writes(PREDECESSORS_MAX + 1)), "503 ServiceUnavailable");
     assert_eq!(lose_race([Req::put("/bucket/k", "plain")]), "503 ServiceUnavailable");
@@ -211,7 +211,7 @@ fn loser_leaves_its_data_if_a_replica_may_have_accepted_its_proposal() {
     let request = Req::put("/bucket/k", test_bytes(900)).header("if-none-match", "*");
     let loser = begin_until(&mut cluster, 3, request, is_proposal);
     assert_eq!(cluster.send(4, put_if_absent("winner")).outcome(), "200");
-    assert_eq!(finish(&mut cluster, loser), LOST);
+    assert_eq!(run_to_outcome(&mut cluster, loser), LOST);
     cluster.run(0, Job::Queue);
     assert_eq!(cluster.hosts[0].count(Table::BlockList), 1);
 
@@ -233,7 +233,7 @@ fn retry_gets_its_success_after_later_conditional_writes() {
         };
         assert_eq!(cluster.send(0, create(len)).outcome(), "200");
         for _ in 0..3 {
-            assert_eq!(cluster.send(1, overwrite("later")).outcome(), "200");
+            assert_eq!(cluster.send(1, put_if_present("later")).outcome(), "200");
         }
         assert_eq!(cluster.send(2, create(len)).outcome(), "200", "{replicas}, {len}");
         assert_eq!(cluster.send(2, create(len + 1)).outcome(), LOST, "other bytes");
@@ -248,7 +248,7 @@ fn count_files_after_refusal(prepare: impl Fn(&mut Cluster)) -> usize {
     let request = Req::put("/bucket/k", test_bytes(900)).header("if-none-match", "*");
     let loser = begin_until(&mut cluster, 1, request, |call| call.effect.starts_with("StoreBlock"));
     assert_eq!(cluster.send(2, put_if_absent("winner")).outcome(), "200");
-    assert_eq!(finish(&mut cluster, loser), LOST);
+    assert_eq!(run_to_outcome(&mut cluster, loser), LOST);
     cluster.elapse(Duration::from_secs(3600));
     cluster.run(0, Job::Queue);
     let files = cluster.hosts[0].disk.list_files();

@@ -275,11 +275,6 @@ impl ObjectRow {
         self.cas_order.and_then(|order| order.base_version)
     }
 
-    /// The request of a conditional write.
-    pub fn request_id(&self) -> Option<u64> {
-        self.cas_order.and_then(|order| order.request_id)
-    }
-
     /// The same conditional write, or change of a lock, under a later ballot.
     #[must_use]
     pub fn with_ballot(self, ballot: VersionId, oldest: Timestamp) -> Self {

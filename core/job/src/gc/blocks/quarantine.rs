@@ -108,15 +108,15 @@ async fn delete_expired(cx: &Cx, permit: Permit, blocks: Vec<Hash>) -> Result<u6
 }
 
 pub(crate) async fn measure_quarantined(cx: &Cx, blocks: Vec<Hash>) -> Result<u64, PeerError> {
-    measure(cx, blocks, BlockChore::MeasureOrphans).await
+    sum_file_sizes(cx, blocks, BlockChore::MeasureOrphans).await
 }
 
 /// The size of files that are not in quarantine.
 pub(crate) async fn measure_files(cx: &Cx, blocks: Vec<Hash>) -> Result<u64, PeerError> {
-    measure(cx, blocks, BlockChore::Measure).await
+    sum_file_sizes(cx, blocks, BlockChore::Measure).await
 }
 
-async fn measure(
+async fn sum_file_sizes(
     cx: &Cx,
     blocks: Vec<Hash>,
     build_chore: fn(Vec<Hash>) -> BlockChore,
