@@ -14,6 +14,10 @@ use crate::Priority;
 const SAMPLE_BYTES: u64 = 256 << 10;
 const SAMPLE_TIME: Duration = Duration::from_millis(250);
 
+/// A packet has fewer bytes than this, and its records are decrypted within [`SAME_PACKET_TIME`].
+const PACKET_BYTES: usize = 1500;
+const SAME_PACKET_TIME: Duration = Duration::from_micros(100);
+
 /// The least time between two samples, each of which costs a frame.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -105,6 +109,10 @@ impl RateMeter {
     pub fn record_arrival(&mut self, now: Instant, bytes: usize, incomplete: Option<Priority>) {
         let last = std::mem::replace(&mut self.last_partial, incomplete.map(|class| (now, class)));
         let Some((since, class)) = last else { return };
+        // Such a record has shared a packet with the one before. Answers of one piece all end so, and would make any line look fast.
+        if incomplete.is_none() && bytes < PACKET_BYTES && now.since(since) < SAME_PACKET_TIME {
+            return;
+        }
         let is_background = class == Priority::Background;
         let average = if is_background { &mut self.background } else { &mut self.foreground };
         let Some(rate) = average.add_bytes(now, bytes, since) else { return };
@@ -132,6 +140,17 @@ impl RateMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn messages_just_longer_than_a_record_give_no_rate() {
+        let mut meter = RateMeter::default();
+        for second in 0..2000 {
+            let now = Instant(0).after(Duration::from_secs(second));
+            meter.record_arrival(now, 16 << 10, Some(Priority::Bulk));
+            meter.record_arrival(now, 300, None);
+        }
+        assert!(meter.rates.incoming.is_none());
+    }
 
     #[test]
     fn background_blocks_that_yield_do_not_lower_the_rate_of_the_line() {
