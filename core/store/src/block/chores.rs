@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mews_base::{error::PeerError, id::Hash, sort};
 
 use super::{
-    BlockEncoding, LoadForm,
+    BlockEncoding,
     chore::{BlockChore, BlockHealth, ChoreReport, FileList, ListedFile, pad_to_hash},
     dirs::{leaf_number, parse_file_name, parse_folder_name},
     disk::{Disk, DiskError},
@@ -144,7 +144,8 @@ impl BlockStore {
 
     fn verify(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
         self.wait_for_unlink(hash)?;
-        match self.load_with(hash, LoadForm::Stored, OnDamage::Quarantine) {
+        let verify = |form, stored| encoding::verify_block(hash, form, stored, BLOCK_MAX);
+        match self.load_with(hash, &verify, OnDamage::Quarantine) {
             Ok(_) => {
                 // The earlier files are obsolete. If one cannot be unlinked now, the next scrub finds it.
                 if let Err(error) = self.unlink_quarantined(hash) {

@@ -162,6 +162,12 @@ pub trait Disk: Send + Sync {
     /// parent has been through [`Disk::sync_dirs`].
     fn create_dir(&self, path: &str) -> Result<(), DiskError>;
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError>;
+    /// Reads `len` bytes from `offset` on, or fewer if the file ends earlier.
+    fn read_range(&self, path: &str, offset: u32, len: u32) -> Result<Vec<u8>, DiskError> {
+        let bytes = self.read(path)?;
+        let rest = bytes.get(offset as usize..).unwrap_or_default();
+        Ok(rest[..rest.len().min(len as usize)].to_vec())
+    }
     /// Size and time of a file; `None` if it does not exist.
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError>;
     /// Sets the modification time of a file to now, durably.

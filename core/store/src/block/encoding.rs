@@ -7,7 +7,7 @@ use zstd::{
     zstd_safe,
 };
 
-use super::{BlockEncoding, LoadForm, Payload};
+use super::{BlockEncoding, LoadForm, Payload, pieces::PieceHashes};
 
 pub use mews_base::size::BLOCK_MAX;
 
@@ -51,6 +51,30 @@ pub fn decode_block(
     stored: Bytes,
     max: u32,
 ) -> Result<Payload, DecodeBlockError> {
+    decode_and_hash(hash, form, stored, max, &mut Hash::of)
+}
+
+/// Like [`decode_block`]. Also returns the hashes of the block's pieces, if it has several.
+pub fn decode_block_in_pieces(
+    hash: Hash,
+    form: BlockEncoding,
+    stored: Bytes,
+) -> Result<(Payload, Option<PieceHashes>), DecodeBlockError> {
+    let mut hashes = None;
+    let block = decode_and_hash(hash, form, stored, BLOCK_MAX, &mut |plain| {
+        hashes = PieceHashes::compute(plain);
+        hashes.as_ref().map_or_else(|| Hash::of(plain), PieceHashes::compute_block_hash)
+    })?;
+    Ok((block, hashes))
+}
+
+fn decode_and_hash(
+    hash: Hash,
+    form: BlockEncoding,
+    stored: Bytes,
+    max: u32,
+    compute_hash: &mut dyn FnMut(&[u8]) -> Hash,
+) -> Result<Payload, DecodeBlockError> {
     let plain = match form {
         BlockEncoding::Plain => stored,
         BlockEncoding::Zstd => decompress_block(&stored, max)?.into(),
@@ -60,7 +84,7 @@ pub fn decode_block(
     if len > max {
         return Err(too_large());
     }
-    let found = Hash::of(&plain);
+    let found = compute_hash(&plain);
     if found != hash {
         return Err(DecodeBlockError::Mismatch { found });
     }

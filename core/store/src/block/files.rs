@@ -16,6 +16,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use mews_base::{error::PeerError, id::Hash, metrics::Metrics, time::Timestamp};
 
 use super::{
@@ -23,8 +24,9 @@ use super::{
     chore::BlockHealth,
     dirs::{BlockDirs, CORRUPTED_SUFFIX, ORPHAN_SUFFIX},
     disk::{Disk, DiskError},
-    encoding::decode_block_as,
+    encoding::{DecodeBlockError, decode_block_as},
     fresh::FreshBlocks,
+    hash_cache::{HASH_CACHE_BYTES_MIN, HashCache},
     pins::PinCounts,
 };
 use crate::StoreError;
@@ -106,13 +108,18 @@ pub struct BlockStore {
     /// False while the database has stashed blocks.
     pub(super) may_defer: AtomicBool,
     pub(super) fresh_blocks: FreshBlocks,
-    metrics: Arc<Metrics>,
+    pub(super) hash_cache: HashCache,
+    pub(super) metrics: Arc<Metrics>,
 }
 
-pub(super) enum FileState {
+/// Verifies the bytes of a block's file, and makes the result of a load from them.
+pub(super) type FileDecoder<'a, T> =
+    &'a dyn Fn(BlockEncoding, Bytes) -> Result<T, DecodeBlockError>;
+
+pub(super) enum FileState<T> {
     Missing,
     Damaged(String),
-    Intact(Payload),
+    Intact(T),
 }
 
 /// What a read does with a damaged file.
@@ -146,6 +153,7 @@ impl BlockStore {
             dirs: BlockDirs::open(disk, dirs, reserve, used_before, left_out)?,
             may_defer: AtomicBool::new(true),
             fresh_blocks: FreshBlocks::default(),
+            hash_cache: HashCache::new(HASH_CACHE_BYTES_MIN),
             pins: Arc::default(),
             fsync,
             block_size,
@@ -213,22 +221,23 @@ impl BlockStore {
 
     /// [`BlockStore::load`], with the result in the `wanted` form.
     pub fn load_as(&self, hash: Hash, wanted: LoadForm) -> Result<Payload, PeerError> {
-        self.load_with(hash, wanted, OnDamage::Keep)
+        let decode = |form, stored| decode_block_as(hash, form, stored, wanted);
+        self.load_with(hash, &decode, OnDamage::Keep)
     }
 
-    pub(super) fn load_with(
+    pub(super) fn load_with<T>(
         &self,
         hash: Hash,
-        wanted: LoadForm,
+        decode: FileDecoder<T>,
         on_damage: OnDamage,
-    ) -> Result<Payload, PeerError> {
-        let loaded = match self.try_load(hash, wanted, on_damage) {
+    ) -> Result<T, PeerError> {
+        let loaded = match self.try_load(hash, decode, on_damage) {
             Err(PeerError::Missing | PeerError::Corrupt) if self.restore_orphan(hash)? => {
-                self.try_load(hash, wanted, on_damage)
+                self.try_load(hash, decode, on_damage)
             }
             // A pass may miss a block that is being moved: not yet in the first directory, no longer in the second.
             Err(PeerError::Missing) if self.dirs.dirs.len() > 1 => {
-                self.try_load(hash, wanted, on_damage)
+                self.try_load(hash, decode, on_damage)
             }
             done => done,
         };
@@ -239,15 +248,15 @@ impl BlockStore {
         loaded
     }
 
-    fn try_load(
+    fn try_load<T>(
         &self,
         hash: Hash,
-        wanted: LoadForm,
+        decode: FileDecoder<T>,
         on_damage: OnDamage,
-    ) -> Result<Payload, PeerError> {
+    ) -> Result<T, PeerError> {
         let mut error = PeerError::Missing;
         for (_, form, file) in self.dirs.candidate_paths(hash) {
-            match self.read_and_verify(hash, form, &file, wanted) {
+            match self.read_and_verify(form, &file, decode) {
                 Ok(FileState::Intact(payload)) => return Ok(payload),
                 Ok(FileState::Missing) => {}
                 Ok(FileState::Damaged(reason)) if on_damage == OnDamage::Keep => {
@@ -255,7 +264,7 @@ impl BlockStore {
                     error = PeerError::Corrupt;
                 }
                 Ok(FileState::Damaged(reason)) => {
-                    match self.quarantine_damaged(hash, form, &file, wanted, &reason) {
+                    match self.quarantine_damaged(hash, form, &file, decode, &reason) {
                         Some(payload) => return Ok(payload),
                         None => error = PeerError::Corrupt,
                     }
@@ -388,20 +397,19 @@ impl BlockStore {
         Ok(false)
     }
 
-    pub(super) fn read_and_verify(
+    pub(super) fn read_and_verify<T>(
         &self,
-        hash: Hash,
         form: BlockEncoding,
         file: &str,
-        wanted: LoadForm,
-    ) -> Result<FileState, DiskError> {
+        decode: FileDecoder<T>,
+    ) -> Result<FileState<T>, DiskError> {
         let stored = match self.dirs.disk.read(file) {
             Ok(stored) => stored,
             Err(DiskError::NotFound) => return Ok(FileState::Missing),
             Err(error) => return Err(error),
         };
         self.metrics.blocks.bytes_read.add(stored.len() as u64);
-        Ok(match decode_block_as(hash, form, stored.into(), wanted) {
+        Ok(match decode(form, stored.into()) {
             Ok(payload) => FileState::Intact(payload),
             Err(error) => FileState::Damaged(error.to_string()),
         })
@@ -409,16 +417,16 @@ impl BlockStore {
 
     /// Renames a damaged file. If a writer has just replaced it, returns the sound block instead. The file stays if a
     /// writer is about to replace it, or if it cannot be renamed; then the next read finds it damaged again.
-    fn quarantine_damaged(
+    fn quarantine_damaged<T>(
         &self,
         hash: Hash,
         form: BlockEncoding,
         file: &str,
-        wanted: LoadForm,
+        decode: FileDecoder<T>,
         reason: &str,
-    ) -> Option<Payload> {
+    ) -> Option<T> {
         let found = self.pins.unless_pinned(hash, 0, || {
-            let found = self.read_and_verify(hash, form, file, wanted)?;
+            let found = self.read_and_verify(form, file, decode)?;
             if let FileState::Damaged(_) = found {
                 log::error!("{file}: {reason}; set aside as {file}{CORRUPTED_SUFFIX}");
                 // A power failure leaves empty files of unacknowledged writes on a sound disk.

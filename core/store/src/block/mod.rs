@@ -10,9 +10,12 @@ pub mod disk;
 pub mod encoding;
 pub mod files;
 mod fresh;
+pub mod hash_cache;
 #[cfg(any(test, feature = "testing"))]
 pub mod mem;
 mod orphans;
+mod partial;
+pub mod pieces;
 mod pins;
 pub mod presence;
 pub mod status;

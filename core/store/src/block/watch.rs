@@ -297,6 +297,18 @@ impl WatchedDisk {
         self.enter(path, Access::Read)?.observe(Access::Read, call)
     }
 
+    /// Without the marker, a file that exists is still good, but one that does not proves nothing.
+    fn watch_read<T>(
+        &self,
+        path: &str,
+        call: impl FnOnce() -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
+        let dir = self.find_dir(path);
+        dir.admit(Access::Read)?;
+        let mounted = self.check_marker(dir);
+        dir.observe(Access::Read, call).or_else(|error| mounted.and(Err(error)))
+    }
+
     fn change(
         &self,
         path: &str,
@@ -373,12 +385,12 @@ impl Disk for WatchedDisk {
         self.finish(path, |disk| disk.create_dir(path))
     }
 
-    /// Without the marker, a file that exists is still good, but one that does not proves nothing.
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
-        let dir = self.find_dir(path);
-        dir.admit(Access::Read)?;
-        let mounted = self.check_marker(dir);
-        dir.observe(Access::Read, || self.inner.read(path)).or_else(|error| mounted.and(Err(error)))
+        self.watch_read(path, || self.inner.read(path))
+    }
+
+    fn read_range(&self, path: &str, offset: u32, len: u32) -> Result<Vec<u8>, DiskError> {
+        self.watch_read(path, || self.inner.read_range(path, offset, len))
     }
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {

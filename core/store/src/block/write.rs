@@ -8,10 +8,11 @@ use std::{
 use mews_base::{error::PeerError, id::Hash};
 
 use super::{
-    BlockEncoding, LoadForm, Payload,
+    BlockEncoding, Payload,
     deferred::{DeferredBlock, DeferredFile},
     dirs::SpaceBudget,
     disk::{Disk, DiskError, SYNCFS_FILES_MIN},
+    encoding::{BLOCK_MAX, verify_block},
     files::{BlockPin, BlockStore, DataFsync, FileState, to_peer_error},
     watch::Access,
 };
@@ -188,7 +189,8 @@ impl BlockStore {
             if *found == form {
                 self.dirs.disk.read(file).is_ok_and(|stored| stored == **bytes)
             } else {
-                let state = self.read_and_verify(block.hash(), *found, file, LoadForm::Stored);
+                let verify = |form, stored| verify_block(block.hash(), form, stored, BLOCK_MAX);
+                let state = self.read_and_verify(*found, file, &verify);
                 matches!(state, Ok(FileState::Intact(_)))
             }
         })?;

@@ -6,6 +6,7 @@ mod crash;
 mod database_room;
 mod dirs;
 mod orphans;
+mod pieces;
 mod watch;
 
 use std::sync::{Arc, Mutex};
