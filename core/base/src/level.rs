@@ -105,6 +105,8 @@ pub enum Feature {
     Bursts,
     /// Conditional writes that remember their predecessors, and that any writer completes at once.
     ConditionalVotes,
+    /// Loads of some pieces of a block, with their proof.
+    PartialReads,
 }
 
 impl Feature {
@@ -152,7 +154,7 @@ impl Feature {
             | Self::Undo => Level(6),
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
-            Self::ConditionalVotes => Level(9),
+            Self::ConditionalVotes | Self::PartialReads => Level(9),
         }
     }
 }

@@ -19,6 +19,7 @@ use mews_store::{
     block::{
         LoadForm, Payload,
         chore::{BlockChore, ChoreReport},
+        pieces::{LoadedRange, PieceRange},
     },
 };
 use serde::{Deserialize, Serialize};
@@ -83,6 +84,14 @@ pub enum PeerEffect {
     /// Load a block, verified against its hash → [`Completion::Loaded`]. Between nodes, the block travels as it is
     /// stored, whatever the `form`.
     LoadBlock { hash: Hash, form: LoadForm },
+    /// Load pieces of a block, verified against its hash → [`Completion::LoadedRange`]. The answer may be the whole block, so
+    /// the load needs the memory of one.
+    LoadPieces {
+        range: PieceRange,
+        form: LoadForm,
+        /// Unless the block cache has the block, load all of it into that cache.
+        fills_cache: bool,
+    },
     /// Ask which of these blocks a node has files of. It verifies only those that no acknowledged write has stored → [`Completion::Held`].
     Holds(Vec<Hash>),
     /// Make a call of the Admin API at the node that it is about → [`Completion::Asked`].
@@ -141,8 +150,11 @@ pub enum ClientEffect {
         /// Whether the client's request is unsigned. At a limit, such a download may be replaced once it is silent.
         public: bool,
     },
+    /// The bytes that each download may keep while memory is short → [`Completion::Share`].
+    AskShare,
     /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more, or once
-    /// the host has [shrunk](Unsent) the response.
+    /// the host has [shrunk](Unsent) the response. Their reservation falls to their length, so they must not be a slice of
+    /// a larger buffer.
     Send(Bytes),
 }
 
@@ -164,6 +176,7 @@ impl Effect {
             Self::Client(ClientEffect::Collect { .. }) => "Collect",
             Self::Client(ClientEffect::Respond { .. }) => "Respond",
             Self::Client(ClientEffect::Reserve { .. }) => "Reserve",
+            Self::Client(ClientEffect::AskShare) => "AskShare",
             Self::Client(ClientEffect::Send(_)) => "Send",
             Self::Lease(_) => "Lease",
             Self::Waited(_) => "Waited",
@@ -186,7 +199,7 @@ impl PeerEffect {
             Self::ReadSnapshot { .. } => "ReadSnapshot",
             Self::Commit(_) => "Commit",
             Self::StoreBlock { .. } => "StoreBlock",
-            Self::LoadBlock { .. } => "LoadBlock",
+            Self::LoadBlock { .. } | Self::LoadPieces { .. } => "LoadBlock",
             Self::Holds(_) => "Holds",
             Self::Ask(_) => "Ask",
         }
@@ -272,6 +285,7 @@ pub enum Completion {
     /// Answers [`PeerEffect::Commit`] and [`PeerEffect::StoreBlock`].
     Committed(Result<Outcome, PeerError>),
     Loaded(Result<Payload, PeerError>),
+    LoadedRange(Result<LoadedRange, PeerError>),
     /// Answers [`PeerEffect::Holds`], for each block in turn.
     Held(Result<Vec<bool>, PeerError>),
     Chore(Result<ChoreReport, PeerError>),
@@ -294,6 +308,7 @@ pub enum Completion {
     Reserved(bool),
     /// `None` if the task has asked for spare memory, and there is none.
     Leased(Option<Lease>),
+    Share(u32),
     /// `None` if all bytes were sent.
     Sent(Result<Option<Unsent>, ClientGone>),
 }
@@ -305,6 +320,7 @@ impl Completion {
             Self::Read(result) => result.as_ref().err(),
             Self::Committed(result) => result.as_ref().err(),
             Self::Loaded(result) => result.as_ref().err(),
+            Self::LoadedRange(result) => result.as_ref().err(),
             Self::Held(result) => result.as_ref().err(),
             Self::Chore(result) => result.as_ref().err(),
             Self::Snapshots(result) => result.as_ref().err(),
@@ -319,6 +335,7 @@ impl Completion {
             | Self::Reserved(_)
             | Self::Leased(_)
             | Self::Searched(_)
+            | Self::Share(_)
             | Self::Sent(_) => None,
         }
     }

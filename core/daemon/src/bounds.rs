@@ -1,6 +1,7 @@
 //! Resource limits of a daemon, derived from the machine.
 
 use mews_cluster::node::REQUESTS_MAX;
+use mews_store::block::hash_cache::HASH_CACHE_BYTES_MIN;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResourceLimits {
@@ -19,6 +20,8 @@ pub struct ResourceLimits {
     pub load_bytes: usize,
     /// The page cache of the database, in bytes.
     pub cache_bytes: usize,
+    /// Bytes for the hashes that allow partial reads of blocks.
+    pub hash_cache_bytes: usize,
     /// Threads that read block files. Half as many hash and compress.
     pub blocking_threads: usize,
     /// Concurrent scans and listings. As many objects may be read from a database that is not in memory.
@@ -77,6 +80,7 @@ pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLim
         download_bytes: size(buffers - buffers / 4),
         load_bytes: size(buffers / 4),
         cache_bytes: size(cache),
+        hash_cache_bytes: size(memory / 128).clamp(HASH_CACHE_BYTES_MIN, 32 << 20),
         blocking_threads,
         scans: blocking_threads / 2,
         worker_threads: cores.clamp(1, 32),

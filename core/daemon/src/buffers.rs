@@ -3,6 +3,7 @@
 //! Performs no IO; `mews-host` wraps it for both daemons.
 
 mod pace;
+mod shrinking;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -347,39 +348,6 @@ impl Buffers {
     fn count_spare_bytes(&self) -> usize {
         let working = self.capacity.total - self.free - self.lent_bytes;
         self.capacity.working.saturating_sub(working).min(self.free)
-    }
-
-    /// Makes room for the next request, and returns the lent blocks whose downloads must now shrink. These are the oldest
-    /// ones of downloads that exceed their share. A fast client's block is always young.
-    pub fn shrink_downloads(&mut self) -> Vec<Ticket> {
-        if self.direction != Direction::Download {
-            return Vec::new();
-        }
-        let Some(next) = self.choose_waiter() else { return Vec::new() };
-        let needed = self.count_needed_bytes(&self.queue[next].request);
-        let shared = self.capacity.total - needed.max(self.capacity.total / 4);
-        let share = (shared / (self.clients.len() + self.queue.len())).max(1);
-        // With a whole share, each further download would make all the others copy their bytes again.
-        let kept = share - share / 16;
-        let mut expected_free = self.free;
-        let mut chosen = Vec::new();
-        for (ticket, block) in &mut self.lent {
-            if expected_free >= needed {
-                break;
-            }
-            let held = block.held_bytes;
-            if held > share && block.shrink_to.is_none() {
-                block.shrink_to = Some(kept);
-                chosen.push(*ticket);
-            }
-            expected_free += block.shrink_to.map_or(0, |kept| held.saturating_sub(kept));
-        }
-        chosen
-    }
-
-    /// The bytes that the download of a lent block may keep, if it must shrink.
-    pub fn find_shrink_target(&self, lent: Ticket) -> Option<usize> {
-        self.lent.get(&lent)?.shrink_to
     }
 
     /// Whether a client without any memory waits for some.

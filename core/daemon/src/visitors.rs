@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 /// A client at 128 kbit/s makes room in the kernel's buffer every few seconds.
-const SILENCE_MIN: Duration = Duration::from_secs(10);
+pub(crate) const SILENCE_MIN: Duration = Duration::from_secs(10);
 
 /// The places for visitors, and all anonymous downloads. `C` is the handle that closes a connection.
 #[derive(Debug)]

@@ -1,5 +1,7 @@
 //! Streams the blocks of a range to a response's body, and prefetches them.
 
+mod regrowth;
+
 use std::{collections::VecDeque, pin::pin, time::Duration};
 
 use bytes::Bytes;
@@ -15,12 +17,13 @@ use mews_domain::{
     object::{
         in_flight::{BLOCKS_IN_FLIGHT_MAX, BlockTiming},
         row::damaged_error,
-        slices::{BlockSlice, BlockSlices, load_slice},
+        slices::{BlockSlice, BlockSlices, load_slice, load_slice_start},
     },
 };
 use mews_store::Table;
 
 use crate::error::S3Error;
+use regrowth::Regrowth;
 
 /// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](mews_domain::object::in_flight) nodes
 /// need more.
@@ -29,7 +32,7 @@ const PREFETCH_BLOCKS: usize = 2;
 /// A response renews its view after this time. Most responses end earlier, and need no renewal.
 const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// The body of a response. Its first piece is already loaded, so that errors before the first byte result in an error
+/// The body of a response. Its first slice is already loaded, so that errors before the first byte result in an error
 /// response.
 #[derive(Debug)]
 pub struct BodyStream {
@@ -67,8 +70,11 @@ impl BodyStream {
         let mut min_window = PREFETCH_BLOCKS;
         let mut renewing =
             RenewingView { cx: cx.clone(), renewed_at: cx.now().mono, renewed: false };
-        // The pieces after the current one. The window loads the first of them; the others have no memory yet.
+        // The slices after the current one. The window loads the first of them; the others have no memory yet.
         let mut ahead = VecDeque::new();
+        // Set from a shrinking until the loads are back at whole blocks.
+        let mut regrowth: Option<Regrowth> = None;
+        let mut load_time = Duration::ZERO;
         loop {
             while !window.is_full() {
                 if renewing.is_old() {
@@ -87,6 +93,9 @@ impl BodyStream {
                     ahead.extend(next);
                 }
                 let Some(&slice) = ahead.get(window.len()) else { break };
+                if regrowth.is_some() {
+                    break;
+                }
                 if !window.run_during(cx.reserve_memory(slice.block_len, true, is_unsigned)).await {
                     break;
                 }
@@ -100,17 +109,26 @@ impl BodyStream {
                 let timing = BlockTiming::begin(&cx, quorum::load_rtt(view, slice.block));
                 window.push(async move { (timing, load_slice(&cx, slice, decryptor).await) });
             }
-            let mut dropped = 0;
+            let loaded = ready.len();
+            let mut missing = current.take as usize - loaded;
+            let mut has_shrunk = false;
+            let send_began = cx.now().mono;
             // The kept bytes may shrink again, because shares fall as further downloads begin.
             while let Some(unsent) =
                 window.run_during(renewing.wait_for_send(cx.send(ready))).await?
             {
                 window = Window::new(PREFETCH_BLOCKS);
-                dropped += unsent.dropped;
+                has_shrunk = true;
+                missing += unsent.dropped;
                 ready = unsent.kept;
             }
-            if dropped > 0 {
-                ahead.push_front(current.keep_last(dropped));
+            if has_shrunk {
+                regrowth = Some(Regrowth::default());
+            } else if let Some(regrowth) = &mut regrowth {
+                regrowth.record_send(loaded, load_time, cx.now().mono.since(send_began));
+            }
+            if missing > 0 {
+                ahead.push_front(current.keep_last(missing));
             }
             let Some(slice) = ahead.pop_front() else { return Ok(()) };
             current = slice;
@@ -122,13 +140,29 @@ impl BodyStream {
                 if renewing.is_old() {
                     renewing.renew().await;
                 }
-                load_slice(&renewing.cx, slice, decryptor).await?
+                let limit = limit_next_load(cx, &mut regrowth, &slice).await;
+                let load_began = cx.now().mono;
+                let bytes = load_slice_start(&renewing.cx, slice, limit, decryptor).await?;
+                load_time = cx.now().mono.since(load_began);
+                bytes
             };
         }
     }
 }
 
-/// Reserves memory for the block of a piece.
+/// The bytes that a download may load at once. Ends its regrowth once these are a whole block.
+async fn limit_next_load(cx: &Cx, regrowth: &mut Option<Regrowth>, slice: &BlockSlice) -> u32 {
+    let Some(growing) = regrowth else { return u32::MAX };
+    let limit = growing.limit_load(cx.ask_memory_share().await);
+    // The last block of a part may be short, but the next one is not.
+    if limit < slice.block_len.max(cx.view().config.block_size) {
+        return limit;
+    }
+    *regrowth = None;
+    u32::MAX
+}
+
+/// Reserves memory for the block of a slice.
 async fn reserve_memory(cx: &Cx, slice: &BlockSlice, is_unsigned: bool) -> Result<(), S3Error> {
     match either(cx.reserve_memory(slice.block_len, false, is_unsigned), cx.wait_for_disconnect())
         .await

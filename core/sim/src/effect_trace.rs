@@ -36,6 +36,10 @@ pub fn hash_effect(effect: &Effect) -> u64 {
         Effect::At(_, PeerEffect::LoadBlock { hash, .. }) => {
             u64::from(hash.0[0]) << 8 | u64::from(hash.0[1])
         }
+        Effect::At(_, PeerEffect::LoadPieces { range, .. }) => {
+            u64::from(range.offset()) << 32 | u64::from(range.count_bytes())
+        }
+        Effect::Client(ClientEffect::AskShare) => 16,
         Effect::At(_, PeerEffect::Holds(blocks)) => blocks.len() as u64,
         Effect::Local(LocalEffect::Chore(_)) => 2,
         Effect::Local(LocalEffect::Snapshot(_)) => 9,
@@ -127,6 +131,8 @@ pub fn describe_completion(completion: &Completion) -> String {
         other @ (Completion::Read(_)
         | Completion::Committed(_)
         | Completion::Loaded(_)
+        | Completion::LoadedRange(_)
+        | Completion::Share(_)
         | Completion::Held(_)
         | Completion::Chore(_)
         | Completion::Snapshots(_)

@@ -109,6 +109,8 @@ pub enum PlantedFault {
     ForgedOrigin,
     /// A copy assumes that all replicas have the files of its blocks.
     BlindBlockCopy,
+    /// Pieces from the own disk reach the client without verification.
+    UnverifiedPieces,
     /// Values are returned without a check of their checksums.
     IgnoredChecksums,
     /// Events that a webhook did not accept count as delivered.
@@ -200,7 +202,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 63] = [
+    pub const CLUSTER: [Self; 64] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -232,6 +234,7 @@ impl PlantedFault {
         Self::BlindSearches,
         Self::NoRestoration,
         Self::BlindBlockCopy,
+        Self::UnverifiedPieces,
         Self::NoKeptData,
         Self::EarlyRelease,
         Self::EndlessHold,
@@ -318,6 +321,7 @@ impl PlantedFault {
             Self::ForgedOrigin => "origin",
             Self::AdoptedRecovery => "fork",
             Self::BlindBlockCopy => "copied-blocks",
+            Self::UnverifiedPieces => "unverified-pieces",
             Self::NoKeptData => "kept",
             Self::EarlyRelease => "early-release",
             Self::EndlessHold => "endless-hold",

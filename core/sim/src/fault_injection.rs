@@ -93,6 +93,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::NoHandOver
         | PlantedFault::AdoptedRecovery
         | PlantedFault::BlindBlockCopy
+        | PlantedFault::UnverifiedPieces
         | PlantedFault::EarlyRelease
         | PlantedFault::EndlessHold
         | PlantedFault::IgnoredChecksums

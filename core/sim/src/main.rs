@@ -146,7 +146,8 @@ fn load_setup(file: Option<&str>, single: bool, ops: Option<u64>) -> Result<RunS
                 .with("bad_day", "random")
                 .with("daily_snapshots", "random")
                 .with("theft", "random")
-                .with("rotten_growth", "random"),
+                .with("rotten_growth", "random")
+                .with("partial_reads", "random"),
         ),
     };
     if let Some(ops) = ops {

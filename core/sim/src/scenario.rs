@@ -228,6 +228,12 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
                 rot::enable_rotten_growth(plan, seed);
             }
         }
+        "partial_reads" if value == "yes" || value == "random" => {
+            let has_random_clients = plan.script.is_none() && plan.bad_day.is_none();
+            if value == "yes" || (has_random_clients && swarm::has_partial_reads(seed)) {
+                plan.enable_partial_reads(seed);
+            }
+        }
         "undo" => undo::enable_undo(plan, seed, value)?,
         "mishaps" => {
             let day = plan.bad_day.as_mut().ok_or("`mishaps` needs `bad_day = yes` before it")?;

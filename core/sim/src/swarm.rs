@@ -232,6 +232,11 @@ pub(crate) fn has_bad_day(seed: u64) -> bool {
     seed > 40 && seed % 8 == 5
 }
 
+/// Whether a seed without a scenario has blocks of several pieces.
+pub(crate) fn has_partial_reads(seed: u64) -> bool {
+    seed > 40 && seed % 37 < 4
+}
+
 /// The disasters of a seed: none for three of four seeds, one or two for the others. One at a start may follow.
 fn choose_disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
@@ -315,6 +320,17 @@ impl RunPlan {
         if rng.one_in(3) && self.network.lines.is_empty() {
             self.zones = (0..self.zones.len()).map(|host| host % 2).collect();
         }
+    }
+
+    /// Gives blocks several pieces, so that ranges and shrunk downloads load parts of them.
+    pub fn enable_partial_reads(&mut self, seed: u64) {
+        let block_size = Rng::new(seed ^ 0x7069_6563_6573).pick(&[20_000, 48 << 10, 70_000]);
+        self.options.config.block_size = block_size;
+        self.options.shrinks_downloads = true;
+        self.workload.block_size = block_size.into();
+        self.workload.blocks_max = self.workload.blocks_max.min(4);
+        self.workload.small_only = false;
+        self.workload.all_operations = true;
     }
 
     /// Lets clients enable and suspend versioning.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{
     admin,
-    block::{LoadForm, Payload, encoding},
+    block::{LoadForm, Payload, encoding, pieces::LoadedRange},
     effect::PeerError,
     id::{Hash, NodeId},
     job::facts::damage,
@@ -145,9 +145,15 @@ async fn handle_request(
             Reply::Outcome(adjust_for_recovery(view, outcome, &ops))
         }
         Request::LoadBlock { hash, .. } => {
-            let block = load_block(cx, hash).await?;
-            let (head, bytes) = BlockHead::split_block(&block);
-            return Ok((Reply::Block(head), bytes));
+            let loaded = cx.load_block_as(at, hash, LoadForm::Stored).await;
+            return answer_load(cx, hash, loaded.map(LoadedRange::Block)).await;
+        }
+        Request::LoadPieces { range, .. } => {
+            if !range.is_valid() {
+                return Err(PeerError::Malformed);
+            }
+            let loaded = cx.load_pieces(at, range, LoadForm::Stored, false).await;
+            return answer_load(cx, range.block(), loaded).await;
         }
         Request::Holds { blocks, .. } => Reply::Held(cx.has_blocks(at, blocks).await?),
         Request::Admin(call) => Reply::Admin(admin::handle_peer_call(cx, &call).await),
@@ -159,13 +165,24 @@ async fn handle_request(
     Ok((reply, Bytes::new()))
 }
 
-async fn load_block(cx: &Cx, hash: Hash) -> Result<Payload, PeerError> {
-    let loaded = cx.load_block_as(cx.view().node, hash, LoadForm::Stored).await;
+async fn answer_load(
+    cx: &Cx,
+    hash: Hash,
+    loaded: Result<LoadedRange, PeerError>,
+) -> Result<(Reply, Bytes), PeerError> {
     if let Err(PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_)) = loaded {
         // The peer expects the block here, so its loss needs a repair.
         quorum::queue_block_repair(cx, hash).await;
     }
-    loaded
+    Ok(match loaded? {
+        LoadedRange::Block(block) => {
+            let (head, bytes) = BlockHead::split_block(&block);
+            (Reply::Block(head), bytes)
+        }
+        LoadedRange::Pieces(pieces) => {
+            (Reply::Pieces { proof: pieces.proof().clone() }, pieces.bytes().clone())
+        }
+    })
 }
 
 /// The rows that another replica requests because they differ.

@@ -95,7 +95,7 @@ impl Traffic {
             self.entries += page.entries.len();
         }
         self.stored_blocks += usize::from(call.effect.starts_with("StoreBlock"));
-        if let Completion::Loaded(Ok(_)) = answer {
+        if let Completion::Loaded(Ok(_)) | Completion::LoadedRange(Ok(_)) = answer {
             *self.blocks.entry((call.to, call.from)).or_default() += payload_len as u64;
         }
         if let Completion::Read(Ok(Answer::Compared(findings))) = answer {

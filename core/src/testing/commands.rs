@@ -40,9 +40,9 @@ impl Host {
                 |_| None,
                 &query
             ),
-            |EndLoad { block, from, has_arrived }| self.load_scheduler.end_load(
+            |EndLoad { target, from, has_arrived }| self.load_scheduler.end_load(
                 now,
-                block,
+                target,
                 from,
                 has_arrived
             ),

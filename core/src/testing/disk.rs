@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::Host;
 use crate::{
     block::{
-        LoadForm, Payload,
         chore::{BlockChore, ChoreReport},
         disk::{Disk, MemDisk},
         files::{BlockStore, BlockStoreOptions, DataDir, DataFsync},
@@ -71,13 +70,14 @@ impl Host {
         self.disk.damage_file(&file, |bytes| bytes[0] ^= 1);
     }
 
-    pub(super) fn load_block(&mut self, hash: Hash, form: LoadForm) -> Result<Payload, PeerError> {
+    /// Fails if the test has planned that for this load.
+    pub(super) fn begin_load(&mut self) -> Result<(), PeerError> {
         match self.faults.load.take() {
             Some((0, error)) => return Err(error),
             Some((n, error)) => self.faults.load = Some((n - 1, error)),
             None => {}
         }
-        self.files.load_as(hash, form)
+        Ok(())
     }
 
     pub(super) fn run_chore(&self, chore: &BlockChore) -> Result<ChoreReport, PeerError> {

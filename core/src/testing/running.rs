@@ -5,6 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use super::{BodyReader, CommitFault, Host, Reply, counting::count_read, trace};
 use crate::{
     block::files::BlockPin,
+    block::pieces::PIECE_LEN,
     effect::{
         ClientEffect, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
         ResponseBody, SnapshotCommand, SnapshotListing, Unsent,
@@ -246,7 +247,12 @@ impl RunningTask {
                 }
             }
             Effect::At(_, PeerEffect::LoadBlock { hash, form }) => {
-                Completion::Loaded(host.load_block(hash, form))
+                let begun = host.begin_load();
+                Completion::Loaded(begun.and_then(|()| host.files.load_for_client(hash, form)))
+            }
+            Effect::At(_, PeerEffect::LoadPieces { range, form, .. }) => {
+                let begun = host.begin_load();
+                Completion::LoadedRange(begun.and_then(|()| host.files.load_pieces(range, form)))
             }
             Effect::At(_, PeerEffect::Holds(blocks)) => {
                 let is_accepted = |block| read::has_accepted_block(&host.store, block);
@@ -314,6 +320,7 @@ impl RunningTask {
                 Completion::Leased(None)
             }
             Effect::Lease(_) => Completion::Leased(Some(Lease::default())),
+            Effect::Client(ClientEffect::AskShare) => Completion::Share(PIECE_LEN),
             Effect::Client(ClientEffect::Send(bytes)) => {
                 if bytes.is_empty() {
                     self.reply.is_unfinished = false;

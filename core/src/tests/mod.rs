@@ -28,6 +28,7 @@ mod lock_clock;
 mod multipart;
 mod outages;
 mod proposals;
+mod ranges;
 mod read_repair;
 mod reshard;
 mod round_trips;

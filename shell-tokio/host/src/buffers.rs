@@ -12,6 +12,7 @@ use std::{
     },
     task::{Context, Poll, Waker},
     thread,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -26,7 +27,9 @@ use mews_core::{
     id::Tenant,
 };
 
-use crate::{clock::Clock, mutex::Mutex, start::abort::AbortOnPanic};
+use crate::{
+    clock::Clock, http::timed_stream::IdleTracker, mutex::Mutex, start::abort::AbortOnPanic,
+};
 
 /// The memory for blocks, by use.
 pub struct BlockMemory {
@@ -103,13 +106,28 @@ struct PoolState {
     memory_waiters: BTreeMap<Ticket, Option<Waker>>,
     /// Downloads that wait for their clients, by their lent block.
     shrink_waiters: BTreeMap<Ticket, Waker>,
+    connections: DownloadConnections,
     /// Uploads that hold memory, and wait for their clients.
     client_waiters: BTreeMap<ClientId, Waker>,
+}
+
+/// The connections of downloads, by their lent block.
+struct DownloadConnections {
+    clock: Clock,
+    by_block: BTreeMap<Ticket, IdleTracker>,
+}
+
+impl DownloadConnections {
+    fn measure_silence(&self) -> impl Fn(Ticket) -> Duration {
+        let now = self.clock.mono();
+        move |lent| self.by_block.get(&lent).map_or(Duration::ZERO, |it| it.silent_time(now))
+    }
 }
 
 impl PoolState {
     fn take_back_block(&mut self, lent: Ticket) {
         self.shrink_waiters.remove(&lent);
+        self.connections.by_block.remove(&lent);
         self.buffers.take_back_block(lent);
     }
 
@@ -119,7 +137,7 @@ impl PoolState {
         while let Some(ticket) = self.buffers.grant_next() {
             wakers.extend(self.memory_waiters.insert(ticket, None).flatten());
         }
-        for lent in self.buffers.shrink_downloads() {
+        for lent in self.buffers.shrink_downloads(&self.connections.measure_silence()) {
             wakers.extend(self.shrink_waiters.remove(&lent));
         }
         wakers
@@ -133,6 +151,7 @@ impl MemoryPool {
             buffers,
             memory_waiters: BTreeMap::new(),
             shrink_waiters: BTreeMap::new(),
+            connections: DownloadConnections { clock, by_block: BTreeMap::new() },
             client_waiters: BTreeMap::new(),
         };
         Self(Arc::new(SharedPool {
@@ -177,6 +196,16 @@ impl MemoryPool {
         let mut state = self.lock();
         change(&mut state);
         let wakers = state.grant_to_waiters();
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// See [`Buffers::shrink_silent_downloads`].
+    fn shrink_silent_downloads(&self) {
+        let mut state = self.lock();
+        let PoolState { buffers, connections, shrink_waiters, .. } = &mut *state;
+        let chosen = buffers.shrink_silent_downloads(&connections.measure_silence());
+        let wakers: Vec<_> = chosen.iter().filter_map(|lent| shrink_waiters.remove(lent)).collect();
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
     }
@@ -354,6 +383,18 @@ impl MemoryPermit {
         }
     }
 
+    /// Lends `bytes` of a block to the download on this connection, and releases the rest.
+    pub fn lend_to_download(&mut self, bytes: usize, connection: IdleTracker) {
+        if bytes < self.size() {
+            self.reduce_size(bytes);
+        }
+        self.client.0.pool.update_state(|state| {
+            let lent = state.buffers.lend_block(self.request);
+            state.connections.by_block.insert(lent, connection);
+            self.lent = Some(lent);
+        });
+    }
+
     /// See [`Buffers::take_back_block`].
     pub fn take_back_block(&mut self) {
         if let Some(lent) = self.lent.take() {
@@ -370,7 +411,7 @@ impl MemoryPermit {
     }
 
     /// Takes the block back, and releases all but `bytes`.
-    fn reduce_size(&mut self, bytes: usize) {
+    pub fn reduce_size(&mut self, bytes: usize) {
         let ClientState { pool, held_bytes, .. } = &*self.client.0;
         held_bytes.fetch_sub(self.request.bytes.saturating_sub(bytes), Ordering::Relaxed);
         pool.update_state(|state| {
@@ -428,7 +469,17 @@ impl ResponseMemory {
         let permit = self.client.reserve_spare(bytes as usize, claim);
         let reserved = permit.is_some();
         self.permits.lock().extend(permit);
+        if !reserved {
+            self.client.0.pool.shrink_silent_downloads();
+        }
         reserved
+    }
+
+    /// Performs [`ClientEffect::AskShare`](mews_core::effect::ClientEffect::AskShare).
+    pub fn find_share(&self) -> u32 {
+        let state = self.client.0.pool.lock();
+        let share = state.buffers.find_share(&state.connections.measure_silence());
+        u32::try_from(share).unwrap_or(u32::MAX)
     }
 
     /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for memory that is worth waiting for.

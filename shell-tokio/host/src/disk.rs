@@ -15,7 +15,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, DirEntryExt, MetadataExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, DirEntryExt, FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
@@ -219,6 +219,15 @@ fn overwrite_file(path: &Path, bytes: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
+fn read_file_range(path: &Path, offset: u32, len: u32) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; len as usize];
+    match File::open(path)?.read_exact_at(&mut bytes, offset.into()) {
+        // A truncated file is a damaged block, but no error of the disk.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Vec::new()),
+        read => read.map(|()| bytes),
+    }
+}
+
 impl Disk for StdDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
         write_private_file(&self.resolve_path(path), bytes, OFlags::empty()).map_err(to_disk_error)
@@ -293,6 +302,10 @@ impl Disk for StdDisk {
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
         fs::read(self.resolve_path(path)).map_err(to_disk_error)
+    }
+
+    fn read_range(&self, path: &str, offset: u32, len: u32) -> Result<Vec<u8>, DiskError> {
+        read_file_range(&self.resolve_path(path), offset, len).map_err(to_disk_error)
     }
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {

@@ -179,10 +179,18 @@ impl<R: Runtime> Driver<'_, R> {
             && at == host.id
             && self.has_reserved()
         {
-            let load = async move {
-                (Completion::Loaded(host.blocks.load_reserved(hash, form).await), None)
-            };
-            return self.start_effect(id, load);
+            return self.start_effect(id, async move {
+                let loaded = host.blocks.load_reserved(hash, form, origin.background).await;
+                (Completion::Loaded(loaded), None)
+            });
+        }
+        if let PeerEffect::LoadPieces { range, form, .. } = effect
+            && at == host.id
+            && self.has_reserved()
+        {
+            return self.start_effect(id, async move {
+                (Completion::LoadedRange(host.blocks.load_reserved_pieces(range, form).await), None)
+            });
         }
         let (abandon_on_drop, abandoned) = oneshot::channel();
         let may_abandon = at != host.id
@@ -239,6 +247,10 @@ impl<R: Runtime> Driver<'_, R> {
                     memory.reserve(bytes, claim).await;
                     (Completion::Reserved(true), None)
                 });
+            }
+            ClientEffect::AskShare => {
+                let share = self.client().memory.find_share();
+                self.completed.push((id, Completion::Share(share)));
             }
             ClientEffect::Send(bytes) => {
                 let sent = self.client().send_piece(bytes);

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    pin::pin,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -9,12 +10,15 @@ use std::{
 };
 
 use mews_core::{
-    block::{LoadForm, Payload},
+    block::{
+        LoadForm, Payload,
+        pieces::{LoadedRange, PieceRange},
+    },
     effect::{Completion, EffectId, LocalEffect, PeerEffect, PeerError},
     http::RequestHead,
     id::{Hash, NodeId},
     node::{Api, Node, NodeEffect, NodeEvent},
-    rpc::{self, Call, ExpectedReply, Origin},
+    rpc::{self, Origin},
     store::{Answer, Outcome, Read, digest::FULL_COPY_TABLES, redb::Db},
     task::Task,
     time::Now,
@@ -138,14 +142,18 @@ impl<R: Runtime> Host<R> {
         abandoned: impl Future<Output = ()>,
     ) -> Completion {
         if at != self.id {
-            let call = rpc::build_call(at, effect, origin);
             // Jobs bypass the cache: they must learn whether the other node has the block.
-            if let (ExpectedReply::Loaded(hash, LoadForm::Plain), false) =
-                (call.expected, origin.background)
-            {
-                return Completion::Loaded(Box::pin(self.load_for_client(hash, call)).await);
+            if !origin.background {
+                if let PeerEffect::LoadBlock { hash, form: LoadForm::Plain } = effect {
+                    let load = Box::pin(self.load_remote_block(at, hash, origin));
+                    return Completion::Loaded(load.await);
+                }
+                if let PeerEffect::LoadPieces { range, fills_cache, .. } = effect {
+                    let load = Box::pin(self.load_remote_pieces(at, range, fills_cache, origin));
+                    return Completion::LoadedRange(load.await);
+                }
             }
-            return links::call_peer(self, call, abandoned).await;
+            return links::call_peer(self, rpc::build_call(at, effect, origin), abandoned).await;
         }
         match effect {
             PeerEffect::Read(read) => Completion::Read(self.read(read).await),
@@ -166,6 +174,9 @@ impl<R: Runtime> Host<R> {
             }
             PeerEffect::LoadBlock { hash, form } => {
                 Completion::Loaded(self.blocks.load(hash, form, origin.background).await)
+            }
+            PeerEffect::LoadPieces { range, form, .. } => {
+                Completion::LoadedRange(self.blocks.load_pieces(range, form).await)
             }
             PeerEffect::Holds(blocks) => {
                 Completion::Held(self.blocks.has_blocks(blocks, Arc::clone(&self.db)).await)
@@ -216,21 +227,47 @@ impl<R: Runtime> Host<R> {
         }
     }
 
-    async fn load_for_client(
+    async fn load_remote_block(
         self: &Arc<Self>,
+        from: NodeId,
         hash: Hash,
-        call: Call,
+        origin: Origin,
     ) -> Result<Payload, PeerError> {
-        let from = call.to;
-        let fetch = async {
+        let fetch = pin!(async {
+            let effect = PeerEffect::LoadBlock { hash, form: LoadForm::Plain };
+            let call = rpc::build_call(from, effect, origin);
             let Completion::Loaded(loaded) =
                 links::call_peer(self, call, std::future::pending()).await
             else {
                 unreachable!("the call expects a block")
             };
             (loaded, self.with_node(|node| node.view().slow_rates(from).incoming.is_some()))
-        };
+        });
         self.cache.load(&self.runtime, &self.blocks.files, (hash, from), fetch).await
+    }
+
+    async fn load_remote_pieces(
+        self: &Arc<Self>,
+        from: NodeId,
+        range: PieceRange,
+        fills_cache: bool,
+        origin: Origin,
+    ) -> Result<LoadedRange, PeerError> {
+        let fetch = pin!(async {
+            if fills_cache {
+                let block = Box::pin(self.load_remote_block(from, range.block(), origin)).await;
+                return block.map(LoadedRange::Block);
+            }
+            let effect = PeerEffect::LoadPieces { range, form: LoadForm::Plain, fills_cache };
+            let call = rpc::build_call(from, effect, origin);
+            let Completion::LoadedRange(loaded) =
+                links::call_peer(self, call, std::future::pending()).await
+            else {
+                unreachable!("the call expects pieces")
+            };
+            loaded
+        });
+        self.cache.load_pieces(&self.runtime, &self.blocks.files, (range, from), fetch).await
     }
 
     /// Answers reads that take microseconds immediately; `None` for others.

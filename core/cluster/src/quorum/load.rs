@@ -1,9 +1,15 @@
-//! Loads a block from the holder that the node's [scheduler](crate::node::loads) chooses.
+//! Loads a block, or pieces of it, from the holder that the node's [scheduler](crate::node::loads) chooses.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
-use mews_base::id::{Hash, NodeId, Position};
-use mews_store::block::{LoadForm, Payload};
+use mews_base::{
+    id::{Hash, NodeId, Position},
+    level::Feature,
+};
+use mews_store::block::{
+    LoadForm, Payload,
+    pieces::{LoadTarget, LoadedRange, PieceRange},
+};
 use mews_wire::limits::MEDIUM_MESSAGE_MAX;
 
 use super::{
@@ -81,14 +87,25 @@ pub fn size_load_window(view: &View, holders: &[NodeId], len: u32) -> usize {
 pub async fn load_from_sources(
     cx: &Cx,
     (block, bytes, lane): (Hash, u32, Lane),
-    mut sources: Vec<NodeId>,
-    mut on_failure: impl FnMut(NodeId, PeerError),
+    sources: Vec<NodeId>,
+    on_failure: impl FnMut(NodeId, PeerError),
 ) -> Option<Payload> {
-    let holders = cx.view().ring.replicas(Position::of_block(block)).nodes;
+    let form = if lane == Lane::Background { LoadForm::Stored } else { LoadForm::Plain };
+    let load = |node| cx.load_block_as(node, block, form);
+    race_sources(cx, (LoadTarget::Block(block), bytes, lane), sources, load, on_failure).await
+}
+
+async fn race_sources<T, F: Future<Output = Result<T, PeerError>> + Unpin>(
+    cx: &Cx,
+    (target, bytes, lane): (LoadTarget, u32, Lane),
+    mut sources: Vec<NodeId>,
+    load: impl Fn(NodeId) -> F,
+    mut on_failure: impl FnMut(NodeId, PeerError),
+) -> Option<T> {
+    let holders = cx.view().ring.replicas(Position::of_block(target.block())).nodes;
     let cost = |node: &NodeId| assess_source(cx.view(), holders, *node);
     let is_job = lane == Lane::Background;
     let interval = if is_job { BACKGROUND_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
-    let form = if is_job { LoadForm::Stored } else { LoadForm::Plain };
     let mut pending = PendingCalls::new();
     let mut is_scheduled = false;
     while !sources.is_empty() || !pending.is_empty() {
@@ -107,17 +124,17 @@ pub async fn load_from_sources(
             is_scheduled = true;
             let asked = pending.keys().copied().collect();
             let candidates = candidates.collect();
-            let query = SourceQuery { block, bytes, lane, asked, candidates };
+            let query = SourceQuery { target, bytes, lane, asked, candidates };
             cx.ask(control::ChooseSource(query)).await
         };
         if let Some(node) = chosen {
             sources.retain(|other| *other != node);
-            pending.push(node, cx.load_block_as(node, block, form));
+            pending.push(node, load(node));
         }
         let review = cx.sleep(interval, Reason("a block is on its way"));
         let Either::Left((from, loaded)) = either(pending.next(), review).await else { continue };
         if is_scheduled {
-            cx.ask(control::EndLoad { block, from, has_arrived: loaded.is_ok() }).detach();
+            cx.ask(control::EndLoad { target, from, has_arrived: loaded.is_ok() }).detach();
         }
         match loaded {
             Ok(payload) => return Some(payload),
@@ -132,7 +149,61 @@ pub async fn load_from_sources(
 /// # Errors
 /// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
 pub async fn load_block(cx: &Cx, hash: Hash, len: u32) -> Result<Payload, PeerError> {
+    load_from_holders(cx, LoadTarget::Block(hash), len, |node| cx.load_block(node, hash)).await
+}
+
+/// Like [`load_block`], but loads only the pieces with these `bytes` if it can. `demand` is the number of the block's bytes
+/// that the reader will need in all, or 0 if an earlier load has reported them.
+///
+/// # Errors
+/// As [`load_block`]'s.
+pub async fn load_range(
+    cx: &Cx,
+    (block, block_len): (Hash, u32),
+    bytes: Range<u32>,
+    demand: u32,
+) -> Result<LoadedRange, PeerError> {
     let view = cx.view();
+    let Some(range) = PieceRange::cover_bytes(block, block_len, bytes) else {
+        return load_block(cx, block, block_len).await.map(LoadedRange::Block);
+    };
+    let is_supported = view.supports(Feature::PartialReads);
+    let is_worth_caching = demand > 0
+        && is_cache_in_use(view, block, block_len)
+        && cx.ask(control::CountDemand { block, block_len, bytes: demand }).await;
+    let load = |node| {
+        Box::pin(async move {
+            if node != view.node && !is_supported {
+                return cx.load_block(node, block).await.map(LoadedRange::Block);
+            }
+            let fills_cache = is_worth_caching && view.slow_rates(node).incoming.is_some();
+            cx.load_pieces(node, range, LoadForm::Plain, fills_cache).await
+        })
+    };
+    let (target, len) = if is_supported && !is_worth_caching {
+        (LoadTarget::Pieces(range), range.count_bytes())
+    } else {
+        (LoadTarget::Block(block), block_len)
+    };
+    load_from_holders(cx, target, len, load).await
+}
+
+/// Whether a block may come over a slow line, and would fit into the block cache.
+fn is_cache_in_use(view: &View, block: Hash, len: u32) -> bool {
+    let holders = view.ring.replicas(Position::of_block(block)).nodes;
+    view.config.block_cache_size >= u64::from(len)
+        && !holders.contains(&view.node)
+        && holders.iter().any(|node| view.slow_rates(*node).incoming.is_some())
+}
+
+async fn load_from_holders<T, F: Future<Output = Result<T, PeerError>> + Unpin>(
+    cx: &Cx,
+    target: LoadTarget,
+    len: u32,
+    load: impl Fn(NodeId) -> F,
+) -> Result<T, PeerError> {
+    let view = cx.view();
+    let hash = target.block();
     let sources = view.ring.sources(Position::of_block(hash));
     let mut failure = None;
     let mut is_lost_here = false;
@@ -142,7 +213,7 @@ pub async fn load_block(cx: &Cx, hash: Hash, len: u32) -> Result<Payload, PeerEr
         failure = Some(prefer_temporary(failure.take(), error));
     };
     let loaded = if let [node] = sources[..] {
-        cx.load_block(node, hash).await.map_err(|error| on_failure(node, error)).ok()
+        load(node).await.map_err(|error| on_failure(node, error)).ok()
     } else {
         let mut order = order_for_read(view, &sources);
         // A node that is recovering its metadata may well have the file.
@@ -152,7 +223,7 @@ pub async fn load_block(cx: &Cx, hash: Hash, len: u32) -> Result<Payload, PeerEr
             on_failure(*node, PeerError::Unreachable);
         }
         let lane = if len as usize <= MEDIUM_MESSAGE_MAX { Lane::Short } else { Lane::Long };
-        load_from_sources(cx, (hash, len, lane), order, on_failure).await
+        race_sources(cx, (target, len, lane), order, load, on_failure).await
     };
     if is_lost_here {
         queue_block_repair(cx, hash).await;

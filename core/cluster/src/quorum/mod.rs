@@ -43,8 +43,8 @@ pub use latest_write::{
     LatestWrite, has_late_replica, read_stamps, write_as_latest, write_each_as_latest,
 };
 pub use list::{list_among, list_bucket};
-pub use load::{load_block, load_from_sources, size_load_window};
-pub use read::{ask_read_quorum, read, read_from_write_quorum, read_guarded};
+pub use load::{load_block, load_from_sources, load_range, size_load_window};
+pub use read::{ask_read_quorum, read, read_from_nearest, read_from_write_quorum, read_guarded};
 pub use repair::build_object_ops;
 pub use restore::restore_local_rows;
 pub use slow_lines::{

@@ -88,6 +88,22 @@ pub async fn ask_read_quorum<T, F: Future<Output = Result<T, PeerError>>>(
     hedged_read_of_sets(cx, (replicas, replicas.read_quorum()), &[], call, |_, _| {}).await
 }
 
+/// The answer of one replica of `position`: this node, or else the nearest. Asks another one beside a slow one. Only for rows
+/// that never change, because the answer may be stale, and an absent row proves nothing.
+///
+/// # Errors
+/// The error of the first replica that answers.
+pub async fn read_from_nearest(
+    cx: &Cx,
+    position: Position,
+    read: &Read,
+) -> Result<Answer, PeerError> {
+    let replicas = cx.view().ring.replicas(position);
+    let call = |node| Box::pin(async move { Ok(cx.read(node, read.clone()).await) });
+    let mut answers = hedged_read_of_sets(cx, (replicas, 1), &[], call, |_, _| {}).await?;
+    answers.pop().map_or(Err(PeerError::Unreachable), |(_, answer)| answer)
+}
+
 pub(super) async fn read_and_repair(
     cx: &Cx,
     position: Position,

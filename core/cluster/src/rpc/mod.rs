@@ -18,7 +18,10 @@ use bytes::Bytes;
 use mews_base::id::{Hash, NodeId, RequestId};
 use mews_store::{
     Answer, Batch, Op, Outcome, Read,
-    block::{BlockEncoding, LoadForm, Payload, encoding},
+    block::{
+        BlockEncoding, LoadForm, Payload, encoding,
+        pieces::{LoadedRange, PieceRange, Pieces},
+    },
     replaced::VERSION_RETENTION,
 };
 use mews_wire::{Message, Priority, RequestTimeout};
@@ -126,6 +129,15 @@ pub enum Request {
         #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
         request: Option<RequestId>,
     },
+    /// [`PeerEffect::LoadPieces`].
+    #[serde(rename = "e")]
+    LoadPieces {
+        #[serde(rename = "r")]
+        range: PieceRange,
+        /// The client's request that caused this one, if any.
+        #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
+        request: Option<RequestId>,
+    },
     /// [`PeerEffect::Holds`].
     #[serde(rename = "h")]
     Holds {
@@ -161,6 +173,7 @@ impl Request {
             | Self::Commit { request, .. }
             | Self::StoreBlock { request, .. }
             | Self::LoadBlock { request, .. }
+            | Self::LoadPieces { request, .. }
             | Self::Holds { request, .. } => *request,
             Self::Admin(call) => call.request,
             Self::Gossip(_) | Self::Meet(_) | Self::Join(_) | Self::Probe(_) => None,
@@ -174,7 +187,7 @@ impl Request {
             Self::ReadSnapshot { .. } => "ReadSnapshot",
             Self::Commit { .. } => "Commit",
             Self::StoreBlock { .. } => "StoreBlock",
-            Self::LoadBlock { .. } => "LoadBlock",
+            Self::LoadBlock { .. } | Self::LoadPieces { .. } => "LoadBlock",
             Self::Holds { .. } => "Holds",
             Self::Gossip(_) => "Gossip",
             Self::Admin(_) => "Ask",
@@ -223,9 +236,15 @@ pub enum Reply {
     /// Answers [`Request::Commit`] and [`Request::StoreBlock`].
     #[serde(rename = "c")]
     Outcome(Outcome),
-    /// Answers [`Request::LoadBlock`]. The payload is the block.
+    /// Answers [`Request::LoadBlock`] and [`Request::LoadPieces`]. The payload is the block.
     #[serde(rename = "b")]
     Block(BlockHead),
+    /// Answers [`Request::LoadPieces`]. The payload is the pieces, uncompressed.
+    #[serde(rename = "e")]
+    Pieces {
+        #[serde(rename = "p")]
+        proof: Bytes,
+    },
     #[serde(rename = "h")]
     Held(Vec<bool>),
     /// The receiver's state of the cluster.
@@ -290,6 +309,8 @@ pub enum ExpectedReply {
     Committed,
     /// With this block, in this form.
     Loaded(Hash, LoadForm),
+    /// With these pieces, or with their block in this form.
+    LoadedRange(PieceRange, LoadForm),
     /// For this number of blocks.
     Held(usize),
     Asked,
@@ -301,6 +322,7 @@ impl ExpectedReply {
             Self::Read => Completion::Read(Err(error)),
             Self::Committed => Completion::Committed(Err(error)),
             Self::Loaded(..) => Completion::Loaded(Err(error)),
+            Self::LoadedRange(..) => Completion::LoadedRange(Err(error)),
             Self::Held(_) => Completion::Held(Err(error)),
             Self::Asked => Completion::Asked(Err(error)),
         }
@@ -337,6 +359,10 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
             let request = Request::LoadBlock { hash, is_new: false, request: id };
             (request, Bytes::new(), bulk, ExpectedReply::Loaded(hash, form))
         }
+        PeerEffect::LoadPieces { range, form, .. } => {
+            let request = Request::LoadPieces { range, request: id };
+            (request, Bytes::new(), bulk, ExpectedReply::LoadedRange(range, form))
+        }
         PeerEffect::Holds(blocks) => {
             let expected = ExpectedReply::Held(blocks.len());
             (Request::Holds { blocks, request: id }, Bytes::new(), urgent, expected)
@@ -346,7 +372,10 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
             (request, Bytes::new(), urgent, ExpectedReply::Asked)
         }
     };
-    let blocks = matches!(request, Request::StoreBlock { .. } | Request::LoadBlock { .. });
+    let blocks = matches!(
+        request,
+        Request::StoreBlock { .. } | Request::LoadBlock { .. } | Request::LoadPieces { .. }
+    );
     // The promises of conditional writes expire, so these keep the fixed timeout.
     let may_stretch = matches!(
         request,
@@ -382,6 +411,19 @@ pub fn to_completion(expect: ExpectedReply, answer: Result<Message, PeerError>) 
             if head.hash == hash =>
         {
             Completion::Loaded(decode_received_block(head, bytes, form))
+        }
+        (ExpectedReply::LoadedRange(range, form), Ok((Reply::Block(head), bytes)))
+            if head.hash == range.block() =>
+        {
+            let block = decode_received_block(head, bytes, form);
+            Completion::LoadedRange(block.map(LoadedRange::Block))
+        }
+        (ExpectedReply::LoadedRange(range, _), Ok((Reply::Pieces { proof }, bytes))) => {
+            let pieces = Pieces::verify(range, bytes, proof).ok_or_else(|| {
+                log::error!("received a damaged part of block {} from a peer", range.block());
+                PeerError::Corrupt
+            });
+            Completion::LoadedRange(pieces.map(LoadedRange::Pieces))
         }
         (ExpectedReply::Held(count), Ok((Reply::Held(held), _))) if held.len() == count => {
             Completion::Held(Ok(held))

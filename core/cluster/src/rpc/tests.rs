@@ -113,6 +113,13 @@ fn sample_requests() -> BTreeMap<&'static str, Request> {
                 request: None,
             },
         ),
+        (
+            "request pieces",
+            Request::LoadPieces {
+                range: PieceRange::cover_bytes(HASH, 100_000, 20_000..40_000).unwrap(),
+                request: None,
+            },
+        ),
         ("request probe", Request::Probe(9000)),
         ("request holds", Request::Holds { blocks: vec![HASH], request: None }),
         ("request gossip", Request::Gossip(Box::new(sample_gossip()))),
@@ -134,6 +141,7 @@ fn sample_replies() -> BTreeMap<&'static str, Reply> {
         ("reply late", Reply::Outcome(Outcome::Applied(late))),
         ("reply refused", Reply::Outcome(Outcome::Refused { guard: 1 })),
         ("reply block", Reply::Block(BlockHead { hash: HASH, form: BlockEncoding::Plain })),
+        ("reply pieces", Reply::Pieces { proof: vec![3; 32].into() }),
         ("reply held", Reply::Held(vec![true, false])),
         ("reply gossip", Reply::Gossip(Box::new(sample_gossip()))),
         ("reply agreed", Reply::Agreed),

@@ -16,6 +16,7 @@ use mews_store::{
     block::{
         LoadForm, Payload,
         chore::{BlockChore, ChoreReport},
+        pieces::{LoadedRange, PieceRange},
     },
 };
 
@@ -198,6 +199,17 @@ impl Cx {
         self.issue(Effect::At(at, PeerEffect::LoadBlock { hash, form }))
     }
 
+    /// See [`PeerEffect::LoadPieces`].
+    pub fn load_pieces(
+        &self,
+        at: NodeId,
+        range: PieceRange,
+        form: LoadForm,
+        fills_cache: bool,
+    ) -> Wait<Result<LoadedRange, PeerError>> {
+        self.issue(Effect::At(at, PeerEffect::LoadPieces { range, form, fills_cache }))
+    }
+
     /// See [`PeerEffect::Holds`].
     pub fn has_blocks(&self, at: NodeId, blocks: Vec<Hash>) -> Wait<Result<Vec<bool>, PeerError>> {
         self.issue(Effect::At(at, PeerEffect::Holds(blocks)))
@@ -323,6 +335,11 @@ impl Cx {
     /// See [`LeaseRequest::is_spare`].
     pub fn lease_spare_memory(&self, bytes: u32, purpose: LeasePurpose) -> Wait<Option<Lease>> {
         self.issue(Effect::Lease(LeaseRequest { bytes, purpose, is_spare: true }))
+    }
+
+    /// See [`ClientEffect::AskShare`].
+    pub fn ask_memory_share(&self) -> Wait<u32> {
+        self.issue(Effect::Client(ClientEffect::AskShare))
     }
 
     /// See [`ClientEffect::Send`].

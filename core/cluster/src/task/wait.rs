@@ -11,7 +11,7 @@ use bytes::Bytes;
 use mews_http::decode::BodyError;
 use mews_store::{
     Answer, Outcome,
-    block::{Payload, chore::ChoreReport},
+    block::{Payload, chore::ChoreReport, pieces::LoadedRange},
 };
 
 use super::{try_with_context, with_context};
@@ -49,6 +49,7 @@ completes!(
     Read => Result<Answer, PeerError>,
     Committed => Result<Outcome, PeerError>,
     Loaded => Result<Payload, PeerError>,
+    LoadedRange => Result<LoadedRange, PeerError>,
     Held => Result<Vec<bool>, PeerError>,
     Chore => Result<ChoreReport, PeerError>,
     Snapshots => Result<SnapshotListing, PeerError>,
@@ -63,6 +64,7 @@ completes!(
     Reserved => bool,
     Leased => Option<Lease>,
     Searched => Result<SearchResult, String>,
+    Share => u32,
     Sent => Result<Option<Unsent>, ClientGone>,
 );
 

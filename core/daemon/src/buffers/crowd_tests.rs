@@ -12,6 +12,8 @@ struct Crowd {
     buffers: Buffers,
     lent: BTreeMap<Ticket, MemoryRequest>,
     shrunk: Vec<ClientId>,
+    /// The clients below this ID have been silent for ten seconds.
+    silent_below: u64,
 }
 
 impl Crowd {
@@ -21,14 +23,22 @@ impl Crowd {
             buffers: Buffers::new(direction, capacity),
             lent: BTreeMap::new(),
             shrunk: Vec::new(),
+            silent_below: 0,
         }
+    }
+
+    fn measure_silence(&self) -> impl Fn(Ticket) -> Duration + use<> {
+        let lent = self.lent.clone();
+        let silent_below = self.silent_below;
+        move |it| Duration::from_secs(if lent[&it].client.0 < silent_below { 10 } else { 9 })
     }
 
     /// Whether a request gets its memory, although no client makes any progress.
     fn try_reserve(&mut self, request: MemoryRequest) -> bool {
         self.buffers.enqueue(at_millis(0), request);
-        let chosen = self.buffers.shrink_downloads();
-        assert_eq!(self.buffers.shrink_downloads(), [], "enough memory is about to return");
+        let silence = self.measure_silence();
+        let chosen = self.buffers.shrink_downloads(&silence);
+        assert_eq!(self.buffers.shrink_downloads(&silence), [], "enough memory is about to return");
         for ticket in chosen {
             let kept = self.buffers.find_shrink_target(ticket).unwrap();
             let mut held = self.lent.remove(&ticket).unwrap();
@@ -63,6 +73,26 @@ fn downloads_shrink_only_on_demand_and_the_oldest_first() {
     assert_eq!(crowd.shrunk, [0, 1, 2, 3].map(ClientId));
     crowd.add_slow_clients(128..500, 1);
     assert!(crowd.lent.values().all(|held| held.bytes > MIB / 6));
+}
+
+#[test]
+fn paused_downloads_keep_a_few_kib_and_leave_whole_blocks_to_viewers() {
+    let mut crowd = Crowd::new(Direction::Download, 32);
+    crowd.add_slow_clients(0..200, 1);
+    crowd.silent_below = 200;
+    crowd.add_slow_clients(200..220, 1);
+    for held in crowd.lent.values() {
+        assert_eq!(held.bytes, if held.client.0 < 200 { 4 << 10 } else { MIB });
+    }
+    assert!(crowd.buffers.find_share(&crowd.measure_silence()) > MIB);
+}
+
+#[test]
+fn paused_download_keeps_its_block_while_memory_is_plentiful() {
+    let mut crowd = Crowd::new(Direction::Download, 32);
+    crowd.silent_below = 10;
+    crowd.add_slow_clients(0..20, 1);
+    assert_eq!(crowd.shrunk, []);
 }
 
 #[test]

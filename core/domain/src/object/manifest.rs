@@ -25,6 +25,33 @@ impl Manifest {
         Self { parts: parts.clone(), etag: meta.etag.clone() }
     }
 
+    /// The page with the part that contains this offset of the object.
+    pub(super) fn find_page(&self, offset: u64) -> u16 {
+        let following = self.parts.pages.partition_point(|begin| *begin <= offset);
+        u16::try_from(following.saturating_sub(1)).unwrap_or(u16::MAX)
+    }
+
+    /// Like [`Self::read_page`], but one holder is enough if its page has the object's completion.
+    pub async fn read_page_for_download(
+        &self,
+        cx: &Cx,
+        position: Position,
+        page: u16,
+    ) -> Result<Vec<ManifestPart>, PeerError> {
+        if self.parts.completion.is_some() {
+            let read = Read::Get(vec![(Table::Manifest, self.parts.page_key(position, page))]);
+            let answer = Box::pin(quorum::read_from_nearest(cx, position, &read)).await;
+            // The quorum reports an error that lasts, and restores a damaged row.
+            if let Ok(mut rows) = answer.and_then(decode_pages)
+                && let Some(row) = rows.pop()
+                && row.completion == self.parts.completion
+            {
+                return Ok(row.parts);
+            }
+        }
+        self.read_page(cx, position, page).await
+    }
+
     /// Reads the parts of one page.
     pub async fn read_page(
         &self,

@@ -12,7 +12,7 @@ use mews_cluster::{
 };
 use mews_store::{
     Answer, Read, Stored, Table,
-    block::Payload,
+    block::pieces::{LoadedRange, PIECE_LEN},
     table::{
         self,
         block::BlockListRow,
@@ -50,21 +50,23 @@ pub struct BlockSlice {
     listed_at: (Position, VersionId, u64),
     /// The uncompressed length of the whole block.
     pub block_len: u32,
-    /// The offset of the piece in the block.
+    /// The offset of the slice in the block.
     pub skip: u32,
     pub take: u32,
-    /// Only if it is encrypted: the salt of its data, and the offset of the piece there.
+    /// Only if it is encrypted: the salt of its data, and the offset of the slice there.
     pub salt: Option<(Salt, u64)>,
+    /// Whether the download has loaded from this block before.
+    is_reload: bool,
 }
 
 impl BlockSlice {
-    /// At most the last `len` bytes.
+    /// At most the last `len` bytes, for a reload.
     #[must_use]
     pub fn keep_last(self, len: usize) -> Self {
         let take = self.take.min(u32::try_from(len).unwrap_or(u32::MAX));
         let cut = self.take - take;
         let salt = self.salt.map(|(salt, offset)| (salt, offset + u64::from(cut)));
-        Self { skip: self.skip + cut, take, salt, ..self }
+        Self { skip: self.skip + cut, take, salt, is_reload: true, ..self }
     }
 }
 
@@ -118,12 +120,11 @@ impl BlockSlices {
             }
             DataSource::Parts(manifest) => {
                 let parts = &manifest.parts;
-                // The page that contains the part of the first byte.
-                let page = parts.pages.partition_point(|begin| *begin <= range.start);
                 let list = ManifestCursor {
                     manifest: manifest.clone(),
                     page_count: u16::try_from(parts.pages.len()).unwrap_or(u16::MAX),
-                    next_page: u16::try_from(page.saturating_sub(1)).unwrap_or(u16::MAX),
+                    next_page: manifest.find_page(range.start),
+                    needs_quorum: true,
                 };
                 (None, Some(list))
             }
@@ -147,6 +148,15 @@ impl BlockSlices {
         Self { ends_at_disconnect: true, ..self }
     }
 
+    /// Takes the pages of a manifest from one holder. Callers that store or judge the result need the quorum.
+    #[must_use]
+    pub fn for_download(mut self) -> Self {
+        if let Some(list) = &mut self.parts {
+            list.needs_quorum = false;
+        }
+        self
+    }
+
     /// Sets the rows per read, for callers that need fewer round trips because they load no blocks.
     #[must_use]
     pub fn with_page_size(self, page_size: usize) -> Self {
@@ -158,12 +168,27 @@ impl BlockSlices {
         self.until - self.from
     }
 
-    /// Returns the next piece, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
+    /// Returns the next slice, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
     /// was overwritten and its data dropped, or the database is damaged.
     pub async fn next(&mut self, cx: &Cx) -> Result<Option<BlockSlice>, PeerError> {
         if self.ends_at_disconnect && cx.is_client_gone() {
             return Err(PeerError::Unreachable);
         }
+        loop {
+            let found = self.find_next(cx).await;
+            match (&found, &mut self.parts) {
+                // A repeated resharding gives the parts new IDs, so one holder's page may name block lists that are gone.
+                (Err(PeerError::Store(_)), Some(list)) if !list.needs_quorum => {
+                    list.needs_quorum = true;
+                    list.next_page = list.manifest.find_page(self.from);
+                    self.runs.clear();
+                }
+                _ => return found,
+            }
+        }
+    }
+
+    async fn find_next(&mut self, cx: &Cx) -> Result<Option<BlockSlice>, PeerError> {
         while self.from < self.until {
             match self.runs.front_mut() {
                 None => self.read_parts(cx).await?,
@@ -195,7 +220,7 @@ impl BlockSlices {
             let count = page_size.div_ceil(ManifestRow::PARTS_PER_PAGE);
             let mut reads = flow::Window::new(count);
             for page in (first..list.page_count).take(count).take_while(is_needed) {
-                reads.push(manifest.read_page(cx, position, page));
+                reads.push(list.read_page(cx, position, page));
             }
             let mut runs = VecDeque::new();
             let mut next_page = first;
@@ -337,7 +362,7 @@ impl BlockListCursor {
         Ok(())
     }
 
-    /// Returns the piece of the next row; `None` if the row lies before `from`.
+    /// Returns the slice of the next row; `None` if the row lies before `from`.
     fn next_slice(
         &mut self,
         position: Position,
@@ -358,7 +383,15 @@ impl BlockListCursor {
         let take = within(end.min(until) - from);
         let salt = self.salt.map(|salt| (salt, from - self.start));
         let listed_at = (position, self.data, offset);
-        Ok(Some(BlockSlice { block: row.block, listed_at, block_len: row.len, skip, take, salt }))
+        Ok(Some(BlockSlice {
+            block: row.block,
+            listed_at,
+            block_len: row.len,
+            skip,
+            take,
+            salt,
+            is_reload: false,
+        }))
     }
 }
 
@@ -367,34 +400,73 @@ struct ManifestCursor {
     manifest: Manifest,
     page_count: u16,
     next_page: u16,
+    needs_quorum: bool,
 }
 
-/// Loads a piece, and decrypts it if necessary.
+impl ManifestCursor {
+    async fn read_page(
+        &self,
+        cx: &Cx,
+        position: Position,
+        page: u16,
+    ) -> Result<Vec<ManifestPart>, PeerError> {
+        if self.needs_quorum {
+            self.manifest.read_page(cx, position, page).await
+        } else {
+            self.manifest.read_page_for_download(cx, position, page).await
+        }
+    }
+}
+
+/// Loads a slice, and decrypts it if necessary.
 pub async fn load_slice(
     cx: &Cx,
     slice: BlockSlice,
     decryptor: Option<&Decryptor>,
 ) -> Result<Bytes, PeerError> {
-    let block = match quorum::load_block(cx, slice.block, slice.block_len).await {
-        // A past holder that is gone for good counts as unreachable.
-        Err(error @ (PeerError::Missing | PeerError::Unreachable)) => {
-            let (position, data, offset) = slice.listed_at;
-            let listed = ListedBlock { position, data, offset, block: slice.block };
-            Box::pin(listed.rescue(cx, slice.block_len)).await.ok_or(error)
-        }
-        loaded => loaded,
-    };
-    let bytes = block.and_then(|block| slice_block(&block, slice));
-    let bytes = bytes.map(|bytes| decrypt(decryptor, slice.salt, bytes));
-    // The client only learns that a block is damaged. The log also names it.
-    bytes.inspect_err(|error| log::log!(choose_log_level(error), "block {}: {error}", slice.block))
+    load_slice_start(cx, slice, u32::MAX, decryptor).await
 }
 
-fn slice_block(block: &Payload, slice: BlockSlice) -> Result<Bytes, PeerError> {
-    let plain = block.plain_bytes().expect("the shell gives loaded blocks in plain form");
-    let end = slice.skip as usize + slice.take as usize;
-    if plain.len() != slice.block_len as usize || end > plain.len() {
-        return Err(PeerError::Corrupt);
+/// Like [`load_slice`], but asks only for the first pieces that fit into `limit` bytes, and for one at least. If the whole block
+/// arrives anyway, the result is the whole slice.
+pub fn load_slice_start<'a>(
+    cx: &'a Cx,
+    slice: BlockSlice,
+    limit: u32,
+    decryptor: Option<&'a Decryptor>,
+) -> BoxFuture<'a, Result<Bytes, PeerError>> {
+    Box::pin(async move {
+        let BlockSlice { block, block_len, skip, take, .. } = slice;
+        let end_piece = skip / PIECE_LEN + (limit / PIECE_LEN).max(1);
+        let end = end_piece.saturating_mul(PIECE_LEN).min(skip + take);
+        let demand = if slice.is_reload { 0 } else { take };
+        let loaded = match quorum::load_range(cx, (block, block_len), skip..end, demand).await {
+            // A past holder that is gone for good counts as unreachable.
+            Err(error @ (PeerError::Missing | PeerError::Unreachable)) => {
+                let (position, data, offset) = slice.listed_at;
+                let listed = ListedBlock { position, data, offset, block };
+                Box::pin(listed.rescue(cx, block_len)).await.map(LoadedRange::Block).ok_or(error)
+            }
+            loaded => loaded,
+        };
+        let bytes = loaded.and_then(|it| cut_slice(&it, slice, end).ok_or(PeerError::Corrupt));
+        let bytes = bytes.map(|bytes| decrypt(decryptor, slice.salt, bytes));
+        // The client only learns that a block is damaged. The log also names it.
+        bytes.inspect_err(|error| log::log!(choose_log_level(error), "block {block}: {error}"))
+    })
+}
+
+/// The loaded bytes within a slice. `None` unless they reach from its start to the block's offset `end_min`.
+fn cut_slice(loaded: &LoadedRange, slice: BlockSlice, end_min: u32) -> Option<Bytes> {
+    let (offset, plain) = loaded.locate_plain_bytes(slice.block_len)?;
+    let start = slice.skip.checked_sub(offset)? as usize;
+    if plain.len() < (end_min - offset) as usize {
+        return None;
     }
-    Ok(plain.slice(slice.skip as usize..end))
+    let within = &plain[start..plain.len().min(start + slice.take as usize)];
+    if within.len() == plain.len() {
+        return Some(plain);
+    }
+    // Without a copy, a slow client would keep all loaded bytes in memory.
+    Some(Bytes::copy_from_slice(within))
 }

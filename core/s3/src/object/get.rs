@@ -277,6 +277,7 @@ async fn build_body(
         let bytes = stored.slice_payload(&range)?;
         return Ok(Body::Full(decrypt(decryptor.as_ref(), place, bytes)));
     };
+    let slices = slices.for_download();
     let stream = BodyStream::start(cx, slices, call.signer.is_none(), decryptor).await?;
     Ok(Body::Stream(Box::new(stream)))
 }

@@ -61,7 +61,8 @@ pub async fn find(
             let at = usize::from(number - 1);
             let page =
                 u16::try_from(at / ManifestRow::PARTS_PER_PAGE).expect("20 pages hold all parts");
-            let rows = Manifest::new(meta, parts).read_page(cx, target.position, page).await?;
+            let manifest = Manifest::new(meta, parts);
+            let rows = manifest.read_page_for_download(cx, target.position, page).await?;
             rows.into_iter().nth(at % ManifestRow::PARTS_PER_PAGE).map(RequestedPart::InManifest)
         }
     };

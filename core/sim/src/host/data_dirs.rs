@@ -207,9 +207,15 @@ impl Host {
         };
         let node = self.node;
         match self.process().pending_effects.get(&(*task, *id)) {
-            Some((Effect::At(at, PeerEffect::LoadBlock { .. } | PeerEffect::Holds(_)), _)) => {
-                *at == node
-            }
+            Some((
+                Effect::At(
+                    at,
+                    PeerEffect::LoadBlock { .. }
+                    | PeerEffect::LoadPieces { .. }
+                    | PeerEffect::Holds(_),
+                ),
+                _,
+            )) => *at == node,
             other => matches!(other, Some((Effect::Local(LocalEffect::Chore(_)), _))),
         }
     }

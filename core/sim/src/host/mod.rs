@@ -8,6 +8,7 @@
 mod damage;
 mod data_dirs;
 mod disks;
+mod downloads;
 mod http;
 mod offers;
 mod options;

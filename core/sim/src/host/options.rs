@@ -20,6 +20,8 @@ pub struct HostOptions {
     pub has_failing_disks: bool,
     /// Whether the run checks the holds of daily snapshots.
     pub checks_holds: bool,
+    /// Whether downloads must often give their memory back.
+    pub shrinks_downloads: bool,
     /// Whether it is a single-node cluster.
     pub is_single_node: bool,
     /// The level of its release.
@@ -52,6 +54,7 @@ impl Default for HostOptions {
             data_dirs: None,
             has_failing_disks: false,
             checks_holds: false,
+            shrinks_downloads: false,
             is_single_node: true,
             level: Level::CURRENT,
             fault: None,

@@ -21,7 +21,7 @@ use mews_core::{
     table::key,
 };
 
-use super::{CommitWaiter, Host, HostEvent};
+use super::{CommitWaiter, Host, HostEvent, downloads};
 use crate::{
     database::{Database, Engine},
     drop_check, effect_trace,
@@ -91,8 +91,14 @@ impl Host {
             Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
                 return self.store_block(world, task, id, block, then);
             }
-            Effect::At(_, PeerEffect::LoadBlock { hash, form }) => {
+            Effect::At(_, PeerEffect::LoadBlock { hash, form }) if origin.background => {
                 Completion::Loaded(self.process().files.load_as(hash, form))
+            }
+            Effect::At(_, PeerEffect::LoadBlock { hash, form }) => {
+                Completion::Loaded(self.process().files.load_for_client(hash, form))
+            }
+            Effect::At(_, PeerEffect::LoadPieces { range, form, .. }) => {
+                Completion::LoadedRange(self.load_pieces(range, form))
             }
             Effect::At(_, PeerEffect::Holds(blocks)) => {
                 let process = self.process();
@@ -155,14 +161,18 @@ impl Host {
             }
             Effect::Client(ClientEffect::Reserve { .. }) => Completion::Reserved(true),
             Effect::Lease(_) => Completion::Leased(Some(Lease::default())),
+            Effect::Client(ClientEffect::AskShare) => {
+                Completion::Share(downloads::draw_share(world))
+            }
             Effect::Client(ClientEffect::Send(bytes)) => {
+                let (taken, unsent) = self.draw_shrinking(world, &bytes);
                 let Some(running) = self.find_task(task) else { return };
                 let response = running.response.as_mut().expect("a head comes before its body");
-                response.receive_piece(&bytes);
+                response.receive_piece(&bytes[..taken]);
                 let sent = Completion::Sent(if running.is_client_gone {
                     Err(ClientGone)
                 } else {
-                    Ok(None)
+                    Ok(unsent)
                 });
                 if running.is_client_slow {
                     let wait = Duration::from_millis(100 + world.rng.below(1400));

@@ -69,7 +69,7 @@ const fn in_undo_until(fault: PlantedFault, property: &'static str) -> FaultCase
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 88] = [
+pub const ALL: [FaultCase; 89] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -107,6 +107,10 @@ pub const ALL: [FaultCase; 88] = [
     in_cluster(
         PlantedFault::NoBlockFetch,
         &[("faults", "kill"), ("small_only", "no"), ("night", "yes")],
+    ),
+    in_cluster(
+        PlantedFault::UnverifiedPieces,
+        &[("faults", "rot"), ("partial_reads", "yes"), ("repeat_every", "1"), ("night", "no")],
     ),
     in_script(PlantedFault::NoFencing, scripts::proofs::LATE_COMMIT),
     in_cluster(

@@ -97,6 +97,7 @@ test_scenarios! {
     orphan_dated_by_a_fast_clock,
     orphans_without_a_role,
     overwritten_while_read,
+    partial_reads,
     proposed_before_a_collected_tombstone,
     put_back_after_tombstones,
     put_back_before_the_first_sync,

@@ -1,7 +1,7 @@
 //! Blocks that clients read from other nodes: concurrent loads are merged, and blocks from slow links are cached.
 //!
 //! The cache is one unlinked file in a data directory, so it ends with the process. It is no replica: jobs and
-//! other nodes do not read it. Each block is verified, so neither a race nor a bad disk gives wrong bytes.
+//! other nodes do not read it. Each read is verified, so neither a race nor a bad disk gives wrong bytes.
 
 use std::{
     collections::BTreeMap,
@@ -9,12 +9,20 @@ use std::{
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
+    pin::{Pin, pin},
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use bytes::Bytes;
 use mews_core::{
-    block::{BlockEncoding, Payload, encoding, files::BlockStore, watch::Access},
+    block::{
+        BlockEncoding, Payload, encoding,
+        files::BlockStore,
+        hash_cache::HashCache,
+        pieces::{LoadedRange, PieceRange},
+        watch::Access,
+    },
     daemon::cache_index::CacheIndex,
     effect::PeerError,
     id::{Hash, NodeId},
@@ -33,10 +41,12 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 const THREADS: usize = 2;
 
 type LoadResult = Result<Payload, PeerError>;
-type PendingLoads = Mutex<BTreeMap<(Hash, NodeId), Arc<OnceCell<LoadResult>>>>;
+type RangeResult = Result<LoadedRange, PeerError>;
+type PendingLoads<K, T> = Mutex<BTreeMap<K, Arc<OnceCell<T>>>>;
 
 pub struct BlockCache {
-    loads: PendingLoads,
+    loads: PendingLoads<(Hash, NodeId), LoadResult>,
+    piece_loads: PendingLoads<(PieceRange, NodeId), RangeResult>,
     ring: Arc<RingFile>,
     permits: Arc<Semaphore>,
 }
@@ -51,13 +61,13 @@ struct RingFile {
 }
 
 /// One reader's part in a load. The last one removes the load, also if it is cancelled.
-struct LoadGuard<'a> {
-    loads: &'a PendingLoads,
-    key: (Hash, NodeId),
-    load: Option<Arc<OnceCell<LoadResult>>>,
+struct LoadGuard<'a, K: Ord, T> {
+    loads: &'a PendingLoads<K, T>,
+    key: K,
+    load: Option<Arc<OnceCell<T>>>,
 }
 
-impl Drop for LoadGuard<'_> {
+impl<K: Ord, T> Drop for LoadGuard<'_, K, T> {
     fn drop(&mut self) {
         let mut loads = self.loads.lock();
         if self.load.take().is_some_and(|load| Arc::strong_count(&load) == 2) {
@@ -66,12 +76,24 @@ impl Drop for LoadGuard<'_> {
     }
 }
 
+/// Runs `load`, unless another reader runs one with the same key. By value, the future would double in size at each level.
+async fn merge_load<K: Ord + Copy, T: Clone>(
+    loads: &PendingLoads<K, T>,
+    key: K,
+    load: Pin<&mut impl Future<Output = T>>,
+) -> T {
+    let cell = Arc::clone(loads.lock().entry(key).or_default());
+    let guard = LoadGuard { loads, key, load: Some(cell) };
+    guard.load.as_ref().expect("set above").get_or_init(|| load).await.clone()
+}
+
 impl BlockCache {
     pub fn new(directory: Option<PathBuf>, size: u64) -> Self {
         let directory = directory.filter(|_| size > 0);
         let ring = RingFile { directory, size, file: OnceLock::new(), index: Mutex::default() };
         Self {
             loads: Mutex::default(),
+            piece_loads: Mutex::default(),
             ring: Arc::new(ring),
             permits: Arc::new(Semaphore::new(THREADS)),
         }
@@ -86,9 +108,7 @@ impl BlockCache {
         (hash, from): (Hash, NodeId),
         fetch: impl Future<Output = (LoadResult, bool)>,
     ) -> LoadResult {
-        let load = Arc::clone(self.loads.lock().entry((hash, from)).or_default());
-        let share = LoadGuard { loads: &self.loads, key: (hash, from), load: Some(load) };
-        let load = share.load.as_ref().expect("set above").get_or_init(|| async {
+        let load = pin!(async {
             let is_cached = self.ring.index.lock().find_slot(hash).is_some();
             if is_cached
                 && let Some(Some(block)) =
@@ -104,7 +124,27 @@ impl BlockCache {
             }
             Ok(block)
         });
-        load.await.clone()
+        merge_load(&self.loads, (hash, from), load).await
+    }
+
+    /// Takes pieces from the cache, from an equal load that is under way, or by `fetch`.
+    pub async fn load_pieces(
+        &self,
+        runtime: &impl Runtime,
+        files: &Arc<BlockStore>,
+        (range, from): (PieceRange, NodeId),
+        fetch: impl Future<Output = RangeResult>,
+    ) -> RangeResult {
+        let load = pin!(async {
+            let is_cached = self.ring.index.lock().find_slot(range.block()).is_some();
+            let store = Arc::clone(files);
+            let read = move |ring: &RingFile| ring.read_pieces(range, store.hash_cache());
+            if is_cached && let Some(Some(loaded)) = self.use_disk(runtime, files, read).await {
+                return Ok(loaded);
+            }
+            fetch.await
+        });
+        merge_load(&self.piece_loads, (range, from), load).await
     }
 
     /// `None` if the cache is off, or its disk is slow or gone.
@@ -130,13 +170,34 @@ impl BlockCache {
 impl RingFile {
     /// `None` if the block is not cached, or was overwritten.
     fn read_block(&self, hash: Hash) -> Option<Payload> {
-        let place = self.index.lock().find_slot(hash)?;
-        let mut bytes = vec![0; place.len as usize];
-        if let Err(error) = self.file.get()?.as_ref()?.read_exact_at(&mut bytes, place.offset) {
+        let bytes = self.read_bytes(hash, 0, u32::MAX)?;
+        encoding::decode_block(hash, BlockEncoding::Plain, bytes, encoding::BLOCK_MAX).ok()
+    }
+
+    /// Like [`Self::read_block`], but reads only these pieces once their hashes are known.
+    fn read_pieces(&self, range: PieceRange, known: &HashCache) -> Option<LoadedRange> {
+        let hash = range.block();
+        if let Some(hashes) = known.find_hashes(hash) {
+            let bytes = self.read_bytes(hash, range.offset(), range.count_bytes())?;
+            return hashes.prove_pieces(range, bytes).map(LoadedRange::Pieces);
+        }
+        let bytes = self.read_bytes(hash, 0, u32::MAX)?;
+        let (block, hashes) =
+            encoding::decode_block_in_pieces(hash, BlockEncoding::Plain, bytes).ok()?;
+        known.remember_hashes(hash, hashes?);
+        Some(LoadedRange::Block(block))
+    }
+
+    /// Up to `len` unverified bytes of a block, from `offset` on.
+    fn read_bytes(&self, hash: Hash, offset: u32, len: u32) -> Option<Bytes> {
+        let slot = self.index.lock().find_slot(hash)?;
+        let mut bytes = vec![0; len.min(slot.len.checked_sub(offset)?) as usize];
+        let file = self.file.get()?.as_ref()?;
+        if let Err(error) = file.read_exact_at(&mut bytes, slot.offset + u64::from(offset)) {
             log::debug!("cannot read block {hash} from the cache: {error}");
             return None;
         }
-        encoding::decode_block(hash, BlockEncoding::Plain, bytes.into(), encoding::BLOCK_MAX).ok()
+        Some(bytes.into())
     }
 
     /// A failure only costs a later load.
@@ -172,6 +233,23 @@ fn create_unnamed_file(directory: &Path) -> io::Result<File> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cache_serves_verified_pieces_of_its_blocks() {
+        let directory = tempfile::tempdir().unwrap();
+        let ring = BlockCache::new(Some(directory.path().to_owned()), 2 << 20).ring;
+        let plain: Bytes = (0..=250).cycle().take(100_000).collect();
+        let block = encoding::encode_block(plain.clone(), None);
+        let range = PieceRange::cover_bytes(block.hash(), block.len(), 20_000..30_000).unwrap();
+        let hashes = HashCache::new(1 << 20);
+        let read = || ring.read_pieces(range, &hashes)?.locate_plain_bytes(block.len());
+        assert!(read().is_none());
+        ring.write_block(&block);
+        assert!(read() == Some((0, plain.clone())));
+        assert!(read() == Some((16 << 10, plain.slice(16 << 10..32 << 10))));
+        ring.file.get().unwrap().as_ref().unwrap().write_all_at(b"rot", 25_000).unwrap();
+        assert!(read().is_none());
+    }
 
     #[test]
     fn cache_never_returns_corrupt_blocks_and_leaves_no_file() {

@@ -16,6 +16,7 @@ use mews_core::{
         deferred::DEFERRED_BLOCK_MAX,
         encoding,
         files::BlockStore,
+        pieces::{LoadedRange, PieceRange},
     },
     daemon::{bounds::ResourceLimits, buffers::Urgency},
     effect::PeerError,
@@ -229,16 +230,52 @@ impl<R: Runtime> Blocks<R> {
             None
         };
         let permit = self.memory.reserve_for_load(self.block_max).await;
-        let block = self.load_reserved(hash, form).await?;
+        let block = self.load_reserved(hash, form, is_background).await?;
         let is_counted = !is_background || block.stored_len() > UNCOUNTED_BLOCK_MAX;
         Ok(if is_counted { attach_permit(block, (share, permit)) } else { block })
     }
 
     /// Like [`Blocks::load`], but into memory that the task has reserved or leased.
-    pub async fn load_reserved(&self, hash: Hash, form: LoadForm) -> Result<Payload, PeerError> {
+    pub async fn load_reserved(
+        &self,
+        hash: Hash,
+        form: LoadForm,
+        is_background: bool,
+    ) -> Result<Payload, PeerError> {
+        let load = if is_background { BlockStore::load_as } else { BlockStore::load_for_client };
+        self.run_timed_load(move |files| load(files, hash, form)).await
+    }
+
+    /// Reads pieces of a block and verifies them.
+    pub async fn load_pieces(
+        &self,
+        range: PieceRange,
+        form: LoadForm,
+    ) -> Result<LoadedRange, PeerError> {
+        let mut permit = self.memory.reserve_for_load(self.block_max).await;
+        let loaded = self.load_reserved_pieces(range, form).await?;
+        Ok(loaded.wrap_bytes(|bytes| {
+            permit.reduce_size(bytes.len());
+            buffers::attach_permit(bytes, permit)
+        }))
+    }
+
+    /// Like [`Blocks::load_pieces`], but the task has reserved or leased the memory of the block.
+    pub async fn load_reserved_pieces(
+        &self,
+        range: PieceRange,
+        form: LoadForm,
+    ) -> Result<LoadedRange, PeerError> {
+        self.run_timed_load(move |files| files.load_pieces(range, form)).await
+    }
+
+    async fn run_timed_load<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&BlockStore) -> Result<T, PeerError> + Clone + Send + Sync + 'static,
+    ) -> Result<T, PeerError> {
         let load = move |files: &BlockStore| {
             let began = Instant::now();
-            let loaded = files.load_as(hash, form);
+            let loaded = read(files);
             files.metrics().blocks.read_duration.record_duration(began.elapsed());
             loaded
         };

@@ -7,7 +7,7 @@ mod outbox;
 mod request;
 pub(crate) mod request_client;
 pub mod serve;
-mod timed_stream;
+pub(crate) mod timed_stream;
 pub(crate) mod unproven;
 pub(crate) mod visitors;
 pub mod webhook;

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     buffers::{MemoryPermit, ResponseMemory},
+    http::timed_stream::IdleTracker,
     mutex::Mutex,
     runtime::race,
 };
@@ -40,15 +41,8 @@ pub struct SharedPiece {
     ended: oneshot::Sender<()>,
 }
 
-/// Passes a piece of a short response to hyper, and frees its block.
-pub async fn send_short_piece(
-    stream: mpsc::Sender<Piece>,
-    mut bytes: Bytes,
-    permit: Option<MemoryPermit>,
-) -> Result<(), ClientGone> {
-    if permit.is_some_and(|permit| permit.size() > bytes.len()) {
-        bytes = Bytes::copy_from_slice(&bytes);
-    }
+/// Passes a piece of a short response to hyper.
+pub async fn send_short_piece(stream: mpsc::Sender<Piece>, bytes: Bytes) -> Result<(), ClientGone> {
     stream.send(Piece::Short(bytes)).await.map_err(|_| ClientGone)
 }
 
@@ -58,7 +52,9 @@ pub async fn send_shared_piece(
     bytes: Bytes,
     mut permit: MemoryPermit,
     memory: ResponseMemory,
+    connection: IdleTracker,
 ) -> Result<Option<Unsent>, ClientGone> {
+    permit.lend_to_download(bytes.len(), connection);
     let rest = Arc::new(Mutex::new(bytes));
     let (ended, end) = oneshot::channel();
     let piece = Piece::Shared(SharedPiece { rest: Arc::clone(&rest), ended });
@@ -67,7 +63,6 @@ pub async fn send_shared_piece(
         end.await.map_err(|_| ClientGone)?;
         Ok::<_, ClientGone>(None)
     };
-    permit.lend_block();
     let shrunk = async {
         let kept = poll_fn(|cx| permit.poll_shrink_target(cx)).await;
         let taken = std::mem::take(&mut *rest.lock());

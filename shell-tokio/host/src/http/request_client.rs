@@ -191,10 +191,16 @@ impl<R: Runtime> RequestClient<R> {
         let memory = self.memory.clone();
         let stream = self.stream.clone().expect("the response is a stream");
         let is_short = self.is_response_short;
+        let connection = self.slot.handle.idle.clone();
         async move {
             match permit {
-                Some(permit) if !is_short => send_shared_piece(stream, bytes, permit, memory).await,
-                permit => send_short_piece(stream, bytes, permit).await.map(|()| None),
+                Some(permit) if !is_short => {
+                    send_shared_piece(stream, bytes, permit, memory, connection).await
+                }
+                unneeded => {
+                    drop(unneeded);
+                    send_short_piece(stream, bytes).await.map(|()| None)
+                }
             }
         }
     }

@@ -241,6 +241,7 @@ impl StoreDir {
         }
         let metrics = &node.view().metrics;
         logger::count_panics(Arc::clone(metrics));
+        let files = files.with_hash_cache(bounds.hash_cache_bytes);
         let files = Arc::new(files.with_metrics(Arc::clone(metrics)));
         db.set_block_store(Arc::clone(&files));
         db.set_sync_runner(journal::run_data_sync);

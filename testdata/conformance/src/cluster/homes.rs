@@ -37,6 +37,18 @@ fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
         (0..OBJECT_SIZE / 1000).flat_map(|_| super::random_bytes::<1000>()).collect();
     assert_eq!(signed::put(&cluster.nodes[1], "photo", &body).status, 200);
 
+    // The second range is long enough for the block cache, and the third lies in the same block.
+    let check_ranges = |cluster: &Cluster| {
+        let mut connection =
+            signed::SignedSession::open(&cluster.nodes[gateway]).expect("a connection");
+        for (first, last) in [(1_500_000, 1_504_095), (100_000, 400_000), (900_000, 900_009)] {
+            let range = format!("bytes={first}-{last}");
+            let headers = [("range", range.as_str())];
+            let answer = connection.send("GET", "photo", &headers, b"", Duration::from_secs(60));
+            assert!(answer.is_some_and(|it| it.body == body[first..=last]), "{range}");
+        }
+    };
+    check_ranges(&cluster);
     cluster.net.slow_down(gateway);
     let before = cluster.net.count_received(gateway);
     for _ in 0..4 {
@@ -46,6 +58,7 @@ fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
             }
         });
     }
+    check_ranges(&cluster);
     // A late copy may still pass the relay, and a stalled load may be repeated.
     let received = cluster.net.count_received(gateway) - before;
     assert!(received < 4 * OBJECT_SIZE as u64, "24 downloads have cost {received} bytes");

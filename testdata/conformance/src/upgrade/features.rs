@@ -213,6 +213,8 @@ fn verify_objects(bucket: &BucketClient<'_>) {
     for size in SIZES {
         bucket.check_body(&format!("size/{size}"), &make_content(size));
     }
+    let range = bucket.expect(206, "GET", "size/1048577", &[("range", "bytes=500000-504095")], b"");
+    assert!(range.body == make_content(1_048_577)[500_000..504_096], "the range differs");
     let named = bucket.expect(200, "GET", "ünï code", &[], b"");
     assert_eq!(named.header("x-amz-meta-colour"), Some("blue"));
     bucket.check_body("copy", &make_content(9000));

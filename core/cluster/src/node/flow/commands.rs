@@ -4,6 +4,7 @@ use mews_base::{
     id::{Hash, NodeId, RequestId, Tenant},
     time::Now,
 };
+use mews_store::block::pieces::LoadTarget;
 
 use super::{
     deliveries::DeliveryStep,
@@ -118,7 +119,7 @@ impl Command for ChooseSource {
 /// Reports that a chosen holder has answered.
 #[derive(Debug)]
 pub struct EndLoad {
-    pub block: Hash,
+    pub target: LoadTarget,
     pub from: NodeId,
     pub has_arrived: bool,
 }
@@ -127,7 +128,24 @@ impl Command for EndLoad {
     type Answer = ();
 
     fn execute(self, node: &mut Node, now: Now) {
-        node.flow.loads.end_load(now.mono, self.block, self.from, self.has_arrived);
+        node.flow.loads.end_load(now.mono, self.target, self.from, self.has_arrived);
+    }
+}
+
+/// Reports a request for some `bytes` of a distant block, and asks whether the block cache should get all of it.
+#[derive(Debug)]
+pub struct CountDemand {
+    pub block: Hash,
+    pub block_len: u32,
+    pub bytes: u32,
+}
+
+impl Command for CountDemand {
+    type Answer = bool;
+
+    fn execute(self, node: &mut Node, _: Now) -> bool {
+        let config = &node.cluster.view.config;
+        node.flow.demand.count_request(config, self.block, self.block_len, self.bytes)
     }
 }
 

@@ -4,10 +4,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mews_base::{
-    id::{Hash, NodeId},
-    time::Instant,
-};
+use mews_base::{id::NodeId, time::Instant};
+use mews_store::block::pieces::LoadTarget;
 use mews_wire::{Rate, Rates};
 
 use crate::view::View;
@@ -54,7 +52,7 @@ impl Lane {
 /// Whom should a load ask, if anyone? It repeats the question until it ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceQuery {
-    pub block: Hash,
+    pub target: LoadTarget,
     pub bytes: u32,
     pub lane: Lane,
     /// The holders that it waits for.
@@ -64,7 +62,7 @@ pub struct SourceQuery {
 }
 
 struct QueuedLoad {
-    block: Hash,
+    target: LoadTarget,
     bytes: u32,
     /// The earliest arrival of its first byte.
     begins: Instant,
@@ -85,10 +83,10 @@ impl LoadScheduler {
         measured: impl Fn(NodeId) -> Option<Rate>,
         query: &SourceQuery,
     ) -> Option<NodeId> {
-        let SourceQuery { block, bytes, lane, ref asked, ref candidates } = *query;
+        let SourceQuery { target, bytes, lane, ref asked, ref candidates } = *query;
         let expires = now.after(LEASE);
         self.0.retain(|(node, _), queue| {
-            let own = queue.iter_mut().filter(|load| load.block == block && asked.contains(node));
+            let own = queue.iter_mut().filter(|load| load.target == target && asked.contains(node));
             own.for_each(|load| load.expires = expires);
             queue.retain(|load| now < load.expires);
             !queue.is_empty()
@@ -110,8 +108,8 @@ impl LoadScheduler {
             let bytes_max = if lane == Lane::Background { view.config.block_size } else { 0 };
             estimate_arrival(now, queue(node), (rate, rtt(node), bytes_max), query)
         };
-        // Readers of one block share its load.
-        let has_load = |node: &&NodeId| queue(node).iter().any(|load| load.block == block);
+        // Readers of one block, or of the same pieces, share the load.
+        let has_load = |node: &&NodeId| queue(node).iter().any(|load| load.target == target);
         if let Some(node) = candidates.iter().find(has_load) {
             return Some(*node);
         }
@@ -126,15 +124,16 @@ impl LoadScheduler {
             let untried = candidates.iter().find(|it| queue(it).is_empty() && is_stale(**it));
             best = untried.unwrap_or(best);
         }
-        let load = QueuedLoad { block, bytes, begins: now.after(rtt(best)), passed_by: 0, expires };
+        let load =
+            QueuedLoad { target, bytes, begins: now.after(rtt(best)), passed_by: 0, expires };
         self.0.entry((*best, lane)).or_default().push(load);
         Some(*best)
     }
 
     /// Records a holder's answer. If that was the block, the other holders need not send it.
-    pub fn end_load(&mut self, now: Instant, block: Hash, from: NodeId, has_arrived: bool) {
+    pub fn end_load(&mut self, now: Instant, target: LoadTarget, from: NodeId, has_arrived: bool) {
         for ((node, _), queue) in self.0.iter_mut().filter(|it| has_arrived || it.0.0 == from) {
-            let Some(at) = queue.iter().position(|load| load.block == block) else { continue };
+            let Some(at) = queue.iter().position(|load| load.target == target) else { continue };
             let ended = queue.remove(at);
             let Some(first) = queue.first_mut() else { continue };
             if at == 0 {
@@ -166,7 +165,7 @@ fn estimate_arrival(
         } else {
             transfer(load.bytes)
         };
-        if load.block == query.block {
+        if load.target == query.target {
             return wait;
         }
     }

@@ -3,6 +3,7 @@
 pub mod commands;
 mod commits;
 pub mod deliveries;
+mod demand;
 pub mod loads;
 pub mod lookups;
 pub mod pace;
@@ -17,6 +18,7 @@ use super::{RefusalReason, state::ClusterState};
 use crate::{rpc::Origin, view::View};
 use commits::CommitWatch;
 use deliveries::Deliveries;
+use demand::BlockDemand;
 use loads::LoadScheduler;
 use lookups::LookupLimiter;
 use pace::Pacer;
@@ -40,6 +42,7 @@ pub(super) struct FlowControl {
     pub(super) pacer: Pacer,
     pub(super) commits: CommitWatch,
     loads: LoadScheduler,
+    demand: BlockDemand,
     uplink: Uplink,
     deliveries: Deliveries,
     shares: RequestShares,
@@ -55,6 +58,7 @@ impl FlowControl {
             pacer: Pacer::new(now),
             commits: CommitWatch::default(),
             loads: LoadScheduler::default(),
+            demand: BlockDemand::default(),
             uplink: Uplink::default(),
             deliveries: Deliveries::default(),
             shares: RequestShares::default(),

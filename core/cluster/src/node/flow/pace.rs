@@ -73,7 +73,7 @@ impl Operation {
             PeerEffect::Read(_) => Some(Self::Read),
             PeerEffect::Commit(_) => Some(Self::Commit),
             PeerEffect::StoreBlock { .. } => Some(Self::StoreBlock),
-            PeerEffect::LoadBlock { .. } => Some(Self::LoadBlock),
+            PeerEffect::LoadBlock { .. } | PeerEffect::LoadPieces { .. } => Some(Self::LoadBlock),
             PeerEffect::ReadSnapshot { .. } | PeerEffect::Holds(_) | PeerEffect::Ask(_) => None,
         }
     }

@@ -20,9 +20,9 @@ impl Reader {
     fn ask(&mut self, block: u8, asked: &[NodeId]) -> Option<NodeId> {
         let view = View::single(NodeId([9; 32]), 1, Config::default());
         let candidates = [FAST, THIN].into_iter().filter(|node| !asked.contains(node)).collect();
-        let block = Hash([block; 32]);
+        let target = build_target(block);
         let asked = asked.to_vec();
-        let query = SourceQuery { block, bytes: 1000, lane: Lane::Long, asked, candidates };
+        let query = SourceQuery { target, bytes: 1000, lane: Lane::Long, asked, candidates };
         let fast = Rate { bytes_per_second: 1000, at: self.now };
         let measured = |node| Some(if node == FAST { fast } else { self.thin });
         self.loads.choose_source(self.now, &view, measured, &query)
@@ -31,6 +31,10 @@ impl Reader {
     fn count_thin(&mut self, blocks: std::ops::Range<u8>) -> usize {
         blocks.filter(|block| self.ask(*block, &[]) == Some(THIN)).count()
     }
+}
+
+fn build_target(block: u8) -> LoadTarget {
+    LoadTarget::Block(mews_base::id::Hash([block; 32]))
 }
 
 #[test]
@@ -72,7 +76,7 @@ fn old_rate_is_tried_again_with_one_block_of_a_long_download() {
 fn ended_and_abandoned_loads_leave_the_queues() {
     let mut reader = Reader::new(900);
     reader.ask(0, &[]);
-    reader.loads.end_load(reader.now, Hash([0; 32]), FAST, true);
+    reader.loads.end_load(reader.now, build_target(0), FAST, true);
     assert_eq!(reader.ask(1, &[]), Some(FAST));
     reader.now = reader.now.after(LEASE);
     assert_eq!(reader.ask(2, &[]), Some(FAST));
@@ -85,7 +89,7 @@ fn block_that_others_pass_is_overtaken_only_after_many() {
     let overtaken = (1..20).find(|block| {
         reader.ask(*block, &[THIN]);
         reader.now = reader.now.after(Duration::from_secs(1));
-        reader.loads.end_load(reader.now, Hash([*block; 32]), FAST, true);
+        reader.loads.end_load(reader.now, build_target(*block), FAST, true);
         reader.ask(0, &[FAST]).is_some()
     });
     assert_eq!(overtaken, Some(12));
