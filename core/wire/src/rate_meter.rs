@@ -14,9 +14,8 @@ use crate::Priority;
 const SAMPLE_BYTES: u64 = 256 << 10;
 const SAMPLE_TIME: Duration = Duration::from_millis(250);
 
-/// A packet has fewer bytes than this, and its records are decrypted within [`SAME_PACKET_TIME`].
+/// A packet has fewer bytes than this.
 const PACKET_BYTES: usize = 1500;
-const SAME_PACKET_TIME: Duration = Duration::from_micros(100);
 
 /// The least time between two samples, each of which costs a frame.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -109,8 +108,8 @@ impl RateMeter {
     pub fn record_arrival(&mut self, now: Instant, bytes: usize, incomplete: Option<Priority>) {
         let last = std::mem::replace(&mut self.last_partial, incomplete.map(|class| (now, class)));
         let Some((since, class)) = last else { return };
-        // Such a record has shared a packet with the one before. Answers of one piece all end so, and would make any line look fast.
-        if incomplete.is_none() && bytes < PACKET_BYTES && now.since(since) < SAME_PACKET_TIME {
+        // A short tail usually shares a packet with the record before it. Answers of one piece would make any line look fast.
+        if incomplete.is_none() && bytes < PACKET_BYTES {
             return;
         }
         let is_background = class == Priority::Background;
@@ -157,8 +156,13 @@ mod tests {
         use Priority::{Background, Bulk};
         let mut meter = RateMeter::default();
         let mut now = Instant(0);
-        let seconds =
-            [(Background, 5), (Bulk, 900), (Background, 7), (Background, 1000), (Bulk, 20)];
+        let seconds = [
+            (Background, 5000),
+            (Bulk, 90_000),
+            (Background, 7000),
+            (Background, 100_000),
+            (Bulk, 2000),
+        ];
         let reports = seconds.map(|(class, bytes)| {
             now = now.after(2 * PAUSE_MAX);
             meter.record_arrival(now, 0, Some(class));
@@ -166,6 +170,6 @@ mod tests {
             assert_eq!(meter.rates.find_latest_incoming().unwrap().bytes_per_second, bytes as u64);
             meter.take_report()
         });
-        assert_eq!(reports, [None, Some(900), None, Some(1000), Some(20)]);
+        assert_eq!(reports, [None, Some(90_000), None, Some(100_000), Some(2000)]);
     }
 }

@@ -192,7 +192,6 @@ pub async fn load_range(
 fn is_cache_in_use(view: &View, block: Hash, len: u32) -> bool {
     let holders = view.ring.replicas(Position::of_block(block)).nodes;
     view.config.block_cache_size >= u64::from(len)
-        && !holders.contains(&view.node)
         && holders.iter().any(|node| view.slow_rates(*node).incoming.is_some())
 }
 

@@ -101,7 +101,8 @@ pub async fn read_from_nearest(
     let replicas = cx.view().ring.replicas(position);
     let call = |node| Box::pin(async move { Ok(cx.read(node, read.clone()).await) });
     let mut answers = hedged_read_of_sets(cx, (replicas, 1), &[], call, |_, _| {}).await?;
-    answers.pop().map_or(Err(PeerError::Unreachable), |(_, answer)| answer)
+    let (_, answer) = answers.pop().ok_or(PeerError::Unreachable)?;
+    check_answer(read, answer?)
 }
 
 pub(super) async fn read_and_repair(
