@@ -7,6 +7,7 @@ pub(crate) mod block_writers;
 pub(crate) mod blocks;
 pub(crate) mod history;
 pub(crate) mod monitor;
+mod spare_buffers;
 pub(crate) mod state_files;
 pub(crate) mod state_saver;
 pub(crate) mod workers;
@@ -21,6 +22,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use bytes::Bytes;
 use mews_core::{
     block::disk::{
         DIRECT_ALIGNMENT, DirEntry, Disk, DiskError, SYNCFS_FILES_MIN, Space, UNCACHED_BLOCK_MIN,
@@ -30,6 +32,7 @@ use mews_core::{
 use rustix::fs::{OFlags, StatVfs};
 
 use crate::{mutex::Mutex, system};
+use spare_buffers::SpareBuffers;
 
 /// Paths are relative to a directory, or absolute.
 #[derive(Debug)]
@@ -37,11 +40,16 @@ pub struct StdDisk {
     root: PathBuf,
     /// Open data directories. The kernel reports a lost write once to each descriptor that was open at the time.
     watched: Mutex<BTreeMap<String, Arc<File>>>,
+    spare_buffers: SpareBuffers,
 }
 
 impl StdDisk {
     pub fn new(root: &Path) -> Self {
-        Self { root: root.to_owned(), watched: Mutex::default() }
+        Self {
+            root: root.to_owned(),
+            watched: Mutex::default(),
+            spare_buffers: SpareBuffers::default(),
+        }
     }
 
     fn resolve_path(&self, path: &str) -> PathBuf {
@@ -302,6 +310,10 @@ impl Disk for StdDisk {
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
         fs::read(self.resolve_path(path)).map_err(to_disk_error)
+    }
+
+    fn read_block(&self, path: &str) -> Result<Bytes, DiskError> {
+        self.spare_buffers.read_file(&self.resolve_path(path)).map_err(to_disk_error)
     }
 
     fn read_range(&self, path: &str, offset: u32, len: u32) -> Result<Vec<u8>, DiskError> {

@@ -4,6 +4,8 @@
 //! [`Disk::sync`] make the bytes durable, [`Disk::rename`] makes them visible, [`Disk::sync_dirs`] makes the name
 //! durable.
 
+use bytes::Bytes;
+
 #[cfg(any(test, feature = "testing"))]
 pub use super::mem::MemDisk;
 
@@ -162,6 +164,10 @@ pub trait Disk: Send + Sync {
     /// parent has been through [`Disk::sync_dirs`].
     fn create_dir(&self, path: &str) -> Result<(), DiskError>;
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError>;
+    /// Like [`Disk::read`], into a buffer that a later call may reuse.
+    fn read_block(&self, path: &str) -> Result<Bytes, DiskError> {
+        self.read(path).map(Bytes::from)
+    }
     /// Reads `len` bytes from `offset` on, or fewer if the file ends earlier.
     fn read_range(&self, path: &str, offset: u32, len: u32) -> Result<Vec<u8>, DiskError> {
         let bytes = self.read(path)?;

@@ -403,13 +403,13 @@ impl BlockStore {
         file: &str,
         decode: FileDecoder<T>,
     ) -> Result<FileState<T>, DiskError> {
-        let stored = match self.dirs.disk.read(file) {
+        let stored = match self.dirs.disk.read_block(file) {
             Ok(stored) => stored,
             Err(DiskError::NotFound) => return Ok(FileState::Missing),
             Err(error) => return Err(error),
         };
         self.metrics.blocks.bytes_read.add(stored.len() as u64);
-        Ok(match decode(form, stored.into()) {
+        Ok(match decode(form, stored) {
             Ok(payload) => FileState::Intact(payload),
             Err(error) => FileState::Damaged(error.to_string()),
         })

@@ -8,6 +8,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use bytes::Bytes;
 use mews_base::{error::PeerError, time::Timestamp};
 
 use super::{
@@ -387,6 +388,10 @@ impl Disk for WatchedDisk {
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
         self.watch_read(path, || self.inner.read(path))
+    }
+
+    fn read_block(&self, path: &str) -> Result<Bytes, DiskError> {
+        self.watch_read(path, || self.inner.read_block(path))
     }
 
     fn read_range(&self, path: &str, offset: u32, len: u32) -> Result<Vec<u8>, DiskError> {
