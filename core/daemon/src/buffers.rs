@@ -4,6 +4,7 @@
 
 mod pace;
 mod shrinking;
+mod small_uploads;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -279,7 +280,7 @@ impl Buffers {
         ticket
     }
 
-    /// Never waits, so it may overdraw the working memory. New requests then wait until that has drained.
+    /// Never waits, so it may overdraw the working memory. Large requests then wait until that has drained.
     pub fn take_back_block(&mut self, ticket: Ticket) {
         if let Some(LentBlock { client, bytes, .. }) = self.lent.remove(&ticket) {
             self.lent_bytes -= bytes;
@@ -291,9 +292,9 @@ impl Buffers {
     /// until it returns `None`, and then call [`Buffers::shrink_downloads`].
     pub fn grant_next(&mut self) -> Option<Ticket> {
         let next = self.choose_waiter()?;
-        // No other request takes its turn, or a large one might wait forever.
+        // The request keeps its turn, or a large one might wait forever.
         if !self.has_room_for(&self.queue[next].request) {
-            return None;
+            return self.grant_small_upload(self.queue[next].request);
         }
         let Waiter { ticket, request, .. } = self.queue.remove(next)?;
         self.allocate(&request);
