@@ -21,6 +21,7 @@ pub mod moment;
 
 pub mod log;
 pub mod owner;
+pub mod page_misses;
 pub mod plan;
 pub mod quickstart;
 pub mod reload;

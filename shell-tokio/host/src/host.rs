@@ -275,7 +275,7 @@ impl<R: Runtime> Host<R> {
         // Keys and buckets are few, and stay in memory.
         let is_cached = matches!(read, Read::Get(keys)
             if keys.iter().all(|(table, _)| FULL_COPY_TABLES.contains(table)));
-        let is_slow = || !is_cached && self.page_cache_misses.are_recent();
+        let is_slow = || !is_cached && self.page_cache_misses.are_costly();
         (at == self.id && read.is_point_read() && !is_slow()).then(|| rows::read(&self.db, read))
     }
 

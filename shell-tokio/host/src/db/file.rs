@@ -1,36 +1,31 @@
 //! The file of the database, and whether its reads wait for the disk.
-//!
-//! A read of one object takes microseconds from memory, so a worker thread does it at once. From a disk, it takes up to
-//! 30 ms, and that worker would serve nobody meanwhile.
 
 use std::{
-    fs::File,
-    io,
-    ops::Bound,
-    os::unix::fs::MetadataExt,
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering::Relaxed},
-    },
+    fs::File, io, ops::Bound, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Instant,
 };
 
+use mews_core::daemon::page_misses::PageMisses;
 use redb::{BackendError, DatabaseError, StorageBackend, backends::FileBackend};
 
-use crate::{db::backlog::WriteBacklog, disk::ballast::Ballast, system};
+use crate::{db::backlog::WriteBacklog, disk::ballast::Ballast, mutex::Mutex, system};
 
-/// Reads of objects that count as slow after one page came from the disk. So a worker waits for the disk at most once
-/// in this many reads, and a database in memory is soon read directly again.
-const SLOW_READS_AFTER_MISS: u32 = 256;
-
-/// Remembers that pages were not in the kernel's page cache lately.
+/// [`PageMisses`], shared by all threads that read the database.
 #[derive(Debug, Default)]
-pub struct PageCacheMisses(AtomicU32);
+pub struct PageCacheMisses(Mutex<PageMisses>);
 
 impl PageCacheMisses {
-    /// Whether the next read of an object may wait for the disk. Counts that read.
-    pub fn are_recent(&self) -> bool {
-        self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+    /// Whether the next read of an object may wait too long for a worker thread. Counts that read.
+    pub fn are_costly(&self) -> bool {
+        !self.0.lock().admit_inline_read()
+    }
+
+    fn measure_miss<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.0.lock().begin_miss();
+        let began = Instant::now();
+        let result = read();
+        let took = began.elapsed();
+        self.0.lock().end_miss(took);
+        result
     }
 }
 
@@ -76,11 +71,10 @@ impl StorageBackend for DatabaseFile {
                 return self.backend.read(offset, out);
             }
             match system::read_from_page_cache(&self.file, offset, out) {
-                Some(true) => return Ok(()),
-                Some(false) => self.misses.0.store(SLOW_READS_AFTER_MISS, Relaxed),
-                None => {}
+                Some(true) => Ok(()),
+                Some(false) => self.misses.measure_miss(|| self.backend.read(offset, out)),
+                None => self.backend.read(offset, out),
             }
-            self.backend.read(offset, out)
         })
     }
 
@@ -140,19 +134,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_count_as_slow_for_a_while_after_a_miss() {
+    fn reads_leave_the_workers_during_and_after_a_slow_miss() {
+        let misses = PageCacheMisses::default();
+        misses.measure_miss(|| {
+            assert!(misses.are_costly());
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        });
+        assert_eq!((0..1000).filter(|_| misses.are_costly()).count(), 256);
+    }
+
+    #[test]
+    fn only_reads_beyond_the_page_cache_count_as_misses() {
         let file = tempfile::tempfile().unwrap();
         let misses = Arc::<PageCacheMisses>::default();
         let can_tell = system::read_from_page_cache(&file, 0, &mut [0]).is_some();
         let ballast = Arc::new(Ballast::new(Path::new("unused")));
         let database = DatabaseFile::new(file, Arc::clone(&misses), ballast).unwrap();
         database.write(1, b"page").unwrap();
+        let has_missed = || *misses.0.lock() != PageMisses::default();
         let mut read = [0; 4];
         database.read(1, &mut read).unwrap();
-        assert_eq!((&read, misses.are_recent()), (b"page", false));
+        assert_eq!((&read, has_missed()), (b"page", false));
         // The kernel also returns only a part of a range if the rest is not in its cache.
         assert!(database.read(2, &mut read).is_err(), "a part is never taken for the whole");
-        let slow = std::iter::from_fn(|| misses.are_recent().then_some(())).count();
-        assert_eq!(slow, if can_tell { SLOW_READS_AFTER_MISS as usize } else { 0 });
+        assert_eq!(has_missed(), can_tell);
     }
 }
