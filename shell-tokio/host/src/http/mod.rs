@@ -3,6 +3,8 @@
 mod body;
 pub(crate) mod body_reader;
 pub mod client;
+#[cfg(test)]
+mod hyper_tests;
 mod outbox;
 mod request;
 pub(crate) mod request_client;
