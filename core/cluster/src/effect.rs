@@ -147,7 +147,7 @@ pub enum ClientEffect {
         bytes: u32,
         /// Take memory only if plenty is free, and do not wait for it.
         spare: bool,
-        /// Whether the client's request is unsigned. At a limit, such a download may be replaced once it is silent.
+        /// Whether the client's request is unsigned. Such a download never replaces a signed one.
         public: bool,
     },
     /// The bytes that each download may keep while memory is short → [`Completion::Share`].
@@ -304,7 +304,7 @@ pub enum Completion {
     Initialized(Result<(), String>),
     Pulled(Result<PulledChunk, BodyError>),
     Collected(Result<Bytes, BodyError>),
-    /// Whether the memory is reserved.
+    /// Whether the memory is reserved. The host refuses spare memory, and a response's first block at its limit of downloads.
     Reserved(bool),
     /// `None` if the task has asked for spare memory, and there is none.
     Leased(Option<Lease>),

@@ -9,6 +9,8 @@ pub struct ResourceLimits {
     pub connections: usize,
     /// The part of these connections that websites may use, with and without TLS together.
     pub visitors: usize,
+    /// Downloads in progress, on all ports together.
+    pub downloads: usize,
     /// Bytes of all blocks of uploads, and again of all blocks of downloads.
     pub direction_bytes: usize,
     /// The [working memory](crate::buffers::Capacity::working) of uploads, documents and copies.
@@ -69,12 +71,15 @@ pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLim
     let cache = if is_memory_scarce { 4 * MIB } else { (memory / 1024).clamp(8 * MIB, 64 * MIB) };
     // Anybody can visit websites. So most connections, and half of the requests in flight, remain for clients with keys.
     let visitors = (memory / MIB * 768 / 1024).clamp(512, REQUESTS_MAX as u64 / 2);
+    // Beside its blocks, a download takes up to 200 KiB for its task, TLS and the socket. That is 60 % of the memory at most.
+    let downloads = (memory / MIB * 3).clamp(512, 2048);
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // Most threads wait for a disk, some compute.
     let blocking_threads = (cores * 4).clamp(8, 64);
     ResourceLimits {
         connections: size(connections),
         visitors: size(visitors.min(connections / 4)),
+        downloads: size(downloads),
         direction_bytes: size((memory / 8).clamp(16 * MIB, 256 * MIB)),
         upload_bytes: size(buffers),
         download_bytes: size(buffers - buffers / 4),
@@ -106,6 +111,8 @@ mod tests {
         assert_eq!((server.direction_bytes, server.visitors), (256 << 20, 1024));
         let tiny = compute_limits(1 << 20, 64 << 20, 1);
         assert_eq!((tiny.direction_bytes, tiny.visitors), (16 << 20, 512));
+        let small = compute_limits(1 << 20, 256 << 20, 1);
+        assert_eq!([tiny, small, board].map(|limits| limits.downloads), [512, 768, 2048]);
         assert_eq!((server.download_bytes, server.load_bytes), (192 << 20, 64 << 20));
         assert_eq!(compute_limits(10, 0, 0).connections, 16, "a starved machine still serves");
         assert_eq!(compute_limits(10, 0, 0).worker_threads, 1);

@@ -11,6 +11,8 @@ pub mod cache_index;
 pub mod chunker;
 pub mod config;
 pub mod connect;
+pub mod cuts;
+pub mod downloads;
 pub mod export;
 pub mod folder;
 pub mod identity;

@@ -167,7 +167,8 @@ async fn reserve_memory(cx: &Cx, slice: &BlockSlice, is_unsigned: bool) -> Resul
     match either(cx.reserve_memory(slice.block_len, false, is_unsigned), cx.wait_for_disconnect())
         .await
     {
-        Either::Left(_) => Ok(()),
+        Either::Left(true) => Ok(()),
+        Either::Left(false) => Err(crate::error::too_many_downloads()),
         Either::Right(()) => Err(ClientGone.into()),
     }
 }

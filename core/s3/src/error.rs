@@ -493,6 +493,10 @@ impl From<ClientGone> for S3Error {
     }
 }
 
+pub(crate) fn too_many_downloads() -> S3Error {
+    S3Error::new(Code::SlowDown, "This node has reached its limit of downloads. Please try again.")
+}
+
 pub fn access_denied(reason: &str) -> S3Error {
     S3Error::new(Code::AccessDenied, format!("Access Denied: {reason}"))
 }

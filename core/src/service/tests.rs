@@ -70,6 +70,14 @@ fn request_over_the_limit_gets_slow_down() {
 }
 
 #[test]
+fn downloads_do_not_count_towards_the_limit_of_requests() {
+    let mut node = single_node();
+    node.record_downloads(100);
+    let tasks = std::iter::repeat_with(|| node.admit(Api::S3, NOW, request_head()));
+    assert_eq!(tasks.take_while(|task| task.name() == "request").count(), REQUESTS_MAX + 100);
+}
+
+#[test]
 fn a_request_that_is_admitted_is_served() {
     let mut node = single_node();
     let list = RequestHead { target: "/".into(), ..request_head() };

@@ -129,7 +129,11 @@ pub(crate) async fn drive_task<R: Runtime>(
             DriverEvent::Timeout => task.handle_timeout(host.clock.now()),
         }
     }
-    if let Some(entry) = task.take_trace_entry() {
+    let cut = driver.client.as_mut().and_then(RequestClient::end_request);
+    if let Some(mut entry) = task.take_trace_entry() {
+        if let Some(reason) = cut {
+            entry.record_cut(reason);
+        }
         host.with_node(|node| node.record_request(entry));
     }
     driver.detach_pending().await;
@@ -237,9 +241,10 @@ impl<R: Runtime> Driver<'_, R> {
                 self.completed.push((id, Completion::Reserved(reserved)));
             }
             ClientEffect::Reserve { bytes, spare: false, public } => {
-                if public {
-                    let visitors = &self.host.visitors;
-                    self.client().begin_anonymous_download(visitors);
+                let host = self.host;
+                let owner = if public { Tenant::default() } else { tenant };
+                if !self.client().admit_download(host, owner) {
+                    return self.completed.push((id, Completion::Reserved(false)));
                 }
                 let claim = self.client().build_claim(tenant);
                 let memory = self.client().memory.clone();

@@ -34,7 +34,11 @@ use crate::{
         state_saver::StateSaver, workers::run_with_permit,
     },
     drive::drive_task,
-    http::{request_client::RequestClient, visitors::VisitorLimiter, webhook::Webhooks},
+    http::{
+        places::{DownloadLimiter, VisitorLimiter},
+        request_client::RequestClient,
+        webhook::Webhooks,
+    },
     mutex::Mutex,
     peer::{
         links::{self, Links},
@@ -76,6 +80,7 @@ pub struct Host<R: Runtime> {
     pub cache: BlockCache,
     pub webhooks: Webhooks,
     pub(crate) visitors: VisitorLimiter,
+    pub(crate) downloads: DownloadLimiter,
     /// The node's keys, for connections to other nodes.
     pub identity: Identity,
     /// Writes the node's small files. Set once, before the node runs.
@@ -298,11 +303,11 @@ impl<R: Runtime> Host<R> {
                 self.0.with_node_now(|node, now| node.end_request(now, self.1));
             }
         }
-        let (task, is_crowded) =
-            self.with_node_now(|node, now| (node.admit(api, now, head), node.is_crowded()));
-        if is_crowded {
-            self.visitors.evict_download(self.clock.mono());
-        }
+        let downloads = self.downloads.count_taken_places();
+        let task = self.with_node_now(|node, now| {
+            node.record_downloads(downloads);
+            node.admit(api, now, head)
+        });
         // Released even if the task panics.
         let released = ReleaseOnDrop(self, task.origin());
         let client = drive_task(self, task, Some(client)).await;

@@ -35,7 +35,7 @@ fn start_board(binary: &Path) -> Daemon {
     Daemon::start_with(binary, &[("MEWS_MEMORY_LIMIT", "256MiB")])
 }
 
-fn send_head(daemon: &Daemon, method: &str, target: &str, fields: &str) -> TcpStream {
+pub(crate) fn send_head(daemon: &Daemon, method: &str, target: &str, fields: &str) -> TcpStream {
     let mut stream = TcpStream::connect(daemon.s3()).expect("the daemon listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let head = format!("{method} {target} HTTP/1.1\r\nHost: {}\r\n{fields}\r\n", daemon.s3());
@@ -49,7 +49,7 @@ fn begin_upload(daemon: &Daemon, number: usize, fields: &str) -> TcpStream {
 }
 
 /// Reads a head, and no byte beyond it.
-fn read_status(stream: &TcpStream) -> String {
+pub(crate) fn read_status(stream: &TcpStream) -> String {
     let lines = BufReader::with_capacity(1, stream).lines().map(|line| line.expect("a head"));
     let head: String = lines.take_while(|line| !line.is_empty()).collect();
     head.split_whitespace().nth(1).expect("a status").to_owned()
@@ -65,7 +65,7 @@ fn count_free_mib(daemon: &Daemon) -> usize {
     read_metric(daemon, "block_ram_buffer_free_kb") as usize / 1024
 }
 
-fn wait_until(goal: &str, is_reached: impl Fn() -> bool) {
+pub(crate) fn wait_until(goal: &str, is_reached: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_reached() {
         assert!(began.elapsed() < TIMEOUT, "timed out waiting for {goal}");

@@ -42,6 +42,7 @@ mod clients;
 mod cluster;
 mod commands;
 mod configured;
+mod crowds;
 mod daemon;
 mod events;
 mod export;

@@ -35,7 +35,7 @@ test_both_daemons! {
     quickstart_refuses_a_foreign_directory,
     another_secret_for_a_known_key_is_refused,
     first_start_creates_an_access_key_that_survives_restarts,
-    a_full_port_makes_room_for_tenants_but_not_for_visitors,
+    a_full_port_makes_room_for_tenants_and_for_visitors,
     usage_errors_exit_with_2_and_help_with_0,
     systemd_is_notified_of_start_and_stop,
     only_the_journal_gets_priorities,
@@ -254,7 +254,7 @@ fn a_stop_whose_last_checkpoint_fails_exits_with_1(binary: &Path) {
     assert_eq!(signed::get(&daemon, "journaled").body, b"kept");
 }
 
-fn a_full_port_makes_room_for_tenants_but_not_for_visitors(binary: &Path) {
+fn a_full_port_makes_room_for_tenants_and_for_visitors(binary: &Path) {
     // With this limit of descriptors, the daemon allows sixteen connections to the S3 API, and four to websites.
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("sh");
@@ -288,11 +288,8 @@ fn a_full_port_makes_room_for_tenants_but_not_for_visitors(binary: &Path) {
     let web = SocketAddr::new(address.ip(), port.expect("a port"));
     let visit = || hold_connection(web, "OPTIONS / HTTP/1.1\r\nhost: web\r\n\r\n");
     let mut visitors: Vec<_> = (0..4).map(|_| visit()).collect();
-    let refused = RawConnection::connect(web).response(false, RESPONSE_TIMEOUT).expect("a refusal");
-    assert_eq!((refused.status, refused.complete), (503, true));
-    assert!(String::from_utf8_lossy(&refused.body).contains("SlowDown"));
-    drop(visitors.pop());
     visit();
+    assert_eq!(visitors[0].wait_for_close(RESPONSE_TIMEOUT), Ok(true));
     stop_daemon(child);
 }
 

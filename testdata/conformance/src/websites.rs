@@ -35,7 +35,7 @@ test_both_daemons! {
 }
 
 /// The host of the website in the common bucket.
-fn site_host() -> String {
+pub(crate) fn site_host() -> String {
     format!("{BUCKET}.web.localhost")
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn request_page(
     conn.response(method == "HEAD", RESPONSE_TIMEOUT).expect("a response")
 }
 
-fn web_address(daemon: &Daemon) -> SocketAddr {
+pub(crate) fn web_address(daemon: &Daemon) -> SocketAddr {
     daemon.web().unwrap_or_else(|| panic!("no websites:\n{}", daemon.output()))
 }
 
@@ -76,7 +76,7 @@ fn put_object(daemon: &Daemon, key: &str, body: &[u8]) {
     assert_eq!(signed::put(daemon, key, body).status, 200);
 }
 
-fn enable_website(daemon: &Daemon) {
+pub(crate) fn enable_website(daemon: &Daemon) {
     set_website_access(
         daemon,
         json!({ "enabled": true, "indexDocument": "index.html", "errorDocument": "404.html" }),

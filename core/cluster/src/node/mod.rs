@@ -433,9 +433,10 @@ impl Node {
         }
     }
 
-    /// Whether so many requests are in flight that a further one may be refused.
-    pub fn is_crowded(&self) -> bool {
-        self.flow.is_crowded()
+    /// Reports how many requests in flight are downloads. The host limits these itself, so they do not count towards
+    /// [`REQUESTS_MAX`]: paused ones would lock out the requests that could replace them.
+    pub fn record_downloads(&mut self, count: usize) {
+        self.flow.record_downloads(count);
     }
 
     /// The number of client requests in flight.

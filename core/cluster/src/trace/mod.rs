@@ -88,6 +88,11 @@ impl TraceEntry {
         }
     }
 
+    /// Names the reason for which the host has cut the request. Its task takes every cut for a fault of the client.
+    pub fn record_cut(&mut self, cut: Reject) {
+        self.facts.failure = Some(RequestFailure::with_reason(cut.code(), cut.reason));
+    }
+
     fn cut_long_names(&mut self) {
         let RequestFacts { bucket, key, .. } = &mut self.facts;
         if bucket.len() > NAME_BYTES_MAX {

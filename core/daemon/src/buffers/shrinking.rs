@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Buffers, Direction, Ticket};
-use crate::visitors::SILENCE_MIN;
+use crate::downloads::SILENCE_MIN;
 
 /// A silent download keeps this many bytes, so that it notices when its client reads again.
 const SILENT_BYTES: usize = 4 << 10;

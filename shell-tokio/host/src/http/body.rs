@@ -5,7 +5,7 @@ use std::{error::Error, future::poll_fn, io, pin::Pin, task::Poll};
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame, Incoming};
 use mews_core::{
-    daemon::chunker::Chunker,
+    daemon::{chunker::Chunker, cuts},
     http::decode::BodyError,
     http::limits::{Limits, ProgressDeadline},
 };
@@ -13,6 +13,7 @@ use mews_core::{
 use crate::{
     buffers::PoolClient,
     clock::Clock,
+    http::timed_stream::IdleTracker,
     runtime::{Deadline, Runtime},
 };
 
@@ -22,6 +23,7 @@ pub struct IncomingBody<R: Runtime> {
     pace: ProgressDeadline,
     deadline: Deadline<R>,
     memory: PoolClient,
+    idle: IdleTracker,
     /// The longest unread rest that is read at the end, to keep the connection open.
     drain_max: u64,
 }
@@ -33,26 +35,28 @@ impl<R: Runtime> IncomingBody<R> {
         body: Incoming,
         limits: &Limits,
         memory: PoolClient,
+        idle: IdleTracker,
         drain_max: u64,
     ) -> Self {
         let pace = ProgressDeadline::of_body(limits);
         let deadline = Deadline::new(clock);
-        Self { clock, body, pace, deadline, memory, drain_max }
+        Self { clock, body, pace, deadline, memory, idle, drain_max }
     }
 
     /// The next frame, or an error after the deadline.
     async fn next_frame(&mut self) -> Option<Result<Frame<Bytes>, BodyError>> {
         self.pace.resume(self.clock.mono());
         let until = self.pace.deadline().expect("waiting has just begun");
-        let Self { body, memory, deadline, .. } = self;
+        let Self { clock, body, memory, idle, deadline, .. } = self;
         let frame = poll_fn(|cx| match Pin::new(&mut *body).poll_frame(cx) {
             Poll::Ready(frame) => {
                 Poll::Ready(frame.map(|frame| frame.map_err(|error| to_body_error(&error))))
             }
-            // Also closes a stalled client while others wait for its memory.
-            Poll::Pending
-                if memory.poll_evicted(cx).is_ready() || deadline.has_passed(cx, until) =>
-            {
+            Poll::Pending if memory.poll_evicted(cx).is_ready() => {
+                idle.record_cut(clock.mono(), cuts::STALLED_UPLOAD);
+                Poll::Ready(Some(Err(BodyError::TimedOut)))
+            }
+            Poll::Pending if deadline.has_passed(cx, until) => {
                 Poll::Ready(Some(Err(BodyError::TimedOut)))
             }
             Poll::Pending => Poll::Pending,
@@ -104,6 +108,8 @@ impl<R: Runtime> IncomingBody<R> {
         {
             left = left.saturating_sub(frame.data_ref().map_or(1, |data| data.len() as u64));
         }
+        // The stream has taken these bytes for the beginning of the next request.
+        self.idle.forget_head();
     }
 }
 

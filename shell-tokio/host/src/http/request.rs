@@ -19,7 +19,7 @@ use hyper::{
     service::Service,
 };
 use mews_core::{
-    daemon::messages,
+    daemon::{messages, visitors::VisitorKind},
     domain::site::select_api,
     http::{
         RequestHead, ResponseHead,
@@ -36,8 +36,8 @@ use tokio::sync::oneshot;
 use super::{
     IncomingBody,
     outbox::{Outbox, Piece},
+    places::VisitorPlace,
     timed_stream::IdleTracker,
-    visitors::VisitorPlace,
 };
 use crate::{
     buffers::ConnectionMemory,
@@ -125,9 +125,16 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         }
         let (reply, response) = oneshot::channel();
         let ConnectionMemory { upload, download } = self.memory.clone();
-        let body = IncomingBody::new(self.host.clock, body, &self.limits, upload, drain);
+        let body = IncomingBody::new(
+            self.host.clock,
+            body,
+            &self.limits,
+            upload,
+            self.idle.clone(),
+            drain,
+        );
         let body_reader = BodyReader::new(Arc::clone(&self.host), body, heartbeat.is_some());
-        let client = RequestClient::new(api, reply, body_reader, download, Arc::clone(&self.slot));
+        let client = RequestClient::new(reply, body_reader, download, Arc::clone(&self.slot));
         let host = Arc::clone(&self.host);
         let serving = Some(Box::pin(async move {
             host.serve_request(api, head, client).await;
@@ -155,7 +162,10 @@ impl<R: Runtime> RequestService<R> {
         if self.host.with_node(|node| select_api(&name, &node.view().config)) == Api::S3 {
             return Ok((Api::S3, None));
         }
-        let Some(place) = self.host.visitors.take_place(self.host.clock.mono()) else {
+        let now = self.host.clock.mono();
+        let handle = self.slot.handle.clone();
+        let place = self.host.visitors.take_place(now, VisitorKind::Request, self.peer_ip, handle);
+        let Some(place) = place else {
             self.host.with_node(|node| node.record_api_overload(Api::Web));
             return Err(messages::TOO_MANY_CONNECTIONS);
         };
@@ -284,6 +294,7 @@ impl<R: Runtime> Future for ResponseFuture<R> {
         self.detach_serving();
         let busy = self.busy.take().expect("polled after its end");
         busy.idle.set_heartbeat_due(false);
+        busy.idle.mark_answered();
         // A task that ends without a response has panicked.
         let answer = answer.unwrap_or_else(|| reject_response(messages::INTERNAL_ERROR));
         // Not every proxy leaves a trace in its requests.

@@ -8,19 +8,20 @@ use mews_core::{
     effect::{ClientGone, ResponseBody, Unsent},
     http::ResponseHead,
     http::decode::BodyDecoder,
+    http::reject::Reject,
     id::Tenant,
-    node::Api,
 };
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::{
     buffers::{self, Claim, ResponseMemory},
+    host::Host,
     http::{
         body_reader::BodyReader,
+        connection::ConnectionHandle,
         outbox::{Piece, SHORT_RESPONSE_MAX, send_shared_piece, send_short_piece},
-        timed_stream::IdleTracker,
+        places::{DownloadPlace, VisitorPlace},
         unproven::UnprovenEntry,
-        visitors::{AnonymousDownload, VisitorLimiter, VisitorPlace},
     },
     runtime::Runtime,
 };
@@ -44,22 +45,21 @@ pub enum TaskResponseBody {
     Unsized(mpsc::Receiver<Piece>),
 }
 
-/// Lets the listener choose a connection to close.
-#[derive(Clone)]
-pub struct ConnectionHandle {
-    pub close: Arc<Notify>,
-    pub(super) idle: IdleTracker,
+/// The place of a connection within the limits of its port.
+pub enum ConnectionPlace {
+    /// The entry among unproven connections, until a request was served.
+    Api(UnprovenEntry<ConnectionHandle>),
+    Website {
+        _visitor: VisitorPlace,
+    },
 }
 
 /// The connection's resources, held until it is closed and its last request has ended.
 pub struct ConnectionSlot {
-    /// Its entry among unproven connections, until a request was served.
-    pub unproven: UnprovenEntry<ConnectionHandle>,
+    pub place: ConnectionPlace,
     pub handle: ConnectionHandle,
     /// Counts towards the limit of connections.
     pub _permit: OwnedSemaphorePermit,
-    /// On a port for websites.
-    pub _visitor: Option<VisitorPlace>,
     /// The receiver learns when all connections have ended.
     pub _open: mpsc::Sender<Infallible>,
 }
@@ -77,19 +77,18 @@ pub struct RequestClient<R: Runtime> {
     /// Counts the connection as open until its requests have ended.
     slot: Arc<ConnectionSlot>,
     has_tenant: bool,
-    api: Api,
-    anonymous_download: Option<AnonymousDownload>,
+    download: Option<DownloadPlace>,
 }
 
 impl<R: Runtime> RequestClient<R> {
     /// `response_sender` receives the response; `body_reader` reads the request's body.
     pub fn new(
-        api: Api,
         response_sender: oneshot::Sender<TaskResponse>,
         body_reader: BodyReader<R>,
         memory: buffers::PoolClient,
         slot: Arc<ConnectionSlot>,
     ) -> Self {
+        slot.handle.idle.pending_cut().begin_request();
         let response_sender = Some(response_sender);
         let body_reader = Some(Box::new(body_reader));
         Self {
@@ -100,23 +99,20 @@ impl<R: Runtime> RequestClient<R> {
             body_reader,
             slot,
             has_tenant: false,
-            api,
-            anonymous_download: None,
+            download: None,
         }
+    }
+
+    /// Call this once, at the end of the task. Returns the reason if the node has cut the request.
+    pub(crate) fn end_request(&mut self) -> Option<Reject> {
+        self.download = None;
+        self.slot.handle.idle.pending_cut().end_request()
     }
 
     /// Reads and drops the rest of the body after the request, if that is worthwhile.
     pub(crate) async fn drain(self) {
-        let Self {
-            response_sender,
-            stream,
-            memory,
-            anonymous_download,
-            body_reader,
-            slot: _admission,
-            ..
-        } = self;
-        drop((response_sender, stream, memory, anonymous_download));
+        let Self { response_sender, stream, memory, body_reader, slot: _admission, .. } = self;
+        drop((response_sender, stream, memory));
         if let Some(body_reader) = body_reader {
             body_reader.drain().await;
         }
@@ -124,17 +120,23 @@ impl<R: Runtime> RequestClient<R> {
 
     /// Counts the connection for the sender of this request. Only the first call counts.
     pub(crate) fn mark_proven(&mut self, tenant: Tenant) {
-        if !std::mem::replace(&mut self.has_tenant, true) {
-            self.slot.unproven.mark_proven(tenant);
+        if !std::mem::replace(&mut self.has_tenant, true)
+            && let ConnectionPlace::Api(unproven) = &self.slot.place
+        {
+            unproven.mark_proven(tenant);
         }
     }
 
-    /// Only the first call counts.
-    pub(crate) fn begin_anonymous_download(&mut self, visitors: &VisitorLimiter) {
-        // Visitors who arrive together would otherwise evict each other while their first blocks are loaded.
-        self.mark_proven(Tenant::default());
-        let begin = || visitors.begin_download(self.slot.handle.clone(), self.api == Api::Web);
-        self.anonymous_download.get_or_insert_with(begin);
+    /// Takes a place among the downloads, unless the request has one. False at their limit.
+    pub(crate) fn admit_download(&mut self, host: &Host<R>, tenant: Tenant) -> bool {
+        if self.download.is_none() {
+            // Visitors who arrive together would otherwise evict each other while their first blocks are loaded.
+            self.mark_proven(tenant);
+            self.slot.handle.idle.mark_answered();
+            let connection = self.slot.handle.clone();
+            self.download = host.downloads.take_place(host.clock.mono(), tenant, connection);
+        }
+        self.download.is_some()
     }
 
     /// The first block of a response is urgent: during later loads, the client still reads from the kernel's buffer.

@@ -13,13 +13,14 @@ use hyper::server::conn::http1;
 use mews_core::{
     daemon::{
         buffers::{self, UNSENT_BYTES_MAX},
-        messages,
+        cuts, messages,
         setup::max_unproven,
+        visitors::VisitorKind,
     },
     http::{limits::Limits, reject::Reject},
     node::Api,
 };
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::{
     request::RequestService,
@@ -28,9 +29,9 @@ use super::{
 use crate::{
     host::Host,
     http::{
-        request_client::{ConnectionHandle, ConnectionSlot},
+        connection::ConnectionHandle,
+        request_client::{ConnectionPlace, ConnectionSlot},
         unproven::UnprovenLimiter,
-        visitors::VisitorPlace,
     },
     runtime::{Runtime, accept_next, race, timeout},
     start::machine,
@@ -42,6 +43,9 @@ const REFUSALS_MAX: usize = 64;
 
 /// Connections of visitors that were replaced, and are still closing.
 const REPLACED_MAX: usize = 64;
+
+/// How long a visitor waits for one of these to close. A burst is accepted faster than the replaced connections end.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between checks whether the node is ready to serve.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -64,7 +68,8 @@ pub struct Server<R: Runtime> {
 struct ConnectionLimits {
     open: Arc<Semaphore>,
     refusals: Arc<Semaphore>,
-    unproven: UnprovenLimiter<ConnectionHandle>,
+    /// `None` on a port for websites, whose connections take the places of visitors.
+    unproven: Option<UnprovenLimiter<ConnectionHandle>>,
 }
 
 impl<R: Runtime> Server<R> {
@@ -84,10 +89,9 @@ impl<R: Runtime> Server<R> {
             open: Arc::new(Semaphore::new(open_max)),
             refusals: Arc::new(Semaphore::new(REFUSALS_MAX)),
             unproven: match self.api {
-                // All visitors are anonymous.
-                Api::Web => self.host.visitors.unproven.clone(),
+                Api::Web => None,
                 Api::S3 | Api::Admin => {
-                    UnprovenLimiter::with_shares(unproven_max, self.max_connections)
+                    Some(UnprovenLimiter::with_shares(unproven_max, self.max_connections))
                 }
             },
         };
@@ -140,15 +144,13 @@ impl<R: Runtime> Server<R> {
     ) {
         loop {
             let (stream, peer) = accept_next::<R>(listener, "a connection").await;
-            let now = self.host.clock.mono();
-            let idle_time = |connection: &ConnectionHandle| connection.idle.idle_time(now);
-            let idle_min = self.limits.idle_timeout;
-            if let Some(idle) =
-                limits.unproven.evict_idle(self.max_connections, idle_min, idle_time)
-            {
-                idle.close.notify_one();
-            }
-            let Some((permit, visitor)) = self.admit_connection(limits) else {
+            let handle = ConnectionHandle::new(self.host.clock.mono());
+            let open_permits = Arc::clone(&limits.open);
+            let admitted = match &limits.unproven {
+                Some(unproven) => self.admit_client(open_permits, unproven, peer, handle.clone()),
+                None => self.admit_visitor(open_permits, peer, handle.clone()).await,
+            };
+            let Some((permit, place)) = admitted else {
                 self.host.with_node(|node| node.record_api_overload(self.api));
                 self.record_reject(peer, messages::TOO_MANY_CONNECTIONS);
                 if let Ok(permit) = Arc::clone(&limits.refusals).try_acquire_owned() {
@@ -156,35 +158,64 @@ impl<R: Runtime> Server<R> {
                 }
                 continue;
             };
-            let handle = ConnectionHandle { close: Arc::default(), idle: IdleTracker::new(now) };
-            let (unproven, oldest) = limits.unproven.admit(peer.ip(), handle.clone());
-            if let Some(oldest) = oldest {
-                self.host.with_node(|node| node.record_api_overload(self.api));
-                oldest.close.notify_one();
-            }
-            let slot = ConnectionSlot {
-                unproven,
-                handle,
-                _permit: permit,
-                _visitor: visitor,
-                _open: open.clone(),
-            };
+            let slot = ConnectionSlot { place, handle, _permit: permit, _open: open.clone() };
             let connection = Arc::clone(self).serve_connection(stream, peer, slot, stop.clone());
             self.host.runtime.spawn_connection(connection);
         }
     }
 
-    /// `None` if the port is full, or if websites have no place left.
-    fn admit_connection(
+    /// Admits a connection to the S3 API or the Admin API. `None` if the port is full.
+    fn admit_client(
         &self,
-        limits: &ConnectionLimits,
-    ) -> Option<(OwnedSemaphorePermit, Option<VisitorPlace>)> {
-        let permit = Arc::clone(&limits.open).try_acquire_owned().ok()?;
-        let visitor = match self.api {
-            Api::Web => Some(self.host.visitors.take_place(self.host.clock.mono())?),
-            Api::S3 | Api::Admin => None,
-        };
-        Some((permit, visitor))
+        permits: Arc<Semaphore>,
+        unproven: &UnprovenLimiter<ConnectionHandle>,
+        peer: SocketAddr,
+        handle: ConnectionHandle,
+    ) -> Option<(OwnedSemaphorePermit, ConnectionPlace)> {
+        let now = self.host.clock.mono();
+        let idle_time = |connection: &ConnectionHandle| connection.idle.idle_time(now);
+        let idle_min = self.limits.idle_timeout;
+        if let Some(idle) = unproven.evict_idle(self.max_connections, idle_min, idle_time) {
+            idle.request_close(cuts::CONNECTION_LIMIT);
+        }
+        let permit = permits.try_acquire_owned().ok()?;
+        let (entry, oldest) = unproven.admit(peer.ip(), handle);
+        if let Some(oldest) = oldest {
+            self.host.with_node(|node| node.record_api_overload(self.api));
+            oldest.request_close(cuts::CONNECTION_LIMIT);
+        }
+        Some((permit, ConnectionPlace::Api(entry)))
+    }
+
+    /// Admits a connection to a port for websites. `None` if no visitor makes room.
+    async fn admit_visitor(
+        &self,
+        permits: Arc<Semaphore>,
+        peer: SocketAddr,
+        handle: ConnectionHandle,
+    ) -> Option<(OwnedSemaphorePermit, ConnectionPlace)> {
+        let permit = timeout::<R, _>(REPLACEMENT_TIMEOUT, permits.acquire_owned()).await?.ok()?;
+        let now = self.host.clock.mono();
+        let place =
+            self.host.visitors.take_place(now, VisitorKind::Connection, peer.ip(), handle)?;
+        Some((permit, ConnectionPlace::Website { _visitor: place }))
+    }
+
+    /// Call this before the connection closes, so that its running request finds the reason.
+    fn record_cut(&self, peer: SocketAddr, idle: &IdleTracker, cut: Reject) {
+        log::debug!("{peer}: {}", cut.reason);
+        let is_cut = idle.record_cut(self.host.clock.mono(), cut);
+        // The other ports count a connection when they choose it.
+        if is_cut && self.api == Api::Web {
+            self.host.with_node(|node| node.record_api_overload(self.api));
+        }
+        self.trace_pending_cut(peer, idle);
+    }
+
+    fn trace_pending_cut(&self, peer: SocketAddr, idle: &IdleTracker) {
+        if let Some(cut) = idle.pending_cut().end_connection() {
+            self.record_reject(peer, cut);
+        }
     }
 
     fn record_reject(&self, peer: SocketAddr, reject: Reject) {
@@ -237,12 +268,13 @@ impl<R: Runtime> Server<R> {
             log::debug!("{peer}: {error}");
             return;
         }
-        let ConnectionHandle { close, idle } = slot.handle.clone();
+        let handle = slot.handle.clone();
+        let idle = &handle.idle;
         // Rare steps are boxed, because a future is as large as its largest step for its whole life.
         let stream = match &self.tls {
             None => MaybeTlsStream::Plain(stream),
             Some(tls) => {
-                match Box::pin(self.accept_tls(tls, stream, peer, &close, &mut stop)).await {
+                match Box::pin(self.accept_tls(tls, stream, peer, &handle, &mut stop)).await {
                     Some(stream) => stream,
                     None => return,
                 }
@@ -282,16 +314,13 @@ impl<R: Runtime> Server<R> {
             }
             ConnectionEvent::Stop
         };
-        let closing = async {
-            close.notified().await;
-            ConnectionEvent::Close
-        };
+        let closing = async { ConnectionEvent::Close(handle.wait_for_close_request().await) };
         // Polled in this order, so that requests from before the stop are served.
         let served = async { ConnectionEvent::End(serve_requests(&mut connection).await) };
         let result = match race(served, race(closing, stopping)).await {
             ConnectionEvent::End(result) => result,
-            ConnectionEvent::Close => {
-                log::debug!("{peer}: closed a connection, because there are too many");
+            ConnectionEvent::Close(cut) => {
+                self.record_cut(peer, idle, cut);
                 return connection.into_parts().io.close_at_once();
             }
             ConnectionEvent::Stop if idle.is_idle() => {
@@ -302,6 +331,7 @@ impl<R: Runtime> Server<R> {
                 serve_requests(&mut connection).await
             }
         };
+        self.trace_pending_cut(peer, idle);
         if let Err(error) = result {
             log::debug!("{peer}: {error}");
             // hyper answers these itself.
@@ -312,7 +342,10 @@ impl<R: Runtime> Server<R> {
             }
         }
         let parts = connection.into_parts();
-        race(Box::pin(parts.io.close_lingering()), close.notified()).await;
+        let closing = async {
+            handle.wait_for_close_request().await;
+        };
+        race(Box::pin(parts.io.close_lingering()), closing).await;
     }
 
     /// `None` if the handshake fails, if the connection is evicted for a newer one, or at a stop.
@@ -321,12 +354,19 @@ impl<R: Runtime> Server<R> {
         tls: &TlsAcceptor,
         stream: R::Stream,
         peer: SocketAddr,
-        close: &Notify,
+        handle: &ConnectionHandle,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<MaybeTlsStream<R>> {
-        let secured = timeout::<R, _>(self.limits.head_timeout, tls.accept(&self.host, stream));
+        let secured = async {
+            let handshake = tls.accept(&self.host, stream);
+            let secured = timeout::<R, _>(self.limits.head_timeout, handshake).await;
+            if secured.is_none() {
+                self.record_reject(peer, cuts::HEAD_TIMEOUT);
+            }
+            secured
+        };
         let closing = async {
-            close.notified().await;
+            self.record_cut(peer, &handle.idle, handle.wait_for_close_request().await);
             None
         };
         let stopping = async {
@@ -354,7 +394,7 @@ impl<R: Runtime> Server<R> {
 /// What ends the wait of a connection.
 enum ConnectionEvent {
     End(hyper::Result<()>),
-    Close,
+    Close(Reject),
     Stop,
 }
 

@@ -16,9 +16,11 @@ use std::{
 use bytes::Buf;
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use mews_core::{
+    daemon::{cuts, visitors::Activity},
     http::{
         limits::{Limits, ProgressDeadline},
         patience::Heartbeats,
+        reject::Reject,
     },
     time::Instant,
 };
@@ -26,7 +28,7 @@ use mews_core::{
 use crate::{
     buffers::PoolClient,
     clock::Clock,
-    http::outbox::Outbox,
+    http::{connection::PendingCut, outbox::Outbox},
     mutex::Mutex,
     runtime::{Deadline, Runtime, timeout},
     tls::MaybeTlsStream,
@@ -51,6 +53,12 @@ struct IdleState {
     has_body_begun: AtomicBool,
     is_kept_alive: AtomicBool,
     outbox: Mutex<Outbox>,
+    opened_at: Instant,
+    /// Whether any request has got its answer, or has begun its download.
+    is_answered: AtomicBool,
+    /// When the first bytes of an incomplete head arrived; otherwise zero.
+    head_since: AtomicU64,
+    cut: PendingCut,
 }
 
 impl IdleTracker {
@@ -58,7 +66,11 @@ impl IdleTracker {
 
     /// A connection that waits for its first request.
     pub fn new(now: Instant) -> Self {
-        Self(Arc::new(IdleState { since: AtomicU64::new(now.0), ..IdleState::default() }))
+        Self(Arc::new(IdleState {
+            since: AtomicU64::new(now.0),
+            opened_at: now,
+            ..IdleState::default()
+        }))
     }
 
     /// From now on, the connection may be idle for [`Limits::keep_alive_timeout`].
@@ -84,6 +96,41 @@ impl IdleTracker {
         now.since(Instant(self.0.blocked_since.load(Ordering::Relaxed)))
     }
 
+    pub fn find_activity(&self, now: Instant) -> Activity {
+        if !self.0.is_answered.load(Ordering::Relaxed) {
+            return Activity::Unanswered(now.since(self.0.opened_at));
+        }
+        if self.0.writing.load(Ordering::Relaxed) {
+            return Activity::Silent(self.silent_time(now));
+        }
+        match (self.idle_since(), self.0.head_since.load(Ordering::Relaxed)) {
+            (None, _) => Activity::Busy,
+            (Some(since), 0) => Activity::Idle(now.since(since)),
+            (Some(_), head_since) => Activity::Unanswered(now.since(Instant(head_since))),
+        }
+    }
+
+    pub fn mark_answered(&self) {
+        self.0.is_answered.store(true, Ordering::Relaxed);
+    }
+
+    fn record_head_start(&self, now: Instant) {
+        self.0.head_since.store(now.0, Ordering::Relaxed);
+    }
+
+    pub fn forget_head(&self) {
+        self.0.head_since.store(0, Ordering::Relaxed);
+    }
+
+    pub fn pending_cut(&self) -> &PendingCut {
+        &self.0.cut
+    }
+
+    /// See [`PendingCut::record_reason`].
+    pub fn record_cut(&self, now: Instant, reason: Reject) -> bool {
+        self.0.cut.record_reason(self.find_activity(now), reason)
+    }
+
     pub fn lock_outbox(&self) -> MutexGuard<'_, Outbox> {
         self.0.outbox.lock()
     }
@@ -91,6 +138,7 @@ impl IdleTracker {
     /// A request has arrived.
     pub fn mark_busy(&self) {
         self.0.since.store(Self::BUSY, Ordering::Relaxed);
+        self.forget_head();
         self.0.has_body_begun.store(false, Ordering::Relaxed);
     }
 
@@ -163,10 +211,6 @@ pub struct TimedStream<R: Runtime> {
     upload_memory: PoolClient,
     read_deadline: Deadline<R>,
     write_deadline: Deadline<R>,
-}
-
-fn timeout_error(what: &'static str) -> io::Error {
-    io::Error::new(ErrorKind::TimedOut, what)
 }
 
 impl<R: Runtime> TimedStream<R> {
@@ -250,6 +294,12 @@ impl<R: Runtime> TimedStream<R> {
         }
     }
 
+    /// Returns the error that ends the connection.
+    fn record_timeout(&self, cut: Reject) -> io::Error {
+        self.idle.record_cut(self.clock.mono(), cut);
+        io::Error::new(ErrorKind::TimedOut, cut.reason)
+    }
+
     /// The deadline for the next request.
     fn head_deadline(&self) -> Option<Instant> {
         let since = self.idle.idle_since()?;
@@ -264,7 +314,7 @@ impl<R: Runtime> TimedStream<R> {
     /// Fails after that deadline. Otherwise, the task is woken by then.
     fn check_head_deadline(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.head_deadline().is_some_and(|until| self.read_deadline.has_passed(cx, until)) {
-            return Err(timeout_error("timed out waiting for a request"));
+            return Err(self.record_timeout(cuts::HEAD_TIMEOUT));
         }
         Ok(())
     }
@@ -313,7 +363,7 @@ impl<R: Runtime> TimedStream<R> {
     ) -> Poll<io::Result<usize>> {
         let written = self.record_write(written);
         if written.is_pending() && self.is_write_overdue(cx) {
-            return Poll::Ready(Err(timeout_error("the client reads too slowly")));
+            return Poll::Ready(Err(self.record_timeout(cuts::WRITE_TIMEOUT)));
         }
         written
     }
@@ -341,7 +391,9 @@ impl<R: Runtime> Read for TimedStream<R> {
             if let Some(since) = self.idle.idle_since()
                 && self.head_start.is_none_or(|(_, idle_since)| idle_since != since)
             {
-                self.head_start = Some((self.clock.mono(), since));
+                let now = self.clock.mono();
+                self.head_start = Some((now, since));
+                self.idle.record_head_start(now);
             }
             return read;
         }
@@ -380,7 +432,7 @@ impl<R: Runtime> Write for TimedStream<R> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // hyper flushes only with an empty buffer, so these bytes cannot land inside an earlier response.
+        // hyper flushes only with an empty buffer (see `hyper_tests`), so these bytes cannot land inside an earlier response.
         while let Some(rest) = self.idle.unsent_continue() {
             match ready!(self.as_mut().poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
@@ -408,7 +460,7 @@ impl<R: Runtime> Write for TimedStream<R> {
         }
         if self.is_write_overdue(cx) {
             if !self.write_pace.extend() {
-                return Poll::Ready(Err(timeout_error("the client has stopped reading")));
+                return Poll::Ready(Err(self.record_timeout(cuts::WRITE_TIMEOUT)));
             }
             // The next turn starts the timer again.
             cx.waker().wake_by_ref();
@@ -452,6 +504,26 @@ mod tests {
         assert_eq!(idle.silent_time(Instant(9000)), Instant(9000).since(Instant(1000)));
         idle.record_write(Instant(9000), false);
         assert_eq!(idle.silent_time(Instant(20_000)), Duration::ZERO);
+    }
+
+    #[test]
+    fn connection_counts_as_idle_only_between_an_answer_and_the_next_head() {
+        let now = Instant(9000);
+        let since = |then| now.since(Instant(then));
+        let idle = IdleTracker::new(Instant(1000));
+        assert_eq!(idle.find_activity(now), Activity::Unanswered(since(1000)));
+        idle.record_head_start(Instant(2000));
+        idle.mark_busy();
+        assert_eq!(idle.find_activity(now), Activity::Unanswered(since(1000)));
+        idle.mark_answered();
+        assert_eq!(idle.find_activity(now), Activity::Busy);
+        idle.mark_idle(Instant(3000));
+        idle.record_write(Instant(4000), true);
+        assert_eq!(idle.find_activity(now), Activity::Silent(since(4000)));
+        idle.record_write(Instant(5000), false);
+        assert_eq!(idle.find_activity(now), Activity::Idle(since(5000)));
+        idle.record_head_start(Instant(6000));
+        assert_eq!(idle.find_activity(now), Activity::Unanswered(since(6000)));
     }
 
     #[test]

@@ -7,7 +7,6 @@ use mews_core::{daemon::unproven::UnprovenConnections, id::Tenant};
 use crate::mutex::Mutex;
 
 /// Admits new connections.
-#[derive(Clone)]
 pub struct UnprovenLimiter<C>(Arc<Mutex<UnprovenConnections<C>>>);
 
 impl<C> UnprovenLimiter<C> {

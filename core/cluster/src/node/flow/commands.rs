@@ -42,7 +42,8 @@ impl Command for TakeShare {
     type Answer = Admission;
 
     fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
-        node.flow.shares.admit_request(self.0, self.1, node.flow.requests)
+        let in_flight = node.flow.count_limited_requests();
+        node.flow.shares.admit_request(self.0, self.1, in_flight)
     }
 }
 

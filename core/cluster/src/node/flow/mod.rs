@@ -26,7 +26,7 @@ use shares::{RequestShares, UNSHARED_REQUESTS_MAX};
 use turnover::TurnoverLimiter;
 use uplink::Uplink;
 
-/// The maximum number of client requests in flight. The next one gets 503 SlowDown, upon which S3 clients retry more
+/// The maximum number of client requests in flight, beside downloads. The next one gets 503 SlowDown, upon which S3 clients retry more
 /// slowly. At 10 ms each, this many are 200,000 per second, more than a node can serve: further ones would only wait
 /// and hold memory. Each holds about 16 KiB beside the host's pooled buffers, so at most 32 MiB in total.
 pub const REQUESTS_MAX: usize = 2048;
@@ -38,6 +38,8 @@ pub const PEER_REQUESTS_MAX: usize = 4096;
 
 pub(super) struct FlowControl {
     requests: usize,
+    /// The downloads among them, at the last admission.
+    downloads: usize,
     peer_requests: usize,
     pub(super) pacer: Pacer,
     pub(super) commits: CommitWatch,
@@ -54,6 +56,7 @@ impl FlowControl {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             requests: 0,
+            downloads: 0,
             peer_requests: 0,
             pacer: Pacer::new(now),
             commits: CommitWatch::default(),
@@ -77,9 +80,18 @@ impl FlowControl {
         self.peer_requests
     }
 
+    pub(super) fn record_downloads(&mut self, count: usize) {
+        self.downloads = count;
+    }
+
+    /// The requests that count towards [`REQUESTS_MAX`].
+    fn count_limited_requests(&self) -> usize {
+        self.requests.saturating_sub(self.downloads)
+    }
+
     /// Whether a request must fit into its tenant's share.
     pub(super) fn is_crowded(&self) -> bool {
-        self.requests > UNSHARED_REQUESTS_MAX
+        self.count_limited_requests() > UNSHARED_REQUESTS_MAX
     }
 
     pub(super) fn begin_request(&mut self, now: Now, cluster: &mut ClusterState) {
@@ -98,7 +110,7 @@ impl FlowControl {
     /// The reason for refusing the client request that has just begun, if any.
     pub(super) fn find_refusal(&mut self, now: Now, view: &View) -> Option<RefusalReason> {
         self.pacer.record_request(now.mono);
-        if self.requests > REQUESTS_MAX {
+        if self.count_limited_requests() > REQUESTS_MAX {
             Some(RefusalReason::Busy)
         } else if view.ring.version() == 0 {
             Some(RefusalReason::NoCluster)
