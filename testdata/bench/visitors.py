@@ -1,4 +1,4 @@
-"""The clients of `crowd`. All slow clients share one thread, and take a turn twice a second, so that they need little CPU time."""
+"""The clients of `crowd` and `ranges`. All slow clients share one thread, so that they need little CPU time."""
 
 import functools
 import heapq
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from cluster import BUCKET, sign_request
-from sites import enter_namespace
+from sites import Network, enter_namespace, run_batch
 
 # Bytes per second: 128 kbit/s.
 RATE = 16_000
@@ -29,12 +29,17 @@ ADDRESSES = ipaddress.ip_network("198.18.0.0/16")
 
 BLOCK_BYTES = 1 << 20
 EPISODE_BYTES = 30 * BLOCK_BYTES
-OWN_FILE_BYTES = 3 * BLOCK_BYTES
+OWN_FILE_BYTES = 4 * BLOCK_BYTES
+# 2 Mbit/s.
+VIDEO_RATE = 250_000
+VIDEO_BYTES = 26 * BLOCK_BYTES
+# More than the sockets hold, so a download that the server has closed fails.
+RESUMED_BYTES = 256 << 10
 # A phone fills one block, and then needs memory for another one.
 PHOTO_BYTES = BLOCK_BYTES + 2 * STEP_BYTES
 PHOTO_SECONDS = PHOTO_BYTES / RATE
 
-# All files are slices of these bytes. Slices that begin at different offsets share no block.
+# All incompressible files are slices of these bytes. Slices that begin at different offsets share no block.
 NOISE = memoryview(os.urandom(EPISODE_BYTES))
 
 T = TypeVar("T")
@@ -42,19 +47,36 @@ T = TypeVar("T")
 Task = Generator[float, None, T]
 
 
+@functools.cache
+def invent_log() -> memoryview:
+    """The counterpart of `NOISE` for compressible files."""
+    draw = random.Random(0).getrandbits
+    lines = (f"192.0.2.{draw(8)} [{1_700_000_000 + second}] method=GET path=/albums/{draw(10)} status=200 request={draw(64):016x} agent=Mozilla/5.0\n"
+             for second in range(len(NOISE) // 100))
+    return memoryview("".join(lines).encode())
+
+
 @dataclass(frozen=True)
 class File:
     name: str
     size: int
     offset: int = 0
+    is_compressible: bool = False
 
     @property
     def contents(self) -> memoryview:
-        return NOISE[self.offset:self.offset + self.size]
+        source = invent_log() if self.is_compressible else NOISE
+        return source[self.offset:self.offset + self.size]
 
 
-def invent_file(name: str, size: int) -> File:
-    return File(name, size, random.randrange(len(NOISE) - size))
+def invent_file(name: str, size: int, is_compressible: bool = False) -> File:
+    return File(name, size, random.randrange(len(NOISE) - size), is_compressible)
+
+
+def route_addresses(network: Network, site: str) -> None:
+    """Gives the addresses of the slow clients to the site's LAN."""
+    run_batch("ip", f"route add local {ADDRESSES} dev lo", f"{site}-lan")
+    run_batch("ip", f"route add {ADDRESSES} via 192.168.{network.numbers[site]}.2 congctl cubic", site)
 
 
 @functools.cache
@@ -140,14 +162,15 @@ def sleep_until(instant: float) -> None:
 
 @dataclass
 class SlowClient:
-    """Moves its bytes at `RATE`, and catches up after a delay. Times are those of `time.monotonic`."""
+    """Moves its bytes at its rate, and catches up after a delay. Times are those of `time.monotonic`."""
 
     endpoint: Endpoint
     number: int
     file: File
     arrival: float
-    # The measured time, from the last arrival to the end of the crowd.
+    # The measured time, which ends with the crowd.
     window: tuple[float, float]
+    rate: int = RATE
     moved_bytes: int = 0
     bytes_in_window: int = 0
     # The most seconds by which it was behind its rate, from before it connected.
@@ -159,7 +182,7 @@ class SlowClient:
     @property
     def due(self) -> float:
         """The time for its next byte."""
-        return self.arrival + self.moved_bytes / RATE
+        return self.arrival + self.moved_bytes / self.rate
 
     def transfer_file(self) -> Task[None]:
         raise NotImplementedError
@@ -212,6 +235,22 @@ class Listener(SlowClient):
                     self.bytes_in_window += len(received)
                 yield self.due
                 received = yield from self.receive_bytes(client)
+
+
+class PausedViewer(Listener):
+    """Pauses after the first bytes, and resumes after the measured time."""
+
+    def transfer_file(self) -> Task[None]:
+        with self.endpoint.connect(self.endpoint.web, self.number) as client:
+            yield from self.send_bytes(client, format_head("GET", f"/{self.file.name}", WEBSITE_HOST))
+            received = yield from self.receive_head(client)
+            # The pause is no lag. The margin keeps these loads out of the server's last sample.
+            self.arrival = self.window[1] + 2
+            yield self.arrival
+            while len(received) < RESUMED_BYTES:
+                received += yield from self.receive_bytes(client)
+                self.moved_bytes = len(received)
+            check_bytes(received, self.file.contents[:len(received)])
 
 
 class Phone(SlowClient):

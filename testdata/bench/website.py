@@ -20,14 +20,20 @@ from typing import Any
 import visitors
 from cluster import BUCKET, S3, S3_TLS, WEB, WEB_TLS, Cluster, require
 from jobs import DAEMONS, MEMORY
-from sites import Line, Network, prefix_command, run_batch
-from visitors import Endpoint, File, Listener, Phone, SlowClient, StalledVisitor, invent_file, sleep_until
+from sites import Line, Network, prefix_command
+from visitors import Endpoint, File, Listener, PausedViewer, Phone, SlowClient, StalledVisitor, invent_file, sleep_until
 
 LISTENERS = {"1GiB": 500, "256MiB": 125}
 PHONES = {"1GiB": 100, "256MiB": 25}
 # At the faster pace, the clients' own handshakes would make them late.
 ARRIVAL_SECONDS, TLS_ARRIVAL_SECONDS = 10, 25
 STALLED_VISITORS, STALLED_SECONDS = 250, 15
+VIEWERS, PAUSED_VIEWERS = 20, 200
+# The variants that count loaded bytes, and the blocks that each client reads meanwhile. In the time of a whole number of blocks,
+# each client crosses the same number of block boundaries, wherever it has begun.
+COUNTED_BLOCKS = {"files": 2, "gateway": 2, "paused": 10}
+# Before the count, the clients use up the bytes that the server has loaded at their arrival.
+SETTLE_SECONDS = 15
 
 EPISODE = File("episode.mp3", visitors.EPISODE_BYTES)
 PICTURE = File("picture.jpg", 500_000)
@@ -81,8 +87,7 @@ class Website:
         self.node = self.cluster.nodes[self.site]
         s3, web = (self.cluster.lan_address(self.node, api) for api in ((S3_TLS, WEB_TLS) if tls_files else (S3, WEB)))
         self.endpoint = Endpoint(f"{self.site}-lan", s3, web, tls_files[0] if tls_files else None)
-        run_batch("ip", f"route add local {visitors.ADDRESSES} dev lo", self.endpoint.namespace)
-        run_batch("ip", f"route add {visitors.ADDRESSES} via 192.168.{self.network.numbers[self.site]}.2 congctl cubic", self.site)
+        visitors.route_addresses(self.network, self.site)
 
     def create_certificate(self) -> tuple[Path, Path]:
         certificate, key = self.folder / "certificate.pem", self.folder / "key.pem"
@@ -150,15 +155,13 @@ class Website:
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def count_loaded_bytes(self) -> float:
-        """The bytes from block files, or at a gateway from other nodes."""
+        """The bytes from files, or at a gateway from other nodes."""
         if self.row.store == "nginx":
             return 0
         if self.row.variant == "gateway":
             return sum_matches(r"^ *wan: *(\d+)", self.read_process_files("net/dev")[0])
-        status, metrics = self.cluster.request_admin(self.node, "/metrics")
-        if status != 200:
-            raise RuntimeError(f"the metrics have status {status}")
-        return sum_matches(r"^block_bytes_read (\S+)", metrics.decode())
+        # The kernel's count also includes any read that the server's own metrics miss.
+        return sum_matches(r"^rchar: (\d+)", self.read_process_files("io")[0])
 
     def watch_server(self, begin: float, end: float) -> dict[str, float]:
         samples = []
@@ -168,12 +171,13 @@ class Website:
                 samples.append(self.read_memory())
                 sleep_until(min(until, time.monotonic() + 1))
 
+        at_arrival = self.count_loaded_bytes()
         sample_memory(begin)
         loaded, cpu_seconds = self.count_loaded_bytes(), self.count_cpu_seconds()
         sample_memory(end)
         anonymous, sockets = max(samples, key=sum)
         return {"anonymous_mib": anonymous, "socket_mib": sockets, "loaded_bytes": self.count_loaded_bytes() - loaded,
-                "cores": (self.count_cpu_seconds() - cpu_seconds) / (end - begin)}
+                "earlier_loaded_bytes": loaded - at_arrival, "cores": (self.count_cpu_seconds() - cpu_seconds) / (end - begin)}
 
     def plan_crowd(self, episodes: list[File]) -> list[SlowClient]:
         # The crowd's process needs a moment to start.
@@ -183,12 +187,20 @@ class Website:
             return [StalledVisitor(self.endpoint, number, EPISODE, start, window) for number in range(STALLED_VISITORS)]
         complete = start + (TLS_ARRIVAL_SECONDS if self.row.variant == "https" else ARRIVAL_SECONDS)
         window = (complete, complete + visitors.PHOTO_SECONDS)
-        photos = [invent_file(f"photo-{number}.jpg", visitors.PHOTO_BYTES) for number in range(PHONES[self.row.memory])]
+        rate = visitors.VIDEO_RATE if self.row.variant == "paused" else visitors.RATE
+        if self.row.variant in COUNTED_BLOCKS:
+            settled = complete + SETTLE_SECONDS
+            window = (settled, settled + COUNTED_BLOCKS[self.row.variant] * visitors.BLOCK_BYTES / rate)
+        groups: dict[type[SlowClient], list[File]] = {Listener: episodes}
+        if self.row.variant == "paused":
+            groups[PausedViewer] = [EPISODE] * PAUSED_VIEWERS
+        else:
+            groups[Phone] = [invent_file(f"photo-{number}.jpg", visitors.PHOTO_BYTES) for number in range(PHONES[self.row.memory])]
         clients: list[SlowClient] = []
-        for kind, files in ((Listener, episodes), (Phone, photos)):
+        for kind, files in groups.items():
             for index, file in enumerate(files):
                 arrival = start + (complete - start) * index / len(files)
-                clients.append(kind(self.endpoint, len(clients), file, arrival, window))
+                clients.append(kind(self.endpoint, len(clients), file, arrival, window, rate if kind is Listener else visitors.RATE))
         return clients
 
     def time_rounds(self, begin: float, end: float) -> list[dict[str, float]]:
@@ -215,10 +227,12 @@ class Website:
         episodes = [EPISODE] * LISTENERS[self.row.memory]
         if self.row.variant == "files":
             episodes = [invent_file(f"episode-{number}.mp3", visitors.OWN_FILE_BYTES) for number in range(len(episodes))]
+        if self.row.variant == "paused":
+            episodes = [invent_file(f"video-{number}.mp4", visitors.VIDEO_BYTES) for number in range(VIEWERS)]
         # Fast requests would add to the loaded bytes.
-        counts_loads = self.row.variant in ("files", "gateway")
+        counts_loads = self.row.variant in COUNTED_BLOCKS
         with self.take_turn():
-            for file in {PICTURE, DOCUMENT, *episodes}:
+            for file in {PICTURE, DOCUMENT, EPISODE, *episodes}:
                 self.endpoint.upload_file(file)
             alone = [] if counts_loads else [self.time_fast_requests() for _ in range(BASELINE_ROUNDS)]
         clients = self.plan_crowd(episodes)
@@ -239,6 +253,7 @@ def summarize_clients(clients: list[SlowClient]) -> dict[str, Any]:
         "listener_lags": list_lags(Listener),
         "phone_lags": list_lags(Phone),
         "received_bytes": sum(each.bytes_in_window for each in clients if isinstance(each, Listener)),
+        "all_received_bytes": sum(each.moved_bytes for each in clients if type(each) is Listener),
         "oversleep": max(each.oversleep for each in clients),
         "failures": Counter(f"{type(each).__name__}: {each.failure}" for each in clients if each.failure),
     }
