@@ -1,4 +1,4 @@
-"""Runs a cluster of Mews or Garage in the sites of `sites.py`, for `lines`, `busy` and `crowd`. Both stores have the same Admin API."""
+"""Runs a cluster of Mews or Garage in the sites of `sites.py`, for `lines`, `busy`, `crowd` and `ranges`. Both stores have the same Admin API."""
 
 import hashlib
 import hmac
@@ -38,12 +38,14 @@ def require(condition: Callable[[], object], failure: str, seconds: float = 2 * 
         raise RuntimeError(f"{failure} after {seconds:.0f} s")
 
 
-def sign_request(method: str, host: str, path: str, access_key: str = KEY) -> dict[str, str]:
-    """Returns the headers."""
+def sign_request(method: str, host: str, path: str, access_key: str = KEY, extra: dict[str, str] | None = None) -> dict[str, str]:
+    """Returns the headers, including the `extra` ones. A query in `path` must be in canonical form."""
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    headers = {"host": host, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
+    headers = {"host": host, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now, **(extra or {})}
+    headers = dict(sorted(headers.items()))
+    path, _, query = path.partition("?")
     names, scope = ";".join(headers), f"{now[:8]}/{REGION}/s3/aws4_request"
-    request = "\n".join([method, path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, "UNSIGNED-PAYLOAD"])
+    request = "\n".join([method, path, query, *(f"{name}:{value}" for name, value in headers.items()), "", names, "UNSIGNED-PAYLOAD"])
     secret = f"AWS4{SECRET}".encode()
     for part in scope.split("/"):
         secret = hmac.digest(secret, part.encode(), "sha256")

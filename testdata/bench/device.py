@@ -1,4 +1,4 @@
-"""Counts the flushes, writes and reads that a store causes on a fresh ext4 on a loop device, for `run`."""
+"""Counts the flushes, writes and reads that a store causes on a fresh ext4 on a loop device, for `run` and `ranges`."""
 
 import ctypes
 import os
@@ -19,7 +19,7 @@ from turns import DEVICE, FILL_SETTLE_MAX, Run
 DEVICE_ROWS = {"device-16k": "16 KiB", "device-1k": "1 KiB"}
 
 # The fields of a block device's `stat` file.
-COUNTERS = {"reads": 0, "writes": 4, "flushes": 15}
+COUNTERS = {"reads": 0, "read sectors": 2, "writes": 4, "flushes": 15}
 
 # The image is sparse. Stores refuse writes to a nearly full disk.
 IMAGE_SIZE = 8 << 30
@@ -36,6 +36,13 @@ def enter_mount_namespace() -> None:
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS) != 0:
         raise RuntimeError(f"they need the permission to mount: {os.strerror(ctypes.get_errno())}")
     output(["mount", "--make-rprivate", "/"])
+
+
+def create_image(image: Path) -> None:
+    with image.open("wb") as file:
+        file.truncate(IMAGE_SIZE)
+    # Otherwise the kernel would write the inode tables during the measurement.
+    output(["mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", image])
 
 
 @contextmanager
@@ -62,10 +69,7 @@ def count_device_work(contender: Contender, size: str, objects: int, place: str)
     with tempfile.TemporaryDirectory(prefix="mews-bench-", dir=place) as top:
         image, disk = Path(top, "image"), Path(top, "disk")
         disk.mkdir()
-        with image.open("wb") as file:
-            file.truncate(IMAGE_SIZE)
-        # Otherwise the kernel would write the inode tables during the measurement.
-        output(["mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", image])
+        create_image(image)
         at = addresses(8)
 
         @contextmanager

@@ -111,3 +111,67 @@ def warm_up(addr):
         if time.monotonic() > until:
             raise RuntimeError(f"not ready after {START_MAX} seconds: {reason}")
         time.sleep(0.5)
+
+
+# How to start each store. `at` are free addresses; the first one is for the S3 API.
+
+
+def prepare_mews(daemon, folder, at, synced):
+    create = quickstart(daemon, folder, at)
+    if synced:
+        return create
+    # Only a configuration file can disable the syncs.
+    with running(create, at[0]):
+        warm_up(at[0])
+    config = Path(folder, "mews.toml")
+    config.write_text(f"""
+        metadata_dir = "{folder}/meta"
+        data_dir = "{folder}/data"
+        replication_factor = 1
+        metadata_fsync = false
+        data_fsync = "off"
+        rpc_bind_addr = "{at[1]}"
+        [s3_api]
+        api_bind_addr = "{at[0]}"
+    """)
+    return [daemon, "serve", "--config", config]
+
+
+def prepare_garage(daemon, folder, at, synced):
+    config = Path(folder, "garage.toml")
+    config.write_text(f"""
+        metadata_dir = "{folder}/meta"
+        data_dir = "{folder}/data"
+        replication_factor = 1
+        metadata_fsync = {str(synced).lower()}
+        data_fsync = {str(synced).lower()}
+        rpc_bind_addr = "{at[1]}"
+        rpc_public_addr = "{at[1]}"
+        rpc_secret = "{SECRET}"
+        [s3_api]
+        api_bind_addr = "{at[0]}"
+        s3_region = "us-east-1"
+    """)
+    command = [daemon, "-c", config]
+    with running([*command, "server"], at[0]):
+        node = output([*command, "node", "id", "-q"]).split("@")[0]
+        output([*command, "layout", "assign", "-z", "here", "-c", "100G", node])
+        output([*command, "layout", "apply", "--version", "1"])
+        output([*command, "key", "import", "--yes", KEY, SECRET])
+        output([*command, "key", "allow", "--create-bucket", KEY])
+    return [*command, "server"]
+
+
+def prepare_minio(daemon, folder, at, synced):
+    return [daemon, "server", "--quiet", f"--address={at[0]}", f"--console-address={at[1]}", f"{folder}/data"]
+
+
+def prepare_seaweedfs(daemon, folder, at, synced):
+    config = Path(folder, "s3.json")
+    key = {"accessKey": KEY, "secretKey": SECRET}
+    config.write_text(json.dumps({"identities": [{"name": "bench", "credentials": [key], "actions": ["Admin"]}]}))
+    names = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
+    ports = [f"-{name}={addr.split(':')[1]}" for name, addr in zip(names, at)]
+    # A new bucket gets volumes of its own, more than the default maximum allows.
+    options = [f"-dir={folder}", "-ip=127.0.0.1", "-volume.max=100", "-s3", f"-s3.config={config}"]
+    return [daemon, "server", *options, *ports]

@@ -1,4 +1,4 @@
-"""Runs a store on one node or on three, and sends load to it, for `run`."""
+"""Runs a store on one node or on three, and sends load to it, for `run` and `ranges`."""
 
 import http.client
 import json

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from statistics import median
 
-from cluster import Node, require, wait_until
+from cluster import Cluster, Node, require, wait_until
 from report import short
 from scenario import HOMES, MB, Run, Scenario, format_bytes, format_seconds, format_transfer_time, report_upload, upload_object, wait_for_copies
 from sites import OVERHEAD, Line
@@ -16,6 +16,7 @@ from sites import OVERHEAD, Line
 FIBRE, CABLE, DSL = Line(200, 200), HOMES["a"], Line(1, 16, queue=0.4)
 DISTANT = Line(20, 100, delay=0.125 - CABLE.delay)
 MOBILE = Line(5, 30, jitter=0.08, queue=0.4)
+UNEQUAL_HOMES = {"a": CABLE, "b": Line(10, 50), "c": DSL}
 SIZE, SMALL_SIZE = 60 * MB, 20_000
 # The time for new connections to measure their round trips.
 CONNECT_SECONDS = 10
@@ -61,15 +62,20 @@ def fill_cluster(run: Run, count: int, size: int) -> None:
     require(lambda: all(cluster.nodes[name].count_stored_bytes() >= count * size for name in "abc"), "copies are missing", 300)
 
 
-def measure_restore(run: Run) -> None:
-    cluster, gateway = run.cluster, run.cluster.nodes["g"]
-    fill_cluster(run, 1, SIZE)
+def limit_gateway_lines(cluster: Cluster) -> None:
+    gateway = cluster.nodes["g"]
     # The restart ends the connections that know the unlimited lines.
     gateway.stop()
-    run.network.limit_lines()
+    cluster.network.limit_lines()
     cluster.start_node(gateway)
     require(lambda: cluster.count_reachable_nodes(gateway) == len(cluster.nodes), "the gateway is not connected")
     time.sleep(CONNECT_SECONDS)
+
+
+def measure_restore(run: Run) -> None:
+    cluster, gateway = run.cluster, run.cluster.nodes["g"]
+    fill_cluster(run, 1, SIZE)
+    limit_gateway_lines(cluster)
     before = {site: run.network.count_bytes(site)[0] for site in "abc"}
     run.start_clock()
     # A socket's timeout does not limit a download that trickles. The thread ends with this process.
@@ -122,7 +128,6 @@ def measure_heal(count: int, size: int, run: Run) -> None:
 
 def list_unequal_scenarios() -> dict[str, Scenario]:
     parents = {"a": FIBRE, "b": DSL, "c": DSL}
-    holders = {"a": CABLE, "b": Line(10, 50), "c": DSL}
 
     def define_small_heal(count: int, place: str, line: Line) -> Scenario:
         return Scenario(f"heal of {count:,} × 20 KB{place}", format_transfer_time(count * SMALL_SIZE, 2 * CABLE.up),
@@ -135,8 +140,8 @@ def list_unequal_scenarios() -> dict[str, Scenario]:
         "third-copy": Scenario("cable, cable, VDSL, 100 MB: third copy", format_transfer_time(100 * MB, CABLE.up),
                                partial(measure_third_copy, 100 * MB)),
         "restore": Scenario("restore of 60 MB from uplinks of 20, 10 and 1 Mbit/s",
-                            format_transfer_time(SIZE, sum(line.up for line in holders.values())),
-                            measure_restore, lines={**holders, "g": FIBRE}, nodes="a b c g"),
+                            format_transfer_time(SIZE, sum(line.up for line in UNEQUAL_HOMES.values())),
+                            measure_restore, lines={**UNEQUAL_HOMES, "g": FIBRE}, nodes="a b c g"),
         "heal-small": define_small_heal(6000, "", HOMES["c"]),
         "heal-far": define_small_heal(1500, ", 250 ms away", DISTANT),
         "heal-jitter": Scenario("heal of 60 MB under 80 ms of jitter", f"{short(MOBILE.down / OVERHEAD)} Mbit/s",
