@@ -172,7 +172,8 @@ def measure_mount(setup: Setup) -> Rows:
 
 def measure_readers(setup: Setup) -> Rows:
     readers, length = 24, 64 * KIB
-    files = invent_files(12 * MIB)
+    # More rounds, because the time varies with the blocks that the slow home sends.
+    files = invent_files(12 * MIB, 9)
     cluster = setup.start_gateway(files)
 
     def time_reader(file: File, number: int) -> float:
