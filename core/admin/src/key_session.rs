@@ -12,7 +12,7 @@ use mews_cluster::{
     quorum::{self, BucketShards, BucketUsage},
     task::Cx,
 };
-use mews_domain::{bucket, key, policy};
+use mews_domain::{bucket, key, quota::may_see_usage};
 use mews_http::RequestHead;
 use mews_s3::{
     auth::canonical::ALGORITHM,
@@ -20,7 +20,7 @@ use mews_s3::{
     error::{Code, S3Error},
     serve::handle_signed_request,
 };
-use mews_store::table::access::{BucketRow, Permissions, Quotas};
+use mews_store::table::access::{Permissions, Quotas};
 use serde_json::{Value, json};
 
 use crate::{error::AdminError, per_node, row};
@@ -115,14 +115,6 @@ async fn describe_key(cx: &Cx, key_id: &str, wants_usage: bool) -> Result<Value,
         "s3Api": per_node::describe_s3_api(cx.view()),
         "time": date::to_iso8601(cx.now().wall),
     }))
-}
-
-/// The usage reveals the size and the time of each upload. So it is only for a key that may read every object, and for an
-/// owner, which can give itself that permission.
-fn may_see_usage(key_id: &str, permissions: Permissions, bucket: &BucketRow) -> bool {
-    let hides_nothing = bucket.policy.value.is_none()
-        || policy::has_property(bucket, |policy| policy.hides_nothing_from(key_id));
-    permissions.owner || (permissions.read && hides_nothing)
 }
 
 /// Empty if too few nodes answer: the page must still lead to the files.

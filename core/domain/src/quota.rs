@@ -11,11 +11,11 @@ use mews_store::{
     Table,
     table::{
         self,
-        access::{AccessKeyRow, BucketRow},
+        access::{AccessKeyRow, BucketRow, Permissions},
     },
 };
 
-use crate::bucket::find::RowSource;
+use crate::{bucket::find::RowSource, policy};
 
 /// The metadata that even the smallest quota allows.
 const METADATA_MIN: u64 = 1_000_000;
@@ -23,6 +23,14 @@ const METADATA_MIN: u64 = 1_000_000;
 /// Metadata has a limit of its own, so that objects of exactly `max_size` bytes fit.
 pub fn limit_metadata(max_size: u64) -> u64 {
     max_size.max(METADATA_MIN)
+}
+
+/// The usage reveals the size and the time of each upload. So it is only for a key that may read every object, and for an
+/// owner, which can give itself that permission.
+pub fn may_see_usage(key_id: &str, permissions: Permissions, bucket: &BucketRow) -> bool {
+    let hides_nothing = bucket.policy.value.is_none()
+        || policy::has_property(bucket, |policy| policy.hides_nothing_from(key_id));
+    permissions.owner || (permissions.read && hides_nothing)
 }
 
 /// The buckets of an owner with their index shards, by this node's rows.

@@ -38,7 +38,13 @@ impl HealthCheck {
         };
         let is_signed =
             head.get("authorization").is_some() || auth::find_claimed_key(head, None).is_some();
-        if is_signed || !matches!(head.method.as_str(), "GET" | "HEAD") {
+        let is_check = match head.method.as_str() {
+            "GET" | "HEAD" => true,
+            // HAProxy's default method. With an origin, the request is a CORS preflight.
+            "OPTIONS" => head.get("origin").is_none(),
+            _ => false,
+        };
+        if is_signed || !is_check {
             return None;
         }
         Some(check)

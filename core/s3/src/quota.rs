@@ -21,9 +21,10 @@ use mews_cluster::{
 use mews_domain::{
     bucket::find::{RowSource, decode_live_key},
     data::Target,
+    key::OPERATOR_ID,
     limits::{BUCKETS_PER_QUOTA_MAX, PUT_SIZE_MAX},
     object::row,
-    quota::{limit_metadata, list_owned},
+    quota::{limit_metadata, list_owned, may_see_usage},
 };
 use mews_store::{
     Table,
@@ -110,13 +111,33 @@ impl Quota {
         quorum::read_usage_or_bound(cx, &buckets, fits).await
     }
 
+    /// Whether the console shows this quota's usage to the sender.
+    fn is_usage_visible(&self, call: &S3Call) -> bool {
+        let Some(signer) = &call.signer else { return false };
+        let bucket = call.bucket();
+        let permissions = signer.key.permissions(bucket.id);
+        match &self.holder {
+            QuotaHolder::Bucket(_) => may_see_usage(&signer.id, permissions, &bucket.row),
+            QuotaHolder::Key(id) => {
+                signer.id == *id || (signer.id == OPERATOR_ID && permissions.owner)
+            }
+        }
+    }
+
+    /// `reason` contains the usage. If the sender may not see that, only the trace gets it.
     fn exceeded_error(&self, call: &S3Call, reason: &str) -> S3Error {
+        let is_visible = self.is_usage_visible(call);
+        let usage = if is_visible { format!(": {reason}") } else { String::new() };
         let message = format!(
-            "The request exceeds the quota of {}: {reason}. Delete objects and their versions, \
+            "The request exceeds the quota of {}{usage}. Delete objects and their versions, \
              abort incomplete uploads, or ask the operator for a higher quota.",
             describe_holder(&self.holder)
         );
-        S3Error::new(Code::QuotaExceeded, message).detail("BucketName", call.bucket().name.clone())
+        let mut error = S3Error::new(Code::QuotaExceeded, message);
+        if !is_visible {
+            error = error.with_cause(reason);
+        }
+        error.detail("BucketName", call.bucket().name.clone())
     }
 }
 

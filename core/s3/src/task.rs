@@ -29,6 +29,9 @@ pub fn create_api_task(
             })
         }
         None => Task::new("request", seed, view, |cx| serve::serve_request(cx, head)),
+        Some(error) if error.code == Code::SlowDown && head.get("origin").is_some() => {
+            Task::new("refusal", seed, view, |cx| serve::refuse_cors_request(cx, head, error))
+        }
         Some(error) => Task::new("refusal", seed, view, |cx| async move {
             refuse_request(&cx, &head, &error);
         }),

@@ -161,3 +161,13 @@ fn troubleshooting_quotes_only_existing_messages() {
     let missing: Vec<&str> = quotes.into_iter().filter(|quote| !code.contains(quote)).collect();
     assert!(missing.is_empty(), "docs/troubleshooting.md quotes unknown messages: {missing:?}");
 }
+
+/// By default, Apache compresses text, and Traefik merges slashes. Both change the files or keys of clients.
+#[test]
+fn section_on_proxies_turns_off_harmful_defaults() {
+    let mut sections = include_str!("../../docs/ports.md").split("\n## ");
+    let section = sections.find(|it| it.starts_with("Reverse proxies")).expect("the section");
+    for words in ["not compress", "no-gzip", "nocanon", "ProxyPreserveHost", "sanitizePath"] {
+        assert!(section.contains(words), "{words}");
+    }
+}

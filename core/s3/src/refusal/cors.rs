@@ -24,6 +24,7 @@ pub(crate) fn explain_refusal(request: &CorsRequest, bucket: Option<&ResolvedBuc
     match bucket {
         Some(bucket) => Refusal::Cors {
             bucket: name_for_commands(bucket),
+            origin: request.origin.clone(),
             mismatch: describe_mismatch(&bucket.row.cors.value, request),
         },
         None => Refusal::CorsWithoutBucket { origin: request.origin.clone() },
@@ -44,7 +45,7 @@ pub(crate) fn trace_blocked_response(cx: &Cx, request: &CorsRequest, bucket: &Re
         code: BLOCKED_CODE,
         cause: BLOCKED_CODE,
         reason: clean_reason(&reason),
-        advice: explain::suggest_cors_rule(&name_for_commands(bucket)),
+        advice: explain::suggest_cors_rule(&name_for_commands(bucket), &request.origin),
         unknown_key: String::new(),
     };
     record_failure(cx, failure);

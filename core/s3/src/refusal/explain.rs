@@ -15,6 +15,10 @@ use crate::{
 const PASS_HOST: &str = "Let the proxy pass the Host header on unchanged; in nginx: \
     `proxy_set_header Host $http_host;`";
 
+const SIGNED_PARTS: &str = "If other requests with this secret work, the request has changed \
+    since it was signed. The signature of a request or link also covers the method, the path and \
+    the signed headers: a link for GET does not work for HEAD, and a proxy must not merge slashes.";
+
 const USE_PATH_STYLE: &str = "Switch the client to path style (often called force_path_style)";
 
 /// Bounds an entry of the trace. A cut prefix would grant more, so a longer command is left out.
@@ -128,7 +132,7 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
                 "Compare the client's secret with `mews key info {} --show-secret`.",
                 quote(key_id)
             );
-            match (host.as_deref().map(show_host), proxy_sign) {
+            let advice = match (host.as_deref().map(show_host), proxy_sign) {
                 (Some(host), Some(_)) => format!(
                     "If the client connects to another host or port than {host}, the proxy changes \
                      Host. {PASS_HOST}. Otherwise, the secret is probably wrong. {compare}"
@@ -138,7 +142,8 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
                      Otherwise, a proxy changes Host. {PASS_HOST}."
                 ),
                 (None, _) => compare,
-            }
+            };
+            format!("{advice} {SIGNED_PARTS}")
         }
         Refusal::HostChanged { .. } => format!("{PASS_HOST}."),
         Refusal::HeadAsGet => {
@@ -178,7 +183,7 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
              key and the S3 calls GetBucketPolicy, PutBucketPolicy and DeleteBucketPolicy."
                 .to_owned()
         }
-        Refusal::Cors { bucket, .. } => suggest_cors_rule(bucket),
+        Refusal::Cors { bucket, origin, .. } => suggest_cors_rule(bucket, origin),
         Refusal::CorsWithoutBucket { .. } => {
             "Compare the URL with `mews bucket list`. A preflight has no access key, so it cannot \
              use a local alias."
@@ -195,7 +200,15 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
 }
 
 /// Anybody can send an origin, so the command never repeats it.
-pub(super) fn suggest_cors_rule(bucket: &str) -> String {
+pub(super) fn suggest_cors_rule(bucket: &str, origin: &str) -> String {
+    if origin == "null" {
+        return format!(
+            "A browser sends the origin null after a redirect from another host, and for local \
+             files and sandboxed frames. If the page is yours, let it request this URL directly, \
+             or allow all sites with `mews bucket cors {} --allow '*'`.",
+            quote(bucket)
+        );
+    }
     format!(
         "If the page is yours, run `mews bucket cors {} --allow ORIGIN`, with the page's address \
          as ORIGIN.",

@@ -93,6 +93,7 @@ pub(crate) enum Refusal {
     /// No CORS rule allows a preflight. `mismatch` is the reason, in which the client's texts are escaped.
     Cors {
         bucket: String,
+        origin: String,
         mismatch: String,
     },
     /// A preflight names no known bucket or website.

@@ -31,7 +31,9 @@ use crate::{
     refusal::{Refusal, cors::trace_blocked_response, diagnose::diagnose_error},
     request::{self, Operation, Request},
     serve::{
-        answer::{error_response, host_id, log_error, log_uncounted_error, send_response},
+        answer::{
+            error_response, host_id, log_error, log_uncounted_error, refuse_request, send_response,
+        },
         resolve::Resolver,
     },
     sse,
@@ -72,6 +74,36 @@ pub async fn serve_request(cx: Cx, head: RequestHead) {
         AnswerState::Broken => true,
     };
     visit.end(cx, Api::S3, context.operation, status, is_aborted);
+}
+
+/// Refuses a browser's request at an overloaded node. Its page sees the status and the pause only with CORS headers, and
+/// after a successful preflight. Reads only this node's copy of the rules.
+pub(crate) async fn refuse_cors_request(cx: Cx, head: RequestHead, mut error: S3Error) {
+    let cx = &cx;
+    let headers = find_allow_headers(cx, &head).await.unwrap_or_default();
+    if CorsRequest::is_preflight(&head) && !headers.is_empty() {
+        let visit = RequestLog::begin(cx, &head);
+        let is_aborted = send_response(cx, &visit, Response::empty(200).headers(&headers)).await;
+        visit.end(cx, Api::S3, Operation::Options.name(), 200, is_aborted);
+        return;
+    }
+    for (name, value) in headers {
+        error = error.header(name, value);
+    }
+    refuse_request(cx, &head, &error);
+}
+
+/// `None` unless a rule in this node's copy of the bucket allows the request.
+async fn find_allow_headers(cx: &Cx, head: &RequestHead) -> Option<cors::CorsHeaders> {
+    let cors_request = CorsRequest::parse(head)?;
+    let name = request::parse_unchecked(head.clone(), &cx.view().config).ok()?.bucket?;
+    match find_bucket_locally(cx, &name).await {
+        Ok(bucket) => cors::allow_headers(&bucket?.row.cors.value, &cors_request),
+        Err(error) => {
+            log::debug!("cannot read the CORS rules for a refused request: {error}");
+            None
+        }
+    }
 }
 
 /// Runs a request that the console has signed with an access key, like one of any other client. Refuses requests

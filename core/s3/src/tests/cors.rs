@@ -1,9 +1,12 @@
 //! CORS requests and rules of buckets.
 
+use mews_base::seed::Seed;
+use mews_cluster::node::RefusalReason;
 use mews_core::testing::{Host, Reply, Req, cluster::Cluster};
 use serde_json::json;
 
 use super::put_ok;
+use crate::task::create_api_task;
 
 const ORIGIN: &str = "https://app.example";
 
@@ -334,5 +337,25 @@ fn last_cors_change_wins_on_all_nodes() {
     for at in 0..3 {
         let none = cluster.send(at, Req::get("/bucket?cors"));
         assert_eq!(none.outcome(), "404 NoSuchCORSConfiguration", "at {at}");
+    }
+}
+
+#[test]
+fn only_an_allowed_page_sees_the_refusal_of_an_overloaded_node() {
+    let mut host = host_with_rules();
+    let get = |origin| Req::get("/bucket/k").header("origin", origin);
+    for (req, status, origin) in [
+        (get(ORIGIN), 503, Some(ORIGIN)),
+        (get("https://other.example"), 503, None),
+        (preflight_req("/bucket/k", ORIGIN, "PUT"), 200, Some(ORIGIN)),
+        (preflight_req("/bucket/k", ORIGIN, "DELETE"), 503, None),
+        (preflight_req("/absent/k", ORIGIN, "PUT"), 503, None),
+    ] {
+        let (head, ..) = req.into_head(host.now.wall);
+        let task =
+            create_api_task(host.view.clone(), Seed::new([0; 32]), head, Some(RefusalReason::Busy));
+        let mut running = host.start_task(task.with_request_id());
+        while running.step(&mut host) {}
+        assert_eq!((running.reply.status, allowed_origin(&running.reply)), (status, origin));
     }
 }

@@ -20,6 +20,9 @@ fn health_checks_work_with_and_without_a_bucket_named_minio() {
         for check in ["live", "ready", "cluster", "cluster/read"] {
             assert_eq!(host.send(req("GET", check)).outcome(), "200", "{check}");
             assert_eq!(host.send(req("HEAD", check)).outcome(), "200", "{check}");
+            assert_eq!(host.send(req("OPTIONS", check)).outcome(), "200", "{check}");
+            let preflight = req("OPTIONS", check).header("origin", "https://app.example");
+            assert_eq!(host.send(preflight).outcome(), "403 AccessForbidden", "{check}");
         }
     };
     expect_health(&mut host);

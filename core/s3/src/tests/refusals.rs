@@ -373,3 +373,57 @@ fn success_is_traced_as_a_failure_only_if_a_browser_hides_it() {
         assert_eq!(traced.command(), CORS_COMMAND);
     }
 }
+
+#[test]
+fn signature_mismatch_names_the_method_and_the_path_as_causes() {
+    let mut store = Store::with_grant("--read");
+    let mut signer = RequestSigner::new(APP, APP_SECRET, "mews");
+    let link = signer.presign("GET", HOST, "/bucket//k", HOUR, store.cluster.now.wall).unwrap();
+    let merged = Req::get(&link.replace("//", "/")).header("x-forwarded-for", "192.0.2.1");
+    for (req, cause) in [(Req::new("HEAD", &link), "the method"), (merged, "merge slashes")] {
+        let traced = store.expect_refusal(req.anonymous(), "does not match");
+        assert!(traced.advice.contains(cause), "{traced:?}");
+    }
+}
+
+#[test]
+fn null_origin_is_advised_to_allow_all_sites() {
+    let mut store = Store::with_grant("--read");
+    let preflight = Req::new("OPTIONS", "/bucket/in/k")
+        .anonymous()
+        .header("access-control-request-method", "GET");
+    for req in [preflight, app_req("GET", "/bucket/in/k")] {
+        let traced = store.expect_refusal_of(None, req.header("origin", "null"), "\"null\"");
+        assert_eq!(traced.command(), "mews bucket cors bucket --allow '*'");
+    }
+}
+
+#[test]
+fn quota_refusal_tells_the_usage_to_the_trace_and_to_keys_that_see_it_in_the_console() {
+    const USAGE: &str = "it has 1 bytes";
+    let quotas = json!({ "quotas": { "maxSize": 2 } });
+    let upload = || app_req("PUT", "/bucket/in/new").body("xx");
+    for (grant, is_told) in
+        [("--write", false), ("--read --write --prefix in/", false), ("--read --write", true)]
+    {
+        let mut store = Store::with_grant(grant);
+        let update = format!("UpdateBucket?id={}", store.bucket_id.as_str().unwrap());
+        store.cluster.admin(1, &update, &quotas).ok();
+        store.expect_refusal(upload(), USAGE);
+        assert_eq!(store.cluster.send(0, upload()).text().contains(USAGE), is_told, "{grant}");
+    }
+
+    // The quota of the bucket's creator also counts that key's other buckets.
+    let mut store = Store::new();
+    store.expect_success(Req::put("/created", ""));
+    store.bucket_id =
+        store.cluster.admin(1, "GetBucketInfo?globalAlias=created", &Value::Null).ok()["id"].take();
+    store.run_command(&format!("mews bucket allow bucket --key {APP} --read --write --owner"));
+    store.cluster.admin(1, &format!("UpdateKey?id={KEY_ID}"), &quotas).ok();
+    let own = Req::put("/created/k", "xx");
+    for (req, is_told) in [(own.clone().key(APP, APP_SECRET), false), (own, true)] {
+        let reply = store.cluster.send(0, req);
+        assert_eq!(reply.outcome(), "403 QuotaExceeded");
+        assert_eq!(reply.text().contains(USAGE), is_told, "{}", reply.text());
+    }
+}
