@@ -129,6 +129,11 @@ impl Chunker {
     /// Performs [`ClientEffect::Collect`](mews_cluster::effect::ClientEffect::Collect).
     pub fn collect(&mut self, max: u32) -> Result<ChunkerStep<Bytes>, BodyError> {
         let max = max as usize;
+        let decoded = self.plain.len() as u64;
+        let declared = decoded.saturating_add(self.decoder().remaining().unwrap_or(0));
+        if declared > max as u64 && !self.decoder().is_prefix_only() {
+            return Err(BodyError::TooLarge);
+        }
         match self.advance(max + 1, PERMIT_FREE_BYTES)? {
             DecodeState::NeedInput => Ok(ChunkerStep::NeedInput),
             DecodeState::NeedMemory => Ok(ChunkerStep::NeedMemory(self.next_buffer_size(max + 1))),
@@ -343,5 +348,14 @@ mod tests {
         assert_eq!(collect(b"12345", 5), Ok(ChunkerStep::Done(Bytes::from_static(b"12345"))));
         assert_eq!(collect(b"123456", 5), Err(BodyError::TooLarge));
         assert_eq!(collect(b"", 5), Ok(ChunkerStep::Done(Bytes::new())));
+    }
+
+    #[test]
+    fn collect_refuses_an_excessive_declared_length_before_it_reads() {
+        for (len, step) in [(5, Ok(ChunkerStep::NeedInput)), (6, Err(BodyError::TooLarge))] {
+            let mut chunker = Chunker::default();
+            chunker.open(Box::new(S3BodyDecoder::plain(Some(len))));
+            assert_eq!(chunker.collect(5), step);
+        }
     }
 }
