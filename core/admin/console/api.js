@@ -195,6 +195,7 @@ function s3Error(request, status) {
   const document = hasXml(request) ? request.responseXML : null;
   const message = text(document, "Message") ?? STATUS_MESSAGES[request.status] ?? `The node answered with status ${request.status}.`;
   const error = new ApiError(status, text(document, "Code") ?? "", message);
+  error.revision = request.getResponseHeader("x-mews-revision");
   return Object.assign(error, { region: text(document, "Region"), serverTime: text(document, "ServerTime"), argumentValue: text(document, "ArgumentValue") });
 }
 

@@ -1,7 +1,8 @@
 // The settings of a bucket.
 
-import { elements, endpoints, post, s3, sendXml, text, xml } from "./api.js";
+import { elements, endpoints, post, s3, text, xml } from "./api.js";
 import { audience, bucketName, loadBucket } from "./buckets.js";
+import { addRule, editBucket, editDocument, readDocument, removeRule, requireUnchanged } from "./editing.js";
 import { bytes, count, parseOrigin, time } from "./format.js";
 import { addGrant, grantButtons } from "./grants.js";
 import { deleteAllVersions } from "./operations.js";
@@ -24,10 +25,20 @@ function remainingAccess(before, after) {
   return hasClosed ? openings.map(({ text }) => text).join("; ") : "";
 }
 
+/** For the fields of UpdateBucket that a form replaces as a whole: the field of GetBucketInfo that fills the form. */
+const FORM_SOURCES = { publicRead: "publicRead", websiteAccess: "websiteConfig", quotas: "quotas" };
+
 function edit(context, bucket, title, body, changes, action = "Save") {
   let remaining = "";
   const submit = async (values, form) => {
-    remaining = remainingAccess(bucket, await post("UpdateBucket", changes(values, form), { id: bucket.id }));
+    const update = changes(values, form);
+    const changed = await editBucket(bucket.id, (present) => {
+      for (const [name, source] of Object.entries(FORM_SOURCES)) {
+        if (name in update) requireUnchanged(bucket[source], present[source]);
+      }
+      return update;
+    });
+    remaining = remainingAccess(bucket, changed);
   };
   return dialog({ title, body, action, submit }).then((saved) => {
     if (!saved) return;
@@ -96,12 +107,27 @@ function versioning(context, bucket) {
   return setting("Versioning", state, bucket.objectLock ? null : isOn ? "Suspend" : "Enable", change);
 }
 
+/** The node serves the list that `mews bucket cors` uses. */
+async function fetchExposedHeaders() {
+  const response = await fetch("exposed-headers.txt");
+  if (!response.ok) throw new Error(`The node answered with status ${response.status}. Reload the page.`);
+  return (await response.text()).split(",");
+}
+
+const identifyCorsRule = (rule) => JSON.stringify([rule.AllowedOrigin, rule.AllowedMethod, rule.AllowedHeader, rule.ExposeHeader]);
+
+/** The first matching rule decides, so a rule that exposes only ETag, as earlier releases wrote it, is updated in place. */
+function addCorsRule(rules, added) {
+  const earlier = identifyCorsRule({ ...added, ExposeHeader: ["ETag"] });
+  return addRule(rules.map((rule) => (identifyCorsRule(rule) === earlier ? { ...rule, ...added } : rule)), added, identifyCorsRule);
+}
+
 function cors(context, bucket) {
   const rules = bucket.corsRules ?? [];
-  const save = (all) => post("UpdateBucket", { corsRules: all }, { id: bucket.id }).then(() => context.refresh());
-  const rule = (rule, at) => h("li", {},
+  const save = (change) => editBucket(bucket.id, ({ corsRules }) => ({ corsRules: change(corsRules ?? []) })).then(() => context.refresh());
+  const rule = (rule) => h("li", {},
     `${rule.AllowedOrigin.join(", ")}: ${rule.AllowedMethod.join(", ")} `,
-    button("Remove", () => save(rules.toSpliced(at, 1)), { class: "small", "aria-label": `Remove the rule for ${rule.AllowedOrigin.join(", ")}` }));
+    button("Remove", () => save((all) => removeRule(all, rule)), { class: "small", "aria-label": `Remove the rule for ${rule.AllowedOrigin.join(", ")}` }));
   const body = [
     field("Origins", h("textarea", { name: "origins", rows: 2 }), "One per line, such as https://www.example.org; * allows all."),
     h("fieldset", {}, h("legend", {}, "Methods"), ["GET", "HEAD", "PUT", "POST", "DELETE"].map((method) => checkbox(method, method, method === "GET"))),
@@ -111,10 +137,10 @@ function cors(context, bucket) {
     title: "Allow other websites to use the bucket",
     action: "Add",
     body,
-    submit: (values) => {
+    submit: async (values) => {
       const methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].filter((method) => values[method]);
-      const added = { AllowedOrigin: lines(values.origins).map(parseOrigin), AllowedMethod: methods, AllowedHeader: lines(values.headers), ExposeHeader: ["ETag"] };
-      return save([...rules, added]);
+      const added = { AllowedOrigin: lines(values.origins).map(parseOrigin), AllowedMethod: methods, AllowedHeader: lines(values.headers), ExposeHeader: await fetchExposedHeaders() };
+      return save((all) => addCorsRule(all, added));
     },
   });
   return setting("CORS", rules.length ? h("ul", {}, rules.map(rule)) : "No other website may use this bucket in browsers.", "Add a rule", add);
@@ -133,9 +159,11 @@ function ruleText(rule) {
   const days = (field) => rule.getElementsByTagName(field)[0];
   const below = text(rule, "Prefix") ? ` below ${text(rule, "Prefix")}` : "";
   const objects = below ? `objects${below}` : "all objects";
+  const markers = text(rule, "ExpiredObjectDeleteMarker");
   const effects = [
-    days("Expiration") && `delete ${objects} ${after(days("Expiration"), "Days")}`,
+    days("Expiration") && !markers && `delete ${objects} ${after(days("Expiration"), "Days")}`,
     days("NoncurrentVersionExpiration") && `delete old versions${below} ${oldVersionsText(days("NoncurrentVersionExpiration"))}`,
+    markers && `${markers === "true" ? "remove" : "keep"} expired delete markers${below}`,
     days("AbortIncompleteMultipartUpload") && `abort unfinished uploads ${after(days("AbortIncompleteMultipartUpload"), "DaysAfterInitiation")}`,
   ];
   const state = text(rule, "Status") === "Enabled" ? "" : " (disabled)";
@@ -144,11 +172,13 @@ function ruleText(rule) {
 
 /** The bucket policy as JSON. Its owner can always change it, even if it denies everything else. */
 function policy(context, bucket) {
-  const parameters = { policy: "" };
   const change = async () => {
-    const current = bucket.policy ? (await s3("GET", bucket.id, parameters, { type: "text" })).response : "";
+    const current = (await readDocument(bucket.id, "policy")).content ?? "";
     const editor = h("textarea", { name: "policy", rows: 14, spellcheck: "false", value: current && JSON.stringify(JSON.parse(current), null, 2) });
-    const submit = ({ policy }) => (policy.trim() ? s3("PUT", bucket.id, parameters, { body: policy }) : s3("DELETE", bucket.id, parameters));
+    const submit = ({ policy }) => editDocument(bucket.id, "policy", (present) => {
+      requireUnchanged(current, present ?? "");
+      return policy.trim() ? policy : null;
+    });
     const done = await dialog({ title: "Bucket policy", action: "Save", isWide: true, body: field("Policy in AWS's JSON", editor, "Empty: no policy."), submit });
     if (done) context.refresh();
   };
@@ -159,13 +189,15 @@ async function lifecycle(context, bucket) {
   // Rules can say more than this page shows. So it changes the document, and keeps the other rules as they are.
   const current = bucket.lifecycleRules ? (await s3("GET", bucket.id, { lifecycle: "" }, context)).responseXML : null;
   const rules = elements(current, "Rule");
-  const save = async (all) => {
-    if (all.length === 0) await s3("DELETE", bucket.id, { lifecycle: "" });
-    else await sendXml("PUT", bucket.id, { lifecycle: "" }, xml("LifecycleConfiguration", all));
+  const save = async (change) => {
+    await editDocument(bucket.id, "lifecycle", (present) => {
+      const all = change(elements(present, "Rule"));
+      return all.length > 0 ? xml("LifecycleConfiguration", all) : null;
+    });
     context.refresh();
   };
   const item = (rule) => h("li", {}, ruleText(rule), " ",
-    button("Remove", () => save(rules.filter((other) => other !== rule)), { class: "small", "aria-label": `Remove the rule: ${ruleText(rule)}` }));
+    button("Remove", () => save((all) => removeRule(all, rule)), { class: "small", "aria-label": `Remove the rule: ${ruleText(rule)}` }));
   const whole = { inputmode: "numeric", pattern: "[0-9]*" };
   const add = () => dialog({
     title: "Add a lifecycle rule",
@@ -182,12 +214,15 @@ async function lifecycle(context, bucket) {
       if ([days, versions, uploads].some((text) => text && !/^[1-9]\d*$/.test(text.trim()))) throw new Error("Enter whole numbers of days.");
       const effects = [
         days && xml("Expiration", [xml("Days", days)]),
+        // An expiry in days removes delete markers too, and excludes this element.
+        versions && !days && xml("Expiration", [xml("ExpiredObjectDeleteMarker", "true")]),
         versions && xml("NoncurrentVersionExpiration", [xml("NoncurrentDays", versions)]),
         uploads && xml("AbortIncompleteMultipartUpload", [xml("DaysAfterInitiation", uploads)]),
       ].filter(Boolean);
       if (effects.length === 0) throw new Error("Set at least one number of days.");
       const filter = xml("Filter", prefix ? [xml("Prefix", prefix)] : []);
-      return save([...rules, xml("Rule", [xml("ID", `console-${Date.now()}`), filter, xml("Status", "Enabled"), ...effects])]);
+      const added = xml("Rule", [xml("ID", `console-${Date.now()}`), filter, xml("Status", "Enabled"), ...effects]);
+      return save((all) => addRule(all, added, (rule) => text(rule, "ID")));
     },
   });
   return setting("Lifecycle", rules.length ? h("ul", {}, rules.map(item)) : "Objects are kept until somebody deletes them.", "Add a rule", add);

@@ -35,7 +35,7 @@ async function showSecret(key, bucket) {
   });
 }
 
-async function create(context, buckets) {
+async function create(context, buckets, keys) {
   const options = [["", "None yet"], ...buckets.map((bucket) => [bucket.id, bucketName(bucket)])];
   const key = await dialog({
     title: "Create an access key",
@@ -57,6 +57,7 @@ async function create(context, buckets) {
   });
   if (!key) return;
   await showSecret(key, key.bucket && bucketName(key.bucket));
+  if (keys.some(({ name }) => name === key.name)) toast(`Another key is already named “${key.name}”. Rename one, or commands need their IDs.`, "warning");
   context.refresh();
 }
 
@@ -228,7 +229,7 @@ export async function show(context) {
   const byName = (a, b) => bucketName(a).localeCompare(bucketName(b));
   const traffic = current.scope.includes("*") ? loadTraffic(context, keys) : null;
   return [
-    h("div", { class: "heading" }, h("h1", {}, "Keys"), button("Create an access key", () => create(context, buckets.sort(byName)), { class: "primary" })),
+    h("div", { class: "heading" }, h("h1", {}, "Keys"), button("Create an access key", () => create(context, buckets.sort(byName), keys), { class: "primary" })),
     keyTable(context, keys, traffic, current.scope),
     traffic?.note,
     tokens(context, all, current.id),

@@ -1,6 +1,7 @@
 // A bucket's rules for new objects: default retention, default encryption and events. Only the S3 API has these settings.
 
 import { elements, readSetting, s3, sendXml, text, xml } from "./api.js";
+import { addRule, editDocument, removeRule, requireUnchanged } from "./editing.js";
 import { count } from "./format.js";
 import { askForCompliance, RETENTION_MODES } from "./protection.js";
 import { badge, button, checkbox, dialog, field, h, select, setting } from "./ui.js";
@@ -29,7 +30,10 @@ async function retentionSetting(context, bucket, title) {
       checkUnderstood(values);
       if (mode && !/^[1-9]\d*$/.test(period.trim())) throw new Error("Enter a whole number as the period.");
       const rule = mode ? [xml("Rule", [xml("DefaultRetention", [xml("Mode", mode), xml(unit, period.trim())])])] : [];
-      return sendXml("PUT", bucket.id, { "object-lock": "" }, xml("ObjectLockConfiguration", [xml("ObjectLockEnabled", "Enabled"), ...rule]));
+      return editDocument(bucket.id, "object-lock", (present) => {
+        requireUnchanged(current, present);
+        return xml("ObjectLockConfiguration", [xml("ObjectLockEnabled", "Enabled"), ...rule]);
+      });
     };
     return editSetting(context, { title, body, submit });
   };
@@ -58,8 +62,11 @@ function describeEventRule(rule) {
 async function eventSetting(context, bucket, title) {
   // Rules can say more than this page shows, so the others are kept as they are.
   const rules = Array.from((await readSetting(bucket.id, "notification", context)).documentElement.children);
-  // The elements of one kind must be neighbours.
-  const save = (all) => sendXml("PUT", bucket.id, { notification: "" }, xml("NotificationConfiguration", all.toSorted((a, b) => a.tagName.localeCompare(b.tagName))));
+  const save = (change) => editDocument(bucket.id, "notification", (present) => {
+    const all = change(Array.from(present.documentElement.children));
+    // The elements of one kind must be neighbours.
+    return xml("NotificationConfiguration", all.toSorted((a, b) => a.tagName.localeCompare(b.tagName)));
+  });
   const input = (name) => h("input", { name, autocomplete: "off", autocapitalize: "off" });
   const add = () => {
     const body = [
@@ -75,14 +82,14 @@ async function eventSetting(context, bucket, title) {
       const filter = filters.length ? [xml("Filter", [xml("S3Key", filters)])] : [];
       const arn = `arn:mews:webhook:::${values.webhook.trim()}`;
       const rule = xml("QueueConfiguration", [xml("Id", `console-${Date.now()}`), xml("Queue", arn), ...events, ...filter]);
-      return save([...rules, rule]).catch((error) => {
+      return save((all) => addRule(all, rule, (each) => text(each, "Id"))).catch((error) => {
         throw error.argumentValue === arn ? new Error(`This node has no webhook “${values.webhook.trim()}”. Add it to the configuration file of all nodes, and restart them.`) : error;
       });
     };
     return editSetting(context, { title: "Add an event rule", action: "Add", body, submit });
   };
   const item = (rule) => h("li", {}, describeEventRule(rule), " ",
-    button("Remove", () => save(rules.filter((other) => other !== rule)).then(context.refresh), { class: "small", "aria-label": `Remove the rule: ${describeEventRule(rule)}` }));
+    button("Remove", () => save((all) => removeRule(all, rule)).then(context.refresh), { class: "small", "aria-label": `Remove the rule: ${describeEventRule(rule)}` }));
   return setting(title, rules.length ? h("ul", {}, rules.map(item)) : "No webhook hears of changes.", "Add a rule", add);
 }
 

@@ -21,6 +21,7 @@ use mews_domain::{
         delete::{self, DeleteOutcome},
         name,
         public::{self, PublicAccess, PublicSetting},
+        revision::compute_bucket_revision,
     },
     cors as config, key, policy,
     upload::{self, OpenUploadTotals},
@@ -107,7 +108,7 @@ fn summarize_bucket(view: &View, id: BucketId, bucket: &BucketRow) -> api::ListB
     api::ListBucketsResponseItem {
         id: id.to_string(),
         created: date::to_iso8601(bucket.created),
-        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+        global_aliases: bucket::list_aliases_by_age(bucket),
         local_aliases: Vec::new(),
         public_access: Some(describe_public_access(view, bucket)),
     }
@@ -228,11 +229,12 @@ fn build_info(
     api::GetBucketInfoResponse {
         id: id.to_string(),
         created: date::to_iso8601(bucket.created),
-        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+        global_aliases: bucket::list_aliases_by_age(bucket),
         website_access: website.is_some(),
         website_config: website,
         cors_rules: (!cors.is_empty()).then_some(cors),
         lifecycle_rules: lifecycle::to_json(&bucket.lifecycle.value),
+        revision: Some(compute_bucket_revision(bucket)),
         keys,
         objects: usage.objects,
         bytes: usage.bytes,
@@ -322,6 +324,20 @@ fn set_creator(bucket: &mut BucketRow, creator: &api::NewCreator) -> Result<(), 
     Ok(())
 }
 
+/// Refuses to replace settings that the sender has not read. An equal row passes, because it may be the call's own write.
+fn check_revision(
+    read: Option<&str>,
+    stored: &BucketRow,
+    new: &BucketRow,
+) -> Result<(), AdminError> {
+    if read.is_none_or(|read| stored == new || read == compute_bucket_revision(stored)) {
+        return Ok(());
+    }
+    let message = "the bucket's settings have changed since they were read; read them again";
+    Err(AdminError::conflict(ErrorCode::OperationAborted, message)
+        .with_refusal(api::Refusal::Outdated))
+}
+
 pub(super) async fn update(
     cx: &Cx,
     id: &str,
@@ -356,6 +372,7 @@ pub(super) async fn update(
     let bucket = row::parse_bucket_id(id)?;
     let now = cx.now().wall;
     let row = bucket::edit(cx, bucket, |bucket| -> Result<(), AdminError> {
+        let stored = bucket.clone();
         if let Some(site) = &site {
             let site = site.apply(bucket.website.value.as_ref(), &cx.view().config.web.index)?;
             bucket.website.set(site, now);
@@ -382,7 +399,7 @@ pub(super) async fn update(
         if removes_rules {
             bucket.lifecycle.set(Vec::new(), now);
         }
-        Ok(())
+        check_revision(update.if_revision.as_deref(), &stored, bucket)
     })
     .await?;
     if quotas.is_some() {
@@ -407,8 +424,9 @@ pub(super) async fn delete(cx: &Cx, id: &str) -> Result<api::Nothing, AdminError
              node held`",
         )),
         DeleteOutcome::NotEmpty => {
-            let counted = read_usage(cx, bucket, &stored).await?.objects;
-            let many = match counted {
+            let usage = read_usage(cx, bucket, &stored).await?;
+            let many = match usage.objects {
+                0 if usage.versions > 0 => "old versions or delete markers".to_owned(),
                 // The object that prevented the deletion is not counted yet.
                 0 | 1 => "1 object".to_owned(),
                 many => format!("{many} objects"),

@@ -1,6 +1,7 @@
 //! The web console: static files, which use this API like any other client. They contain no secret, so they need no
 //! token.
 
+use mews_domain::cors::EXPOSED_HEADERS;
 use mews_http::{RequestHead, ResponseHead};
 
 /// The console uses relative URLs, so it works behind a proxy and below any path.
@@ -25,7 +26,8 @@ struct StaticFile {
 macro_rules! files {
     ($($name:literal $kind:expr),* $(,)?) => {
         const FILES: &[StaticFile] = &[
-            $(StaticFile { name: $name, content_type: $kind, content: include_str!(concat!("../console/", $name)) }),*
+            $(StaticFile { name: $name, content_type: $kind, content: include_str!(concat!("../console/", $name)) },)*
+            StaticFile { name: "exposed-headers.txt", content_type: "text/plain", content: EXPOSED_HEADERS },
         ];
     };
 }
@@ -40,6 +42,7 @@ files! {
     "app.js" SCRIPT,
     "bucket.js" SCRIPT,
     "buckets.js" SCRIPT,
+    "editing.js" SCRIPT,
     "files.js" SCRIPT,
     "format.js" SCRIPT,
     "grants.js" SCRIPT,

@@ -15,7 +15,7 @@ use mews_domain::{
     quota,
 };
 use mews_s3::error::S3Error;
-use mews_store::table::access::{AccessKeyRow, BucketRow, Quotas};
+use mews_store::table::access::{AccessKeyRow, Quotas};
 
 use crate::{
     authorize::AdminPrincipal,
@@ -80,7 +80,10 @@ pub(super) async fn list_info(
     mut page: Pagination,
 ) -> Result<Vec<api::GetKeyInfoResponse>, AdminError> {
     let mut aliases = BucketAliases::new();
-    bucket::visit_all(cx, &mut |id, row| drop(aliases.insert(id, list_aliases(&row)))).await?;
+    bucket::visit_all(cx, &mut |id, row| {
+        drop(aliases.insert(id, bucket::list_aliases_by_age(&row)))
+    })
+    .await?;
     let now = cx.now().wall;
     let mut infos = Vec::new();
     let mut with_quota = Vec::new();
@@ -132,17 +135,14 @@ async fn build_info(
     secret: bool,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
     let buckets = bucket::get_existing(cx, key::list_buckets(key).into_iter().collect()).await?;
-    let aliases = buckets.into_iter().map(|(id, row)| (id, list_aliases(&row))).collect();
+    let aliases =
+        buckets.into_iter().map(|(id, row)| (id, bucket::list_aliases_by_age(&row))).collect();
     let usage = read_usage(cx, key).await;
     Ok(api::GetKeyInfoResponse {
         secret_access_key: secret.then(|| key.current_secret().to_owned()),
         usage,
         ..describe_key(id, key, &aliases, cx.now().wall)
     })
-}
-
-fn list_aliases(bucket: &BucketRow) -> Vec<String> {
-    bucket.global_aliases().map(str::to_owned).collect()
 }
 
 /// `None` without a quota.

@@ -12,6 +12,11 @@ use crate::limits::is_xml_text;
 
 pub const RULES_MAX: usize = 100;
 
+/// The response headers that libraries in browsers read. `mews`, its import and the console expose them in their rules.
+pub const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,\
+     Content-Disposition,Location,Retry-After,x-amz-retry-after,x-amz-request-id,\
+     x-amz-version-id,x-amz-delete-marker,x-amz-server-side-encryption,x-amz-checksum-crc32";
+
 /// The maximum size of all texts of a bucket's rules, each with `TEXT_OVERHEAD` extra bytes. Every request for the bucket
 /// reads its row. An S3 document may have as many bytes, so it always stays below this limit.
 pub const TEXT_MAX: usize = 64 << 10;
@@ -143,7 +148,7 @@ fn check_header(name: &str) -> Result<(), CorsRuleError> {
     check_wildcards("AllowedHeader", name)
 }
 
-/// Browsers do not treat `*` as a wildcard here if the page sends credentials, which is always allowed.
+/// AWS refuses a wildcard too. Browsers honour `*` only for requests without credentials.
 fn check_exposed(name: &str) -> Result<(), CorsRuleError> {
     if name.contains('*') {
         return Err(CorsRuleError::ExposedWildcard(name.to_owned()));
@@ -197,8 +202,8 @@ impl fmt::Display for CorsRuleError {
         match self {
             Self::ExposedWildcard(name) => write!(
                 f,
-                "ExposeHeader {name:?} has a wildcard, which browsers ignore; list each header \
-                 field"
+                "ExposeHeader {name:?} has a wildcard, which S3 does not allow; list each \
+                 header field"
             ),
             Self::Header(element, name) => {
                 write!(f, "{element} {name:?} is not a valid header name")

@@ -67,6 +67,10 @@ pub struct GetBucketInfoResponse {
     pub cors_rules: Option<Vec<CorsRuleResponse>>,
     #[cfg_attr(test, schemars(with = "Option<Vec<serde_json::Map<String, Value>>>"))]
     pub lifecycle_rules: Option<Vec<Value>>,
+    /// Changes with `corsRules`, `publicRead`, `websiteConfig` and `quotas`. See `ifRevision` of UpdateBucket.
+    // Earlier releases lack it.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub revision: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

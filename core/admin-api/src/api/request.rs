@@ -211,6 +211,9 @@ pub struct UpdateBucketRequest {
     /// For a restore. It is refused if the bucket has another creator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub creator: Option<NewCreator>,
+    /// The `revision` from GetBucketInfo. If the bucket has another one now, the call fails with 409.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub if_revision: Option<String>,
 }
 
 // Backups store a `BucketCreator`, so that type must accept unknown fields. A request must not.

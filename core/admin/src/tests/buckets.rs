@@ -26,6 +26,7 @@ fn bucket_info_has_the_expected_json() {
         "websiteConfig": null,
         "corsRules": null,
         "lifecycleRules": null,
+        "revision": mews_domain::bucket::revision::compute_bucket_revision(&Default::default()),
         "keys": [{
             "accessKeyId": KEY_ID,
             "name": "key MKtest",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_store::{
-    Batch, Guard, Op, Stored,
+    Batch, Guard, Op, Outcome, Stored,
     table::{self, merge::Row},
 };
 
@@ -66,8 +66,13 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
             let key = row_key.to_vec();
             batch = batch.with_guard(Guard::Unchanged { table: R::TABLE, key, value });
         }
-        // The next read of the row tells whether the change was refused or overwritten.
-        write_full_copy_everywhere(cx, batch).await?;
+        let is_guarded = !batch.guards.is_empty();
+        let outcome = write_full_copy_everywhere(cx, batch).await?;
+        // The guard proves the success. Another attempt would meet later changes, and undo them or fail.
+        if is_guarded && matches!(outcome, Outcome::Applied(_)) && row.merge(new.clone()) == new {
+            return Ok(Some(new));
+        }
+        // Otherwise, the next read tells whether the change was refused or overwritten.
     }
     Ok(None)
 }

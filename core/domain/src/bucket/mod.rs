@@ -6,6 +6,7 @@ pub mod delete;
 pub mod find;
 pub mod name;
 pub mod public;
+pub mod revision;
 pub mod seal;
 pub mod setting;
 
@@ -23,6 +24,13 @@ use mews_store::{
 };
 
 use crate::{Error, key};
+
+/// The global aliases, oldest first. Lists name a bucket by its first alias, which a new one must not displace.
+pub fn list_aliases_by_age(row: &BucketRow) -> Vec<String> {
+    let dated: BTreeSet<_> =
+        row.global_aliases().map(|name| (row.aliases[name].at, name)).collect();
+    dated.into_iter().map(|(_, name)| name.to_owned()).collect()
+}
 
 /// Passes each bucket to `visit`, in the order of their IDs. Keeps only a page of rows in memory.
 pub async fn visit_all(

@@ -23,7 +23,7 @@ use crate::{
 
 const ROOT: &str = "LifecycleConfiguration";
 
-const RULES_MAX: usize = 1000;
+pub const RULES_MAX: usize = 1000;
 
 /// The elements of one filter. An object has at most ten tags, so a filter with more matches nothing.
 const FILTER_MAX: usize = 16;

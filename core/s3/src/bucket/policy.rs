@@ -28,8 +28,11 @@ struct PolicyStatusXml {
 /// Returns the document as it was sent.
 pub(crate) async fn get_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let row = setting::read_bucket_row(cx, call).await?;
-    let policy = row.policy.value.ok_or_else(|| no_such_policy(call))?;
-    Ok(Response::full(200, policy).header("content-type", "application/json"))
+    let answer = match row.policy.value.clone() {
+        Some(policy) => Ok(Response::full(200, policy).header("content-type", "application/json")),
+        None => Err(no_such_policy(call)),
+    };
+    setting::add_revision(call, &row.policy.value, answer)
 }
 
 pub(crate) async fn get_bucket_policy_status(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -77,7 +80,9 @@ pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response
             )
             .because(Refusal::BlockedByBucket));
         }
-        row.policy.set(Some(text.to_owned()), now);
+        let new = Some(text.to_owned());
+        setting::check_revision(call, &row.policy.value, &new)?;
+        row.policy.set(new, now);
         Ok(())
     };
     setting::edit_bucket(cx, call, change).await?;
@@ -95,6 +100,7 @@ fn respell_id(text: &str) -> Option<String> {
 pub(crate) async fn delete_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
+        setting::check_revision(call, &row.policy.value, &None)?;
         row.policy.set(None, now);
         Ok(())
     };

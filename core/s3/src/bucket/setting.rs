@@ -3,12 +3,20 @@
 use bytes::Bytes;
 use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
-use mews_domain::bucket::{enforce_rules, find::ResolvedBucket};
+use mews_domain::{
+    bucket::{
+        enforce_rules,
+        find::ResolvedBucket,
+        revision::{IF_REVISION_HEADER, REVISION_HEADER, compute_revision},
+    },
+    key::OPERATOR_ID,
+};
 use mews_store::table::{
     access::{BucketRow, Lww, SettingRow},
     key,
     merge::Row,
 };
+use serde::Serialize;
 
 use crate::{
     call::{Response, S3Call},
@@ -18,7 +26,7 @@ use crate::{
 /// A bucket setting. [`get`], [`put`] and [`delete`] implement its three operations.
 pub(crate) trait Setting {
     /// The stored value. The default means "not set".
-    type Value: Clone + Default + PartialEq;
+    type Value: Clone + Default + PartialEq + Serialize;
     /// The row that contains the setting.
     type Row: SettingsRow;
     /// The name in the keys of [`SettingRow`].
@@ -97,9 +105,40 @@ pub async fn get<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error
     let mut row = S::Row::require_live(bucket, row)?;
     let value = &S::field_mut(&mut row).value;
     if let (Some((code, message)), true) = (S::UNSET_ERROR, *value == S::Value::default()) {
-        return Err(S3Error::new(code, message).detail("BucketName", &bucket.name));
+        let unset = S3Error::new(code, message).detail("BucketName", &bucket.name);
+        return add_revision(call, value, Err(unset));
     }
-    Ok(add_setting_header::<S>(Response::xml(200, S::to_xml(value)?)))
+    add_revision(call, value, Ok(add_setting_header::<S>(Response::xml(200, S::to_xml(value)?))))
+}
+
+/// Tells `mews` and the console the revision of the value that they read. S3 clients get the headers of AWS.
+pub(super) fn add_revision(
+    call: &S3Call,
+    value: &impl Serialize,
+    answer: Result<Response, S3Error>,
+) -> Result<Response, S3Error> {
+    if call.signer.as_ref().is_none_or(|signer| signer.id != OPERATOR_ID) {
+        return answer;
+    }
+    let revision = compute_revision(value);
+    match answer {
+        Ok(response) => Ok(response.header(REVISION_HEADER, revision)),
+        Err(error) => Err(error.header(REVISION_HEADER, revision)),
+    }
+}
+
+/// Refuses to replace a value that the sender has not read. An equal value passes, because it may be the request's own write.
+pub(super) fn check_revision<T: PartialEq + Serialize>(
+    call: &S3Call,
+    stored: &T,
+    new: &T,
+) -> Result<(), S3Error> {
+    let Some(read) = call.request.header(IF_REVISION_HEADER) else { return Ok(()) };
+    if stored == new || read == compute_revision(stored).as_bytes() {
+        return Ok(());
+    }
+    let message = "The setting has changed since it was read. Read it again, and repeat the edit.";
+    Err(S3Error::new(Code::PreconditionFailed, message).detail("Condition", IF_REVISION_HEADER))
 }
 
 pub async fn put<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -156,6 +195,7 @@ pub(super) async fn store_setting<S: Setting>(
         S::check(row, &value)?;
         let date = if S::GUARDS_WRITES { row.change_time(now) } else { now };
         let field = S::field_mut(row);
+        check_revision(call, &field.value, &value)?;
         // A concurrent request that has replaced this value counts as the later one. Otherwise, they would undo each other.
         if written_at.is_none_or(|written_at| field.at <= written_at) {
             field.set(value.clone(), date);

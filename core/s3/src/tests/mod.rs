@@ -28,6 +28,7 @@ mod put;
 mod quotas;
 mod race;
 mod refusals;
+mod revisions;
 mod sse;
 mod subresources;
 mod tagging;

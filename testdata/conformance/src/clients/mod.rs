@@ -129,6 +129,12 @@ fn the_console_manages_and_serves_a_key_on_a_phone() {
 
 #[test]
 #[ignore = "needs Node and Chromium"]
+fn an_open_console_tab_overwrites_no_change_of_rules() {
+    ClientScript::Browser("console_rules.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
 fn a_web_application_fetches_a_cached_picture_and_uploads() {
     ClientScript::Browser("website_browser.mjs").run(&Daemon::start(programs::mewsd()));
 }

@@ -79,7 +79,7 @@ fn apply_makes_only_the_missing_changes(binary: &Path) {
     cli.expect(&apply, "+ bucket videos\n");
     cli.expect(&["bucket", "info", "films"], "at most 10 GiB");
     cli.expect(&["bucket", "info", "films"], "objects with the prefix trailers/");
-    cli.expect(&["key", "info", "camera"], "films   read, write  roll");
+    cli.expect(&["key", "info", "camera"], "videos  read, write  roll");
     cli.expect(&["key", "info", "camera"], "2090-01-31T00:00:00Z");
     cli.expect(&["key", "info", "MOVEDKEY", "--show-secret"], "a-moved-secret");
     cli.expect(&["layout", "show"], "cellar");
