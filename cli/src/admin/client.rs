@@ -209,21 +209,11 @@ impl Client {
 
     pub fn post_with_query<C: TypedCall>(
         &self,
-        call: C,
+        _: C,
         query: &Query,
         body: &(impl Serialize + Into<C::Body>),
     ) -> Result<Json<C::Answer>, Failure> {
-        self.post_raw(call, query, &json!(body))
-    }
-
-    /// For a body that returns fields of a later release to the daemon.
-    pub fn post_raw<C: TypedCall>(
-        &self,
-        _: C,
-        query: &Query,
-        body: &Value,
-    ) -> Result<Json<C::Answer>, Failure> {
-        self.send(C::CALL, query, Some(body)).map(Json::new)
+        self.send(C::CALL, query, Some(&json!(body))).map(Json::new)
     }
 
     /// Any call, without its types: for `mews json-api`, and for the answers of Garage.
@@ -345,13 +335,27 @@ impl Client {
         query: &str,
         body: &str,
     ) -> Result<HttpResponse, Failure> {
+        self.send_to_bucket_with_headers(method, bucket_id, query, body, &[])
+    }
+
+    pub fn send_to_bucket_with_headers(
+        &self,
+        method: &str,
+        bucket_id: &str,
+        query: &str,
+        body: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<HttpResponse, Failure> {
         let sum = md5_base64(body.as_bytes());
-        let header = (!body.is_empty()).then_some(("content-md5", &*sum));
+        let mut headers = headers.to_vec();
+        if !body.is_empty() {
+            headers.push(("content-md5", &sum));
+        }
         // Its changes have the same check as those of the bucket's settings.
         let if_unanswered =
             if method == "GET" { Outcome::Unchanged } else { Outcome::Unknown(Call::UpdateBucket) };
         let target = format!("/s3/{bucket_id}?{query}");
-        self.exchange(method, target, header.as_slice(), body, if_unanswered)
+        self.exchange(method, target, &headers, body, if_unanswered)
     }
 
     fn exchange(

@@ -157,8 +157,10 @@ fn require_unique<'a>(
         several => {
             let names: Vec<String> =
                 several.iter().map(|it| terminal::escape(&format_item(it))).collect();
+            let is_full_name = several.iter().all(|it| it.names.iter().any(|name| name == wanted));
+            let remedy = if is_full_name { "one of these IDs" } else { "a longer prefix" };
             Err(Failure::Failed(format!(
-                "{wanted} is ambiguous: {} {} match: {}. Use a longer prefix",
+                "{wanted} is ambiguous: {} {} match: {}. Use {remedy}",
                 several.len(),
                 kind.plural,
                 names.join(", ")

@@ -2,10 +2,13 @@
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{api, call};
-use mews_base::{date, time::Timestamp};
+use mews_base::{date, shell::quote, time::Timestamp};
 use mews_cluster::history::{ActorKind, EntryKind};
 
-use super::{Client, Failure, Output, undo::advise_after_history, value::format_time};
+use super::{
+    Client, Failure, Output, prefix::warn_of_odd_prefixes, undo::advise_after_history,
+    value::format_time,
+};
 use crate::{
     page::Page,
     times::{parse_since, parse_until},
@@ -16,7 +19,7 @@ use crate::{
 #[argh(
     subcommand,
     name = "history",
-    example = "Find out who has deleted an object:\n  {command_name} --bucket photos --key \
+    example = "Find out who has deleted an object:\n  {command_name} --bucket photos --object \
                2026/cat.jpg --since 2d",
     example = "Show where slow requests have spent their time:\n  {command_name} --kind slow \
                --since 1h",
@@ -27,6 +30,9 @@ pub struct HistoryArgs {
     #[argh(option)]
     bucket: Option<String>,
     /// key of an object
+    #[argh(option)]
+    object: Option<String>,
+    /// the same as --object; for an access key, use --by
     #[argh(option)]
     key: Option<String>,
     /// beginning of the keys of objects
@@ -54,11 +60,15 @@ pub struct HistoryArgs {
 
 /// `mews history`.
 pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure> {
-    let HistoryArgs { bucket, key, prefix, by: actor, kind, since, until, before, limit } = args;
+    let HistoryArgs { bucket, object, key, prefix, by: actor, kind, since, until, before, limit } =
+        args;
+    if object.is_some() && key.is_some() {
+        return Err(Failure::usage("--key is the same as --object; for an access key, use --by"));
+    }
     let request = api::ListHistoryRequest {
         kind,
         bucket,
-        key,
+        key: object.or_else(|| key.clone()),
         prefix,
         actor,
         since: since.map(date::to_iso8601),
@@ -73,7 +83,13 @@ pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure
     // Lines instead of a table, which would shorten keys and details.
     let page = Page::new().lines(answer.entries.iter().map(format_entry));
     let page = match answer.entries.first() {
-        None => page.line("No entries match."),
+        None => {
+            warn_of_odd_prefixes(request.bucket.as_deref().unwrap_or_default(), &request.prefix);
+            let hint = key.map(|key| {
+                format!("Here, --key names an object. For an access key, use: --by {}", quote(&key))
+            });
+            page.line("No entries match.").lines(hint)
+        }
         Some(first) if answer.has_more => {
             page.line(format!("For older entries, add: --before {}", first.cursor))
         }

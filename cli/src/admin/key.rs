@@ -232,6 +232,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
         KeyCommand::Create(args) => {
             let expiration = expire::to_expiration(args.expires_in, false)?;
             let json = create_key(client, &args.name, expiration)?;
+            let has_namesake = warn_of_namesake(client, &json.parse()?);
             if args.env {
                 return Output::parse(json, show_shell_exports);
             }
@@ -242,7 +243,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
                 } else {
                     Page::new()
                 };
-                show_created_key(key).append(settings)
+                show_created_key(key, has_namesake).append(settings)
             })
         }
         KeyCommand::Import(args) => run_import(client, args),
@@ -250,6 +251,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             let id = find::key_id(client, &args.key)?;
             let change = UpdateKeyRequest { name: Some(args.name.clone()), ..Default::default() };
             let json = update_key(client, &id, &change)?;
+            warn_of_namesake(client, &json.parse()?);
             Ok(Output::with_line(json, format!("Renamed {id} to {}.", args.name)))
         }
         KeyCommand::Set(args) => {
@@ -379,10 +381,11 @@ fn run_import(client: &Client, args: KeyImport) -> Result<Output, Failure> {
     }
     let json = import_key(client, &args.id, args.name.as_ref().unwrap_or(&args.id), secret)?;
     Output::parse(json, |key: GetKeyInfoResponse| {
+        let has_namesake = warn_of_namesake(client, &key);
         Page::new().line(format!(
             "Imported {}. {}",
             format_id_and_name(&key),
-            format_grant_hint(&key)
+            format_grant_hint(&key, has_namesake)
         ))
     })
 }
@@ -409,14 +412,33 @@ fn set_create_bucket(
     })
 }
 
-fn format_grant_hint(key: &GetKeyInfoResponse) -> String {
-    let can_be_typed = !key.name.is_empty() && !key.name.contains(terminal::is_control);
+/// Returns whether another key has the same name.
+fn warn_of_namesake(client: &Client, key: &GetKeyInfoResponse) -> bool {
+    // The token may lack this call, and the change has succeeded anyway.
+    let Ok(all) = find::list_keys(client) else { return false };
+    let id = &key.access_key_id;
+    let Some(other) = all.iter().find(|it| it.id != *id && it.names.contains(&key.name)) else {
+        return false;
+    };
+    terminal::print_warning(&terminal::escape(&format!(
+        "the key {} already has the name {}, so commands now need an ID for both keys. To rename \
+         this one: mews key rename {} NAME",
+        other.id,
+        key.name,
+        shell::quote(id)
+    )));
+    true
+}
+
+fn format_grant_hint(key: &GetKeyInfoResponse, has_namesake: bool) -> String {
+    let can_be_typed =
+        !has_namesake && !key.name.is_empty() && !key.name.contains(terminal::is_control);
     let word = shell::quote(if can_be_typed { &key.name } else { &key.access_key_id });
     format!("Grant access to a bucket: mews bucket allow BUCKET --key {word} --read")
 }
 
-fn show_created_key(key: GetKeyInfoResponse) -> Page {
-    show_credentials(&key).line(format_grant_hint(&key))
+fn show_created_key(key: GetKeyInfoResponse, has_namesake: bool) -> Page {
+    show_credentials(&key).line(format_grant_hint(&key, has_namesake))
 }
 
 fn show_rotated_key(key: GetKeyInfoResponse) -> Page {
@@ -481,7 +503,8 @@ fn show_key(key: GetKeyInfoResponse, traffic_rows: Vec<Vec<String>>) -> Page {
     rows.extend(traffic_rows);
     let page = Page::new().pairs(rows).append(warn_of_uncovered_buckets(&key)).blank_line();
     if key.buckets.is_empty() {
-        return page.line(format!("It has no permissions on buckets. {}", format_grant_hint(&key)));
+        return page
+            .line(format!("It has no permissions on buckets. {}", format_grant_hint(&key, false)));
     }
     let rows = key.buckets.into_iter().map(|bucket| {
         let name = or_dash(bucket.global_aliases.first());
@@ -559,7 +582,7 @@ expires     never
 
 Grant access to a bucket: mews bucket allow BUCKET --key 'it'\\''s' --read
 ";
-        assert_eq!(render_plain(show_created_key(sample(&key))), expected);
+        assert_eq!(render_plain(show_created_key(sample(&key), false)), expected);
         let expected = "export AWS_ACCESS_KEY_ID=GK1f\nexport AWS_SECRET_ACCESS_KEY=5e/c+2\n";
         assert_eq!(render_plain(show_shell_exports(sample(&key))), expected);
     }

@@ -31,6 +31,7 @@ pub mod meta;
 pub mod node;
 mod node_change;
 mod plan;
+pub mod prefix;
 pub mod repair;
 pub mod saved_key;
 pub mod settings;

@@ -4,6 +4,7 @@
 //! behaviour appears in the settings of a bucket. Without this module, web applications would stop
 //! working after the import, and new objects would be stored unencrypted.
 
+use mews_domain::cors::EXPOSED_HEADERS;
 use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
 
@@ -16,7 +17,7 @@ use crate::{
             setting::{CORS, ENCRYPTION},
             xml::escape_xml,
         },
-        read::cors::{ALL_METHODS, EXPOSED_HEADERS},
+        read::cors::ALL_METHODS,
     },
 };
 

@@ -24,6 +24,7 @@ pub const DEFAULT_CONNECTIONS: usize = 16;
     example = "Upload an ordinary folder:\n  {command_name} ~/Pictures --to photos",
     note = "No object of the cluster is deleted. The plan names everything that becomes public. \
             Lines that begin with ! name what stays different from the backup.",
+    note = "`mewsd restore` is another command: it replaces a node's database by a snapshot.",
     error_code(0, "Objects and settings are as in the backup."),
     error_code(
         1,

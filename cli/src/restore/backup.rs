@@ -17,7 +17,7 @@ use super::{
     run::{SelectedRun, advise_runs, note_omissions, select_run},
 };
 use crate::{
-    admin::value::format_count,
+    admin::{prefix::warn_of_odd_prefixes, value::format_count},
     failure::Failure,
     transfer::{
         model::{
@@ -182,6 +182,7 @@ impl RunReader<'_> {
         // An error of the listing is ignored here. The comparison of the objects meets and reports
         // it.
         if is_named_by_user && list_keys(files).is_ok_and(|mut keys| keys.next().is_none()) {
+            warn_of_odd_prefixes(&state.folder, &args.prefix);
             let path = format!("{}/{}", state.folder, files.prefix);
             let text = format!(
                 "run {run} has no objects in {path}. Find their run for --at with: mews backup find {} {}",

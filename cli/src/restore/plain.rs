@@ -18,6 +18,7 @@ use super::{
     placement::{FolderContents, FolderKind},
 };
 use crate::{
+    admin::prefix::warn_of_odd_prefixes,
     failure::Failure,
     transfer::model::{
         audience::Audience,
@@ -44,6 +45,7 @@ pub fn read_plain_folder(args: &RestoreArgs) -> Result<FolderContents, Failure> 
         "{} is an ordinary folder, no backup. Its files become objects of the bucket {name}",
         args.dir.display()
     ));
+    warn_of_odd_prefixes(&name, &args.prefix);
     let prefix = args.prefix.clone().unwrap_or_default();
     let files = FileBucket { origin: FileOrigin::Plain(dir), prefix };
     inventory.buckets.push(InventoryBucket {

@@ -100,6 +100,7 @@ fn gives_access(change: &Change, cluster: &PresentAccess<'_>) -> bool {
         | Change::KeyQuotas { .. }
         | Change::MakeBucket { .. }
         | Change::Quotas { .. }
+        | Change::CorsOrigins { .. }
         | Change::Revoke(_) => false,
     }
 }

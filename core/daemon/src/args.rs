@@ -186,7 +186,13 @@ struct InitDiskArgs {
 
 /// Restore the metadata database from a snapshot. Stop the daemon first. The current database is kept as a backup.
 #[derive(FromArgs, Debug)]
-#[argh(subcommand, name = "restore", example = "  {command_name} --from 2026-03-01T12-00-00.000Z")]
+#[argh(
+    subcommand,
+    name = "restore",
+    example = "  {command_name} --from 2026-03-01T12-00-00.000Z",
+    note = "This replaces the node's whole database. To restore objects, use `mews undo`, or \
+            `mews restore` with a backup."
+)]
 struct RestoreArgs {
     /// snapshot: a name in the snapshots directory, or a path
     #[argh(option)]

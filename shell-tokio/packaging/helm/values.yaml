@@ -53,6 +53,7 @@ cluster: ""
 #  [keys.app]
 #  [buckets.photos]
 #  allow = { app = ["read", "write"] }
+#  cors_origins = ["https://app.example.org"]
 
 service:
   type: ClusterIP

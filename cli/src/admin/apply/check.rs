@@ -14,6 +14,7 @@ use mews_cluster::placement::{
 };
 use mews_domain::{
     bucket::name,
+    cors::parse_rules,
     key,
     limits::{ALIASES_MAX, BUCKETS_PER_KEY_MAX, NAME_MAX},
     website,
@@ -21,7 +22,10 @@ use mews_domain::{
 use mews_store::table::access::Website;
 
 use super::plan::CurrentState;
-use crate::admin::change::{Change, Dialect, read_secret};
+use crate::admin::{
+    bucket::cors,
+    change::{Change, Dialect, read_secret},
+};
 
 /// Fails with all mistakes. `dir` is the base of relative paths of secrets.
 pub fn check_changes(
@@ -133,6 +137,11 @@ impl<'a> ChangeChecker<'a> {
             }
             Change::Public { prefixes: Some(prefixes), .. } => {
                 api::NewPublicRead { enabled: true, prefixes: Some(prefixes.clone()) }.check()
+            }
+            Change::CorsOrigins { bucket, origins } => {
+                let rules = self.current.buckets.get(bucket).map(cors::list_rules);
+                let rules = cors::declare_origins(&rules.unwrap_or_default(), origins);
+                parse_rules(rules).map(drop).map_err(|error| error.to_string())
             }
             Change::Parameters(_)
             | Change::RemoveLostNode { .. }

@@ -13,7 +13,7 @@ use mews_daemon::{
 };
 use toml::{Spanned, de::DeValue};
 
-use crate::admin::change::NewParameters;
+use crate::admin::{bucket::origin::require_origin, change::NewParameters};
 
 /// The desired state. Settings that the file does not name stay as they are.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -72,6 +72,8 @@ pub struct DesiredBucket {
     pub website: Option<Option<DesiredWebsite>>,
     /// Prefixes of publicly readable keys, or all keys if there are no prefixes; `None` inside disables public access.
     pub public: Option<Option<BTreeSet<String>>>,
+    /// The origins of the file's own CORS rule, sorted. An empty list removes that rule.
+    pub cors_origins: Option<Vec<String>>,
     /// The permissions of each key (read, write, owner), by the key's name.
     pub allow: BTreeMap<String, [bool; 3]>,
 }
@@ -116,7 +118,12 @@ fn check_keys(reader: &mut ConfigReader, at: &str, table: Table, known: &[&str])
         let line = reader.line_at(key.span().start);
         let nearest = spelling::find_nearest(known.iter().copied(), name).unwrap_or_default();
         let place = if at.is_empty() { String::new() } else { format!(" in [{at}]") };
+        let is_bucket = at.starts_with("buckets.");
         let advice = match quote_dotted_name(reader.text, at, name, value, known) {
+            _ if is_bucket && (name.starts_with("expir") || name.starts_with("lifecycle")) => {
+                "this file never deletes objects, so use `mews bucket expire`".to_owned()
+            }
+            _ if is_bucket && name == "cors" => "did you mean cors_origins?".to_owned(),
             Some(header) => format!("quote a name with dots: {header}"),
             None => format!("did you mean {nearest}?"),
         };
@@ -271,8 +278,16 @@ fn read_quotas(reader: &mut ConfigReader, table: Table) -> [Option<Option<u64>>;
 fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<DesiredBucket> {
     let table = read_table(reader, buckets, name)?;
     let at = format!("buckets.{name}");
-    let known =
-        ["aliases", "local_aliases", "max_size", "max_objects", "website", "public", "allow"];
+    let known = [
+        "aliases",
+        "local_aliases",
+        "max_size",
+        "max_objects",
+        "website",
+        "public",
+        "cors_origins",
+        "allow",
+    ];
     check_keys(reader, &at, table, &known);
     let [max_size, max_objects] = read_quotas(reader, table);
     Some(DesiredBucket {
@@ -284,8 +299,25 @@ fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<
         max_objects,
         website: read_website(reader, table, &at),
         public: read_public(reader, table, &at),
+        cors_origins: read_cors_origins(reader, table),
         allow: read_map(reader, table, "allow", read_permissions),
     })
+}
+
+fn read_cors_origins(reader: &mut ConfigReader, bucket: Table) -> Option<Vec<String>> {
+    if !bucket.has("cors_origins") {
+        return None;
+    }
+    let mut origins = BTreeSet::new();
+    for Located { line, value } in reader.strings(bucket, "cors_origins") {
+        match require_origin(&value) {
+            Ok(origin) => {
+                origins.insert(origin);
+            }
+            Err(reason) => reader.error_at(line, reason),
+        }
+    }
+    Some(origins.into_iter().collect())
 }
 
 fn read_website(

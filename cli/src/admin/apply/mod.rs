@@ -20,9 +20,10 @@ use plan::CurrentState;
 use serde_json::json;
 
 use super::{
-    Client, Failure, Output, bucket,
+    Client, Failure, Output,
     change::{Change, ChangeApplier, Dialect, NewParameters},
     find,
+    prefix::warn_of_odd_prefixes,
     value::{as_list, parse_answer},
 };
 use crate::{page::Page, terminal};
@@ -48,7 +49,9 @@ use crate::{page::Page, terminal};
             = [\"mine\"] }}  # aliases for single keys\n  max_size = \"200G\"                    # \
             or \"none\"\n  max_objects = 1000000\n  website = {{ index = \"index.html\", error = \
             \"404.html\" }}   # or true, or false\n  public = {{ prefixes = [\"shared/\"] \
-            }}                      # public read access; or true, or false\n  allow = {{ phone = \
+            }}                      # public read access; or true, or false\n  cors_origins = \
+            [\"https://app.example.org\"]               # other CORS rules stay\n  \
+            allow = {{ phone = \
             [\"read\", \"write\"], old = [] }}         # read, write, owner; exactly these",
     error_code(0, "Applied, or nothing to change."),
     error_code(1, "Failure. With --diff: there are changes to apply."),
@@ -76,8 +79,9 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
         Failure::Unconfirmed(lines.collect::<Vec<_>>().join("\n"))
     };
     let wanted = file::parse_state(&text).map_err(refuse_file)?;
-    let prefixes = wanted.buckets.values().filter_map(|bucket| bucket.public.as_ref()?.as_ref());
-    bucket::warn_of_odd_prefixes(prefixes.flatten());
+    for (name, bucket) in &wanted.buckets {
+        warn_of_odd_prefixes(name, bucket.public.iter().flatten().flatten());
+    }
     let current =
         CurrentState { replaces_lost: args.replace_lost, ..fetch_current_state(client, &wanted)? };
     for name in wanted.nodes.keys().filter(|_| !args.replace_lost) {

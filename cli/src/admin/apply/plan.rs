@@ -13,7 +13,7 @@ use super::{
 };
 use crate::admin::{
     Failure,
-    bucket::{merge_documents, site},
+    bucket::{cors, merge_documents, site},
     change::{Change, KeyAccess, NewParameters},
     find,
 };
@@ -142,6 +142,12 @@ fn plan_bucket(
     if let Some(prefixes) = wanted.public.clone().filter(|wanted| *wanted != public) {
         let prefixes = prefixes.map(Vec::from_iter);
         changes.push(Change::Public { bucket: name.clone(), prefixes });
+    }
+    if let Some(origins) = &wanted.cors_origins {
+        let rules = cors::list_rules(current);
+        if cors::declare_origins(&rules, origins) != rules {
+            changes.push(Change::CorsOrigins { bucket: name.clone(), origins: origins.clone() });
+        }
     }
     for (key, desired) in &wanted.allow {
         let differences = compare_permissions(*desired, find_grant(current, all.keys.get(key)));

@@ -227,7 +227,7 @@ pub struct BucketExpire {
     /// all objects of the bucket
     #[argh(switch)]
     pub all: bool,
-    /// spare current objects: delete only old versions, counting the days from their replacement or deletion
+    /// spare current objects: delete only old versions, counting the days from their replacement or deletion, and delete markers that have no version left
     #[argh(switch)]
     pub old_versions: bool,
     /// remove the expiry that was set with the same --prefix or --all, and --old-versions

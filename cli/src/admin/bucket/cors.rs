@@ -1,23 +1,33 @@
-//! `mews bucket cors`.
+//! `mews bucket cors`, and the CORS rule of `mews apply`.
 
 use mews_admin_api::{
     api::{CorsRuleResponse, GetBucketInfoResponse, UpdateBucketRequest},
     call,
 };
-use mews_domain::cors::{CorsRuleSpec, parse_rules};
+use mews_domain::cors::{CorsRuleSpec, EXPOSED_HEADERS, parse_rules};
 use mews_s3::cors::{CorsRequest, find_rule};
 use mews_store::table::access::CorsRule;
 
-use super::{args::BucketCors, fetch_bucket, origin::parse_origin, show, update_bucket};
+use super::{
+    args::BucketCors,
+    edit::edit_bucket,
+    origin::{parse_origin, require_origin},
+    show,
+};
 use crate::{
-    admin::{Client, Failure, Output, find},
+    admin::{Client, Failure, Json, Output, find},
     page::Page,
+    terminal,
 };
 
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
-/// A script needs it to complete a multipart upload.
-const EXPOSED_HEADER: &str = "ETag";
+/// Multipart uploads, range requests and form uploads fail in a browser unless the page can read these headers.
+const ESSENTIAL_HEADERS: [(&str, &str); 4] =
+    [("PUT", "ETag"), ("GET", "Accept-Ranges"), ("GET", "Content-Range"), ("POST", "Location")];
+
+/// Marks the only rule that `mews apply` changes.
+const DECLARED_RULE_ID: &str = "mews-apply";
 
 pub fn run_cors(client: &Client, args: &BucketCors) -> Result<Output, Failure> {
     match (&args.allow, &args.remove) {
@@ -32,64 +42,128 @@ pub fn run_cors(client: &Client, args: &BucketCors) -> Result<Output, Failure> {
     }
 }
 
-fn allow_origin(client: &Client, bucket: &str, address: &str) -> Result<Output, Failure> {
-    let origin = parse_origin(address).ok_or_else(|| {
-        Failure::Usage(format!(
-            "{address:?} is no origin; give the address of one site, such as \
-             https://app.example.org, or '*' for all"
-        ))
-    })?;
-    let bucket = fetch_bucket(client, &find::bucket_id_for_grant(client, bucket)?)?;
-    let mut rules = list_rules(&bucket);
-    let added = CorsRuleSpec {
+fn build_rule(origins: Vec<String>) -> CorsRuleSpec {
+    CorsRuleSpec {
         id: None,
-        origins: vec![origin.clone()],
+        origins,
         methods: METHODS.map(str::to_owned).into(),
         headers: vec!["*".to_owned()],
-        expose: vec![EXPOSED_HEADER.to_owned()],
+        expose: EXPOSED_HEADERS.split(',').map(str::to_owned).collect(),
         max_age: None,
-    };
-    // The first matching rule decides. At the end, the new one changes no request that works already.
-    if !rules.contains(&added) {
-        rules.push(added);
     }
+}
+
+fn allow_origin(client: &Client, bucket: &str, address: &str) -> Result<Output, Failure> {
+    let origin = require_origin(address).map_err(Failure::Usage)?;
+    let added = build_rule(vec![origin.clone()]);
+    // Release 0.8.0 wrote this rule, which would hide a new one behind it.
+    let outdated = CorsRuleSpec { expose: vec!["ETag".to_owned()], ..added.clone() };
+    let json = edit_rules(client, &find::bucket_id_for_grant(client, bucket)?, |bucket| {
+        let mut rules = list_rules(bucket);
+        match rules.iter_mut().find(|rule| **rule == added || **rule == outdated) {
+            Some(rule) => rule.clone_from(&added),
+            // The first matching rule decides. At the end, the new one changes no request that works already.
+            None => rules.push(added.clone()),
+        }
+        Ok(rules)
+    })?;
+    let bucket = json.parse()?;
     let mut page = Page::new().line(format!(
         "Allowed the origin {origin}. Its requests still need a signature, or a public object."
     ));
-    let exposes_etag = |rule: CorsRule| {
-        rule.expose_headers.iter().any(|name| name.eq_ignore_ascii_case(EXPOSED_HEADER))
-    };
-    if !find_deciding_rule(&rules, &origin, &["PUT"])?.is_none_or(exposes_etag) {
-        page = page.warning(
-            "An earlier rule matches first, and does not expose ETag. For multipart uploads, \
-             --remove the origin of that rule, and --allow it again.",
-        );
+    if let Some(warning) = describe_hidden_headers(&list_rules(&bucket), &origin)? {
+        page = page.warning(warning);
     }
-    store_rules(client, &bucket.id, rules, page)
+    Ok(Output::with_page(json, page.append(show_rules(&bucket))))
+}
+
+fn describe_hidden_headers(
+    rules: &[CorsRuleSpec],
+    origin: &str,
+) -> Result<Option<String>, Failure> {
+    let mut hidden = Vec::new();
+    for (method, header) in ESSENTIAL_HEADERS {
+        if let Some(rule) = find_deciding_rule(rules, origin, &[method])?
+            && !rule.expose_headers.iter().any(|name| name.eq_ignore_ascii_case(header))
+        {
+            hidden.push(header);
+        }
+    }
+    if hidden.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "An earlier rule matches {origin} first, and does not expose {}. With `mews bucket \
+         cors`, --remove the origin of that rule, and --allow it again.",
+        hidden.join(", ")
+    )))
 }
 
 fn remove_origin(client: &Client, bucket: &str, address: &str) -> Result<Output, Failure> {
-    let bucket = fetch_bucket(client, &find::bucket_id_for_grant(client, bucket)?)?;
-    let mut rules = list_rules(&bucket);
+    // Only the first attempt must find the origin, because a later one may meet its own removal.
+    let mut removed = None;
+    let json = edit_rules(client, &find::bucket_id_for_grant(client, bucket)?, |bucket| {
+        if removed.is_none() {
+            removed = Some(find_listed_origin(bucket, address)?);
+        }
+        let mut rules = list_rules(bucket);
+        for rule in &mut rules {
+            rule.origins.retain(|other| Some(other) != removed.as_ref());
+        }
+        rules.retain(|rule| !rule.origins.is_empty());
+        Ok(rules)
+    })?;
+    let origin = removed.unwrap_or_default();
+    let bucket = json.parse()?;
+    let mut page = Page::new().line(format!("Removed the origin {origin}."));
+    let sent = parse_origin(&origin).unwrap_or(origin);
+    if find_deciding_rule(&list_rules(&bucket), &sent, &METHODS)?.is_some() {
+        page = page.warning(format!("Another rule still allows {sent}."));
+    }
+    Ok(Output::with_page(json, page.append(show_rules(&bucket))))
+}
+
+fn find_listed_origin(bucket: &GetBucketInfoResponse, address: &str) -> Result<String, Failure> {
+    let rules = list_rules(bucket);
     let is_listed = |text: &String| rules.iter().any(|rule| rule.origins.contains(text));
     // The literal text comes first, because another client may have stored a mistake, such as a final slash.
     let spellings = [Some(address.to_owned()), parse_origin(address)];
-    let origin = spellings.into_iter().flatten().find(is_listed).ok_or_else(|| {
-        let name = show::display_name(&bucket);
+    spellings.into_iter().flatten().find(is_listed).ok_or_else(|| {
+        let name = show::display_name(bucket);
         Failure::Failed(format!(
             "no rule names the origin {address:?}. See `mews bucket cors {name}`"
         ))
-    })?;
-    for rule in &mut rules {
-        rule.origins.retain(|other| *other != origin);
+    })
+}
+
+/// The rules once that of `mews apply` has exactly these origins. It keeps its place, and any headers that were added to it.
+pub fn declare_origins(rules: &[CorsRuleSpec], origins: &[String]) -> Vec<CorsRuleSpec> {
+    let id = Some(DECLARED_RULE_ID.to_owned());
+    let mut rules = rules.to_vec();
+    match rules.iter_mut().find(|rule| rule.id == id) {
+        Some(rule) => rule.origins = origins.to_vec(),
+        None => rules.push(CorsRuleSpec { id, ..build_rule(origins.to_vec()) }),
     }
     rules.retain(|rule| !rule.origins.is_empty());
-    let mut page = Page::new().line(format!("Removed the origin {origin}."));
-    let sent = parse_origin(&origin).unwrap_or(origin);
-    if find_deciding_rule(&rules, &sent, &METHODS)?.is_some() {
-        page = page.warning(format!("Another rule still allows {sent}."));
+    rules
+}
+
+pub fn store_declared_origins(
+    client: &Client,
+    id: &str,
+    origins: &[String],
+) -> Result<(), Failure> {
+    let mut rules = Vec::new();
+    edit_rules(client, id, |bucket| {
+        rules = declare_origins(&list_rules(bucket), origins);
+        Ok(rules.clone())
+    })?;
+    for origin in origins {
+        if let Some(warning) = describe_hidden_headers(&rules, origin)? {
+            terminal::print_to_stderr(&Page::new().warning(warning));
+        }
     }
-    store_rules(client, &bucket.id, rules, page)
+    Ok(())
 }
 
 /// The rule for the first of these methods that the origin may use.
@@ -109,7 +183,7 @@ fn find_deciding_rule(
     }))
 }
 
-fn list_rules(bucket: &GetBucketInfoResponse) -> Vec<CorsRuleSpec> {
+pub fn list_rules(bucket: &GetBucketInfoResponse) -> Vec<CorsRuleSpec> {
     let to_spec = |rule: &CorsRuleResponse| CorsRuleSpec {
         id: rule.id.clone(),
         origins: rule.allowed_origin.clone(),
@@ -121,15 +195,14 @@ fn list_rules(bucket: &GetBucketInfoResponse) -> Vec<CorsRuleSpec> {
     bucket.cors_rules.iter().flatten().map(to_spec).collect()
 }
 
-fn store_rules(
+fn edit_rules(
     client: &Client,
     id: &str,
-    rules: Vec<CorsRuleSpec>,
-    summary: Page,
-) -> Result<Output, Failure> {
-    let change = UpdateBucketRequest { cors_rules: Some(rules), ..Default::default() };
-    let json = update_bucket(client, id, &change)?;
-    Output::parse(json, |bucket| summary.append(show_rules(&bucket)))
+    mut change: impl FnMut(&GetBucketInfoResponse) -> Result<Vec<CorsRuleSpec>, Failure>,
+) -> Result<Json<GetBucketInfoResponse>, Failure> {
+    edit_bucket(client, id, |bucket| {
+        Ok(UpdateBucketRequest { cors_rules: Some(change(bucket)?), ..Default::default() })
+    })
 }
 
 fn show_rules(bucket: &GetBucketInfoResponse) -> Page {

@@ -1,10 +1,11 @@
 //! `mews bucket`.
 
 mod args;
-mod cors;
+pub mod cors;
+mod edit;
 mod empty;
 mod expire;
-mod origin;
+pub mod origin;
 mod public;
 mod requests;
 mod show;
@@ -30,7 +31,8 @@ pub use show::{format_grant, format_quotas};
 
 use super::{
     Client, Failure, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
-    confirm::require_confirmation, endpoints, find, undo, value::shorten_id,
+    confirm::require_confirmation, endpoints, find, prefix::warn_of_odd_prefixes, undo,
+    value::shorten_id,
 };
 use crate::{client::wall_clock, page::Page, terminal};
 
@@ -244,7 +246,7 @@ fn change_permissions<
     if permissions == PermissionFlags::default() {
         return Err(Failure::usage("missing permission: --read, --write or --owner"));
     }
-    warn_of_odd_prefixes(&prefix);
+    warn_of_odd_prefixes(bucket, &prefix);
     let is_grant = C::CALL == Call::AllowBucketKey;
     let (bucket, key) = match is_grant {
         true => (find::bucket_id_for_grant(client, bucket)?, find::key_id_for_grant(client, key)?),
@@ -269,21 +271,6 @@ fn change_permissions<
     })
 }
 
-/// Warns of prefixes that were probably meant as patterns or paths. Both are valid beginnings of keys.
-pub(super) fn warn_of_odd_prefixes<'a>(prefixes: impl IntoIterator<Item = &'a String>) {
-    for prefix in prefixes {
-        let reason = if prefix.contains('*') {
-            "`*` is no wildcard, and a prefix needs none"
-        } else if prefix.starts_with('/') {
-            "keys rarely begin with a slash"
-        } else {
-            continue;
-        };
-        let prefix = terminal::escape(prefix);
-        terminal::print_warning(&format!("the prefix {prefix} is taken literally: {reason}"));
-    }
-}
-
 /// The ways in which a key can still use a bucket after a denial.
 fn warn_of_other_access(bucket: &GetBucketInfoResponse, grant: Option<&GetBucketInfoKey>) -> Page {
     let mut page = public::warn_if_public(bucket);
@@ -304,20 +291,22 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     }
     let resolve = if args.allow { find::bucket_id_for_grant } else { find::bucket_id };
     let id = resolve(client, &args.bucket)?;
-    let before = fetch_bucket(client, &id)?;
-    if let Some(host) = site::find_redirect_all(&before).filter(|_| args.allow) {
-        return Err(Failure::Failed(format!(
-            "the website redirects all requests to {host}. Remove the redirect first: mews bucket \
-             website {} --deny",
-            shell::quote(&args.bucket)
-        )));
-    }
-    let error = args.error.clone().map(|key| (key != "none").then_some(key));
-    let documents = args.allow.then(|| merge_documents(&before, args.index.clone(), error));
-    let json = update_website(client, &id, documents)?;
+    let mut rules_before = 0;
+    let json = edit::edit_bucket(client, &id, |before| {
+        if let Some(host) = site::find_redirect_all(before).filter(|_| args.allow) {
+            return Err(Failure::Failed(format!(
+                "the website redirects all requests to {host}. Remove the redirect first: mews \
+                 bucket website {} --deny",
+                shell::quote(&args.bucket)
+            )));
+        }
+        let error = args.error.clone().map(|key| (key != "none").then_some(key));
+        let documents = args.allow.then(|| merge_documents(before, args.index.clone(), error));
+        rules_before = site::list_rules(before).len();
+        Ok(build_website_change(documents))
+    })?;
     Output::parse(json, |bucket| {
-        let page =
-            Page::new().line(site::describe_change(&bucket, site::list_rules(&before).len()));
+        let page = Page::new().line(site::describe_change(&bucket, rules_before));
         if args.deny {
             page.append(public::warn_if_public(&bucket))
         } else {
@@ -338,16 +327,12 @@ pub(super) fn merge_documents(
 }
 
 /// `None` disables the website.
-pub(super) fn update_website(
-    client: &Client,
-    id: &str,
-    site: Option<WebsiteDocuments>,
-) -> Result<Json<GetBucketInfoResponse>, Failure> {
+pub(super) fn build_website_change(site: Option<WebsiteDocuments>) -> UpdateBucketRequest {
     let enabled = site.is_some();
     let (index_document, error_document) = site.map(|it| (it.index, it.error)).unwrap_or_default();
     let website_access =
         Some(WebsiteAccess { enabled, index_document, error_document, ..Default::default() });
-    update_bucket(client, id, &UpdateBucketRequest { website_access, ..Default::default() })
+    UpdateBucketRequest { website_access, ..Default::default() }
 }
 
 fn set_versioning(client: &Client, args: &BucketVersioning) -> Result<Output, Failure> {
@@ -380,7 +365,7 @@ fn set_quotas(client: &Client, args: &BucketSetQuotas) -> Result<Output, Failure
 /// Changes the quotas of a bucket or a key, with the calls that get and update it.
 pub(super) fn update_quotas<U: TypedCall>(
     client: &Client,
-    (get, update): (impl TypedCall<Body = NoBody>, U),
+    calls: (impl TypedCall<Body = NoBody>, U),
     find_id: impl FnOnce() -> Result<String, Failure>,
     max_size: Option<&str>,
     max_objects: Option<&str>,
@@ -395,11 +380,13 @@ pub(super) fn update_quotas<U: TypedCall>(
     }
     let id = find_id()?;
     // The call sets all quotas, so the others must be sent unchanged, even those of a later release, which no type has.
-    let mut quotas = client.call(get, &[("id", &id)])?.raw()["quotas"].clone();
-    for (name, quota) in [("maxSize", max_size), ("maxObjects", max_objects)] {
-        quotas[name] = json!(quota.unwrap_or(quotas[name].as_u64()));
-    }
-    client.post_raw(update, &[("id", &id)], &json!({ "quotas": quotas }))
+    edit::edit_json(client, calls, &id, |present| {
+        let mut quotas = present.raw()["quotas"].clone();
+        for (name, quota) in [("maxSize", max_size), ("maxObjects", max_objects)] {
+            quotas[name] = json!(quota.unwrap_or(quotas[name].as_u64()));
+        }
+        Ok(json!({ "quotas": quotas }))
+    })
 }
 
 /// Returns `None` to keep the quota, and `Some(None)` to remove it.

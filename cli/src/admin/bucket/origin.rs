@@ -2,11 +2,28 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+/// As [`parse_origin`], with advice for the user.
+pub fn require_origin(address: &str) -> Result<String, String> {
+    if address == "null" {
+        return Err("any site can send the origin null, so allow '*' instead".to_owned());
+    }
+    parse_origin(address).ok_or_else(|| {
+        format!(
+            "{address:?} is no origin; give the address of one site, such as \
+             https://app.example.org, or '*' for all"
+        )
+    })
+}
+
 /// `None` if the text is no address of a site. A `*` stays.
 pub fn parse_origin(address: &str) -> Option<String> {
     let address = address.trim().to_lowercase();
     if address == "*" {
         return Some(address);
+    }
+    // In a list, the later addresses would pass for the path of the first.
+    if address.contains(char::is_whitespace) || address.contains("/,") {
+        return None;
     }
     let (scheme, rest) = match address.split_once("://") {
         Some((scheme, rest)) if is_scheme(scheme) => (Some(scheme), rest),
@@ -95,7 +112,7 @@ mod tests {
     fn placeholders_files_lists_and_credentials_are_no_origins() {
         let words = ["", "ORIGIN", "null", "https://", "https:/a.org", "file:///index.html"];
         let others = ["a.org,b.org", "a.org b.org", "https://me:pw@a.org", "a.org:65536"];
-        for text in words.into_iter().chain(others) {
+        for text in words.into_iter().chain(others).chain(["a.org/ b.org/", "a.org/,b.org/"]) {
             assert_eq!(parse_origin(text), None, "{text}");
         }
     }

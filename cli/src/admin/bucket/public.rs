@@ -4,9 +4,9 @@ use mews_admin_api::api::{
     GetBucketInfoResponse, NewPublicRead, PublicAccessResp, UpdateBucketRequest,
 };
 
-use super::{args::BucketPublic, fetch_bucket, show, update_bucket, warn_of_odd_prefixes};
+use super::{args::BucketPublic, fetch_bucket, show, update_bucket};
 use crate::{
-    admin::{Client, Failure, Output, find},
+    admin::{Client, Failure, Output, find, prefix::warn_of_odd_prefixes},
     page::Page,
 };
 
@@ -24,7 +24,7 @@ pub fn change_public_access(client: &Client, args: &BucketPublic) -> Result<Outp
     if args.all {
         return close_public_access(client, &args.bucket);
     }
-    warn_of_odd_prefixes(&args.prefix);
+    warn_of_odd_prefixes(&args.bucket, &args.prefix);
     let public_read =
         Some(NewPublicRead { enabled: args.read, prefixes: Some(args.prefix.clone()) });
     let change = UpdateBucketRequest { public_read, ..Default::default() };

@@ -158,12 +158,20 @@ impl<'a> ChangeApplier<'a> {
                 bucket::update_bucket(self.client, &self.bucket_id(bucket), &body)?;
             }
             Change::Website { bucket, site, .. } => {
-                bucket::update_website(self.client, &self.bucket_id(bucket), site)?;
+                let body = bucket::build_website_change(site);
+                bucket::update_bucket(self.client, &self.bucket_id(bucket), &body)?;
             }
             Change::Public { bucket, prefixes } => {
                 let public = api::NewPublicRead { enabled: prefixes.is_some(), prefixes };
                 let body = UpdateBucketRequest { public_read: Some(public), ..Default::default() };
                 bucket::update_bucket(self.client, &self.bucket_id(bucket), &body)?;
+            }
+            Change::CorsOrigins { bucket, origins } => {
+                bucket::cors::store_declared_origins(
+                    self.client,
+                    &self.bucket_id(bucket),
+                    &origins,
+                )?;
             }
             Change::Allow(access) => self.change_access(call::AllowBucketKey, access)?,
             Change::Revoke(access) => self.change_access(call::DenyBucketKey, access)?,

@@ -52,6 +52,8 @@ pub enum Change {
     Website { bucket: String, site: Option<WebsiteDocuments>, rules: usize },
     /// Prefixes of publicly readable keys; an empty list means all keys, and `None` disables public access.
     Public { bucket: String, prefixes: Option<Vec<String>> },
+    /// The origins of the CORS rule that `mews apply` manages; an empty list removes that rule.
+    CorsOrigins { bucket: String, origins: Vec<String> },
     /// Permissions to grant.
     Allow(KeyAccess),
     /// Permissions to revoke.
@@ -108,6 +110,7 @@ impl Change {
             Self::Alias { bucket, key, .. } => (key.as_ref(), Some(bucket)),
             Self::Quotas { bucket, .. }
             | Self::Website { bucket, .. }
+            | Self::CorsOrigins { bucket, .. }
             | Self::Public { bucket, .. } => (None, Some(bucket)),
             Self::Allow(it) | Self::Revoke(it) => (Some(&it.key), Some(&it.bucket)),
         }
@@ -212,6 +215,12 @@ impl Change {
                     (Dialect::Import, false) => " to ",
                 };
                 format!("~ bucket {bucket}: public read access{scope}{}", prefixes.join(", "))
+            }
+            Self::CorsOrigins { bucket, origins } if origins.is_empty() => {
+                format!("- bucket {bucket}: remove the declared CORS origins")
+            }
+            Self::CorsOrigins { bucket, origins } => {
+                format!("~ bucket {bucket}: CORS origins {}", origins.join(", "))
             }
             Self::Allow(access @ KeyAccess { bucket, key, .. }) => {
                 format!("~ bucket {bucket}: allow {key} to {}", format_access(access))

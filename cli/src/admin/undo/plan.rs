@@ -76,10 +76,7 @@ pub(super) fn describe_prefix(prefix: Option<&str>) -> String {
 
 /// For a prefix that has matched nothing. It may be meant as a path, a URL or a pattern.
 pub(super) fn advise_on_prefix(bucket: &str, prefix: &str) -> String {
-    let path = prefix.strip_prefix("s3://").unwrap_or(prefix);
-    let path = path.trim_start_matches("./").trim_start_matches('/');
-    let key = path.strip_prefix(&format!("{bucket}/")).unwrap_or(path);
-    let plain = key.split('*').next().unwrap_or_default();
+    let plain = crate::admin::prefix::simplify_prefix(bucket, prefix);
     if plain == prefix {
         return "Check the prefix, or try without --prefix.".to_owned();
     }

@@ -125,6 +125,7 @@ fn may_undo_decision(
         | Change::KeyQuotas { .. }
         | Change::MakeBucket { .. }
         | Change::Quotas { .. }
+        | Change::CorsOrigins { .. }
         | Change::Revoke(_) => false,
     }
 }

@@ -3,17 +3,12 @@
 //! Garage accepts any word as a method or an origin, and `*` as a method or an exposed header. A
 //! single such value would make Mews refuse all rules of the bucket.
 
+use mews_domain::cors::EXPOSED_HEADERS;
 use mews_s3::bucket::document::normalize_setting;
 
 use crate::transfer::model::{notes::Notes, setting::CORS, xml::Element};
 
 pub const ALL_METHODS: &str = "GET,HEAD,PUT,POST,DELETE";
-
-/// The response headers that scripts may read if the source exposes all. A CORS rule must name each
-/// one.
-pub const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,\
-     Content-Disposition,x-amz-request-id,x-amz-version-id,x-amz-delete-marker,\
-     x-amz-server-side-encryption,x-amz-checksum-crc32";
 
 /// Expands wildcards, and removes invalid values. The result never allows more than the source.
 pub(super) fn convert_cors(root: &mut Element, notes: &mut Notes) {

@@ -10,6 +10,7 @@ mod history;
 mod hosting;
 mod keys;
 mod losses;
+mod names;
 mod path;
 mod place;
 mod restore;

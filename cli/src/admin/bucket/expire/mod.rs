@@ -1,32 +1,29 @@
 //! `mews bucket expire`.
 
 mod count;
+mod document;
 mod rules;
 
 use count::{Coverage, Tally};
+use document::{StoredRules, build_document, fetch_rules, update_rules};
 use mews_admin_api::{api::GetBucketInfoResponse, call};
-use mews_base::{date, shell, time::Timestamp};
+use mews_base::shell;
 use mews_cluster::placement::explain::BinarySize;
-use mews_s3::bucket::lifecycle::{format_rules, parse_document};
 use mews_store::table::lifecycle::LifecycleRule;
-use rules::{Scope, describe_rule, format_days};
+use rules::{Scope, describe_rule, format_days, has_tag_filter};
 use serde_json::{Value, json};
 
 use super::{
-    args::BucketExpire,
-    fetch_bucket, refuse_short_id,
-    requests::{check_response, for_each_page, send_request},
-    show::display_name,
-    warn_of_odd_prefixes,
+    args::BucketExpire, fetch_bucket, refuse_short_id, requests::for_each_page, show::display_name,
 };
 use crate::{
-    admin::{Client, Failure, Output, confirm::require_confirmation, find, value::format_count},
-    client::wall_clock,
+    admin::{
+        Client, Failure, Output, confirm::require_confirmation, find, prefix::warn_of_odd_prefixes,
+        value::format_count,
+    },
     page::Page,
     terminal::{self, StatusLine},
 };
-
-const QUERY: &str = "lifecycle=";
 
 pub fn run_expire(client: &Client, args: &BucketExpire) -> Result<Output, Failure> {
     let has_scope = args.prefix.is_some() || args.all || args.old_versions;
@@ -70,7 +67,7 @@ fn show_rules(client: &Client, wanted: &str) -> Result<Output, Failure> {
     let id = find::bucket_id(client, wanted)?;
     let json = client.call(call::GetBucketInfo, &[("id", &id)])?;
     let name = display_name(&json.parse()?);
-    let (rules, _) = fetch_rules(client, &id)?;
+    let rules = fetch_rules(client, &id)?.rules;
     if rules.is_empty() {
         let hint = format!("Set an expiry: mews bucket expire {name} --prefix PREFIX --days DAYS");
         return Ok(Output::with_line(
@@ -90,31 +87,51 @@ fn set_expiry(
     let all = find::search_buckets(client, &args.bucket)?;
     let found = find::by_full_name(find::BUCKETS, &all, &args.bucket)?;
     refuse_short_id(found, &args.bucket, "--days")?;
-    warn_of_odd_prefixes(&args.prefix);
+    warn_of_odd_prefixes(&args.bucket, &args.prefix);
     let bucket = fetch_bucket(client, &found.id)?;
-    let (rules, now) = fetch_rules(client, &bucket.id)?;
-    let coverage = count_coverage(client, &bucket.id, scope, days, now)?;
-    terminal::print_to_stderr(&show_plan(&bucket, scope, &rules, &coverage));
+    let StoredRules { rules, now, .. } = fetch_rules(client, &bucket.id)?;
+    // A refusal should come before the count and the question, which can take long.
+    build_document(&scope.edit_rules(&rules, Some(days)))?;
+    let mut coverage = Coverage::new(
+        scope.build_rule(String::new(), days),
+        scope.list_shorter_rules(&rules, days),
+        now,
+    );
+    count_coverage(client, &bucket.id, scope, &mut coverage)?;
+    terminal::print_to_stderr(&show_plan(&bucket, scope, days, &rules, &coverage));
 
     let start = if scope.is_old_versions { "replacement or deletion" } else { "upload" };
     let name = display_name(&bucket);
     let effect = format!("deletes {}, {} after their {start}", scope.describe(), format_days(days));
     require_confirmation(args.yes, &format!("in bucket {name}, this {effect}"))?;
 
-    // The count and the question can take long. The old document would bring back a rule that was removed meanwhile.
-    let (rules, _) = fetch_rules(client, &bucket.id)?;
-    store_rules(client, &bucket.id, &scope.edit_rules(&rules, Some(days)))?;
+    let rules = update_rules(client, &bucket.id, |rules| scope.edit_rules(rules, Some(days)))?;
+    let shorter = scope.list_shorter_rules(&rules, days);
     let mut json = describe_change(&bucket.id, scope, Some(days), &rules);
     json["covered"] = json!(coverage.covered);
     json["due"] = json!(coverage.due);
-    Ok(Output::with_line(json, format!("Bucket {name} now {effect}. Rules run once a day.")))
+    json["shorterRules"] = shorter.iter().map(|rule| rule.id.as_str()).collect();
+    let page = Page::new().line(format!("Bucket {name} now {effect}. Rules run once a day."));
+    Ok(Output::with_page(json, page.append(warn_of_shorter_rules(&shorter, days))))
+}
+
+fn warn_of_shorter_rules(shorter: &[LifecycleRule], days: u32) -> Page {
+    if shorter.is_empty() {
+        return Page::new();
+    }
+    let warning = format!(
+        "A shorter rule wins. To keep the data for {}, remove or narrow:",
+        format_days(days)
+    );
+    Page::new()
+        .warning(warning)
+        .lines(shorter.iter().map(|rule| format!("  {}", describe_rule(rule))))
 }
 
 fn remove_expiry(client: &Client, wanted: &str, scope: &Scope) -> Result<Output, Failure> {
     let id = find::bucket_id_for_grant(client, wanted)?;
-    let (rules, _) = fetch_rules(client, &id)?;
-    let remaining = scope.edit_rules(&rules, None);
-    if remaining == rules {
+    let rules = fetch_rules(client, &id)?.rules;
+    if scope.edit_rules(&rules, None) == rules {
         return Err(Failure::Failed(format!(
             "no expiry matches {}; nothing was removed. See `mews bucket expire {}`. To remove a \
              rule with a date or with further conditions, use `mews console`",
@@ -122,46 +139,19 @@ fn remove_expiry(client: &Client, wanted: &str, scope: &Scope) -> Result<Output,
             shell::quote(wanted)
         )));
     }
-    store_rules(client, &id, &remaining)?;
+    let rules = update_rules(client, &id, |rules| scope.edit_rules(rules, None))?;
     let page = Page::new()
         .line(format!("Removed the expiry of {}.", scope.describe()))
         .append(list_rules("These overlapping rules still apply:", &scope.list_overlaps(&rules)));
     Ok(Output::with_page(describe_change(&id, scope, None, &rules), page))
 }
 
-/// Also returns the node's time, because the clock of this machine does not decide what is due.
-fn fetch_rules(client: &Client, id: &str) -> Result<(Vec<LifecycleRule>, Timestamp), Failure> {
-    let response = client.send_to_bucket("GET", id, QUERY, "")?;
-    let now = response.header("date").and_then(|text| date::parse_http(text.as_bytes()));
-    let now = now.unwrap_or_else(wall_clock);
-    if response.code() == "NoSuchLifecycleConfiguration" {
-        return Ok((Vec::new(), now));
-    }
-    // The parser refuses unknown elements, so no condition of a later release gets lost.
-    let rules = parse_document(&check_response(response)?.body).map_err(|error| {
-        Failure::Failed(format!(
-            "cannot read the lifecycle rules; use the `mews` of the node's release: {error}"
-        ))
-    })?;
-    Ok((rules, now))
-}
-
-fn store_rules(client: &Client, id: &str, rules: &[LifecycleRule]) -> Result<(), Failure> {
-    if rules.is_empty() {
-        return send_request(client, "DELETE", id, QUERY, "").map(drop);
-    }
-    let document = format_rules(rules).map_err(Failure::failed)?;
-    send_request(client, "PUT", id, QUERY, &String::from_utf8_lossy(&document)).map(drop)
-}
-
 fn count_coverage(
     client: &Client,
     id: &str,
     scope: &Scope,
-    days: u32,
-    now: Timestamp,
-) -> Result<Coverage, Failure> {
-    let mut coverage = Coverage::new(scope.build_rule(String::new(), days), now);
+    coverage: &mut Coverage,
+) -> Result<(), Failure> {
     let status = StatusLine::new();
     let mut listed = 0;
     let result = for_each_page(client, id, &scope.prefix, |mut page| {
@@ -173,19 +163,24 @@ fn count_coverage(
     terminal::clear_status_line();
     let explain =
         |reason: &str| format!("cannot count the objects, so no expiry was set: {reason}");
-    result.map_err(|failure| failure.map_reason(explain))?;
-    Ok(coverage)
+    result.map_err(|failure| failure.map_reason(explain))
 }
 
 fn show_plan(
     bucket: &GetBucketInfoResponse,
     scope: &Scope,
+    days: u32,
     rules: &[LifecycleRule],
     coverage: &Coverage,
 ) -> Page {
     let mut page = Page::new()
         .line(format!("Covered: {}", format_tally(scope, &coverage.covered)))
         .line(format!("Due within a day: {}", format_tally(scope, &coverage.due)));
+    let shorter = scope.list_shorter_rules(rules, days);
+    if shorter.iter().any(has_tag_filter) {
+        page = page.line("More may be due: the count leaves out rules that select by tags.");
+    }
+    page = page.append(warn_of_shorter_rules(&shorter, days));
     if !scope.prefix.is_empty() && !scope.prefix.ends_with('/') {
         let example = shell::quote(&format!("{}-2/file", scope.prefix));
         page = page
@@ -198,7 +193,9 @@ fn show_plan(
         }
     }
     let heading = "These rules overlap and stay. The earliest deletion wins:";
-    page = page.append(list_rules(heading, &scope.list_overlaps(rules)));
+    let mut others = scope.list_overlaps(rules);
+    others.retain(|rule| !shorter.contains(rule));
+    page = page.append(list_rules(heading, &others));
     page = page.lines(explain_versioning(bucket, scope));
     if bucket.object_lock {
         page = page.line("Locked versions are counted, but stay until their lock ends.");
@@ -216,9 +213,9 @@ fn explain_versioning(bucket: &GetBucketInfoResponse, scope: &Scope) -> Option<&
     match (bucket.versioning.as_deref(), scope.is_old_versions) {
         (None, false) => None,
         (None, true) => Some("The rule has no effect until the bucket has versioning."),
-        (Some(_), true) => {
-            Some("Current objects stay. A deleted object loses its last version, too.")
-        }
+        (Some(_), true) => Some(
+            "Current objects stay. A deleted object loses its last version and its delete marker.",
+        ),
         (Some("Enabled"), false) => Some(
             "This expires current objects. They become old versions, which keep their space until \
              a rule with --old-versions deletes them.",

@@ -42,8 +42,13 @@ impl Scope {
         let mut rules = rules.to_vec();
         let mut is_found = false;
         for rule in rules.iter_mut().filter(|rule| self.find_days(rule).is_some()) {
-            self.set_action(rule, days);
-            is_found = true;
+            if self.is_old_versions && expires_objects(rule) {
+                // The removal of delete markers needs the same element, so the expiry moves to a rule of its own.
+                rule.noncurrent = None;
+            } else {
+                self.set_action(rule, days);
+                is_found = true;
+            }
         }
         if !is_found && let Some(days) = days {
             rules.push(self.build_rule(choose_id(&rules), days));
@@ -57,6 +62,7 @@ impl Scope {
     fn set_action(&self, rule: &mut LifecycleRule, days: Option<u32>) {
         if self.is_old_versions {
             rule.noncurrent = days.map(|days| Noncurrent { days, versions_kept: None });
+            rule.expiration = days.and(Some(Expiration::Marker(true)));
         } else {
             rule.expiration = days.map(Expiration::Days);
         }
@@ -69,9 +75,20 @@ impl Scope {
         others.retain(|rule| {
             let prefix = find_prefix(rule);
             let shares_keys = prefix.starts_with(&self.prefix) || self.prefix.starts_with(prefix);
-            let expires =
-                matches!(rule.expiration, Some(Expiration::Days(_) | Expiration::Date(_)));
-            rule.enabled && shares_keys && (expires || rule.noncurrent.is_some())
+            rule.enabled && shares_keys && (expires_objects(rule) || rule.noncurrent.is_some())
+        });
+        others
+    }
+
+    /// The other rules that can delete data of this scope before it is `days` old.
+    pub fn list_shorter_rules(&self, rules: &[LifecycleRule], days: u32) -> Vec<LifecycleRule> {
+        let mut others = self.list_overlaps(rules);
+        others.retain(|rule| match (self.is_old_versions, rule.expiration) {
+            (true, _) => rule.noncurrent.is_some_and(|other| other.days < days),
+            (false, Some(Expiration::Days(other))) => other < days,
+            // From its date on, the rule deletes objects of any age.
+            (false, Some(Expiration::Date(_))) => true,
+            (false, Some(Expiration::Marker(_)) | None) => false,
         });
         others
     }
@@ -91,6 +108,14 @@ impl Scope {
             prefix => format!("--prefix {}{kind}", shell::quote(prefix)),
         }
     }
+}
+
+fn expires_objects(rule: &LifecycleRule) -> bool {
+    matches!(rule.expiration, Some(Expiration::Days(_) | Expiration::Date(_)))
+}
+
+pub fn has_tag_filter(rule: &LifecycleRule) -> bool {
+    rule.predicates().any(|predicate| matches!(predicate, RuleFilter::Tag(..)))
 }
 
 fn choose_id(rules: &[LifecycleRule]) -> String {
@@ -141,7 +166,9 @@ fn describe_actions(rule: &LifecycleRule) -> String {
     });
     let uploads =
         rule.abort_days.map(|days| format!("abort incomplete uploads after {}", format_days(days)));
-    [current, old, uploads].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    let actions =
+        if expires_objects(rule) { [current, old, uploads] } else { [old, current, uploads] };
+    actions.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
@@ -191,5 +218,20 @@ mod tests {
             let edited = build_scope("logs/", false).edit_rules(&build_rules(Some(30)), days);
             assert_eq!(edited, build_rules(days));
         }
+    }
+
+    #[test]
+    fn removal_of_markers_comes_and_goes_with_old_versions_and_spares_an_expiry_of_objects() {
+        let scope = build_scope("logs/", true);
+        let own = scope.build_rule("expire-1".to_owned(), 5);
+        let earlier = LifecycleRule { expiration: None, ..own.clone() };
+        let updated = scope.edit_rules(&[earlier], Some(5));
+        assert_eq!(updated[0].expiration, Some(Expiration::Marker(true)));
+        assert_eq!(scope.edit_rules(&updated, None), []);
+
+        let current = build_scope("logs/", false).build_rule("both".to_owned(), 90);
+        let both = [LifecycleRule { noncurrent: own.noncurrent, ..current.clone() }];
+        assert_eq!(scope.edit_rules(&both, Some(5)), [current.clone(), own]);
+        assert_eq!(scope.edit_rules(&both, None), [current]);
     }
 }
