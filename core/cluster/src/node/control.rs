@@ -23,7 +23,7 @@ pub trait Command: Debug + Send + 'static {
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer;
 }
 
-/// Asks for the newest view, only to learn the state of the lines from it.
+/// Asks for the newest view, only to learn the state of the lines, or whether the layouts have changed.
 #[derive(Debug)]
 pub struct ReadView;
 

@@ -193,7 +193,7 @@ pub struct Config {
     pub block_delay: Duration,
     /// How long closed uploads and tombstones are kept.
     pub tombstone_delay: Duration,
-    /// The bytes of the database that the trash's rows may take.
+    /// The bytes of the database that the trash's rows may take, however large the disk is.
     pub trash_budget: u64,
     pub consistency: Consistency,
     pub tuning: Tuning,
@@ -257,7 +257,7 @@ impl Default for Config {
             resharding: Some(Resharding::default()),
             block_delay: Duration::from_secs(600),
             tombstone_delay: Duration::from_secs(24 * 3600),
-            trash_budget: 64 << 20,
+            trash_budget: 512 << 20,
             consistency: Consistency::Consistent,
             tuning: Tuning::default(),
             snapshot_interval: None,

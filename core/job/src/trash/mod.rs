@@ -1,13 +1,18 @@
 //! The job `trash`: switches the hooks of [`mews_store::trash`], records since when they have missed nothing, and starts a
 //! sweep when entries have expired or lack room. A run without any change writes nothing.
 
+mod budget;
 mod gaps;
 mod survey;
 mod sweep;
 
-use std::time::Duration;
+use std::{ops::ControlFlow, time::Duration};
 
-use mews_base::{id::Position, level::Feature, time::Timestamp};
+use mews_base::{
+    id::Position,
+    level::Feature,
+    time::{Instant, Timestamp},
+};
 use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
@@ -25,10 +30,14 @@ use mews_store::{
     trash::{self, TrashState, TrashSwitch},
 };
 
+use self::{
+    budget::{BASE_BUDGET, choose_budget, lacks_room},
+    sweep::Sweep,
+};
 use crate::{
     JobOutcome,
     facts::released::list_released_ranges,
-    pacing::rest_after_page,
+    pacing::{TimeSlice, yield_to_requests},
     rows::{commit_local, remove_op},
     snapshot::offer,
 };
@@ -103,29 +112,68 @@ impl Times {
 
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
+    // A run that does not continue the sweep ends it, and frees its memory.
+    let paused = cx.ask(control::TakeRemembered::<Sweep>::default()).await;
     match view.config.tuning.trash_lifetime() {
         // The level is unknown, and no client can write.
-        _ if view.ring.version() == 0 => {}
-        Some(lifetime) if view.supports(Feature::Trash) => maintain_rows(cx, lifetime).await?,
-        Some(_) | None => remove_all_rows(cx).await?,
+        _ if view.ring.version() == 0 => Ok(JobOutcome::Done),
+        Some(lifetime) if view.supports(Feature::Trash) => {
+            maintain_rows(cx, lifetime, paused).await
+        }
+        Some(_) | None => remove_all_rows(cx).await,
     }
-    Ok(JobOutcome::Done)
 }
 
-async fn remove_all_rows(cx: &Cx) -> Result<(), PeerError> {
+/// Rests after the page that began at `began`. Breaks at the end of the time slice, and as soon as a layout change waits for
+/// this run: the node would abort the run only seconds later, and its sweep would have to begin again.
+async fn rest_or_pause(cx: &Cx, slice: TimeSlice, began: Instant) -> ControlFlow<()> {
+    yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
+    let list_versions = |view: &View| (view.ring.version(), view.ring.read_version());
+    let newest = cx.ask(control::ReadView).await;
+    if slice.is_over(cx) || list_versions(&newest) != list_versions(cx.view()) {
+        ControlFlow::Break(())
+    } else {
+        ControlFlow::Continue(())
+    }
+}
+
+async fn remove_all_rows(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let slice = TimeSlice::begin(cx);
     let mut pager = Pager::local(cx, Table::Meta, trash::full_range())
         .limit(PAGE_ENTRIES)
         .paging(Paging::Draining);
     while let Some(rows) = pager.next_page().await? {
         commit_local(cx, rows.into_iter().map(|(key, _)| remove_op(Table::Meta, key)).collect())
             .await?;
-        rest_after_page(&pager, WorkKind::Backlog).await;
+        if pager.has_more() && rest_or_pause(cx, slice, pager.began).await.is_break() {
+            return Ok(JobOutcome::Paused);
+        }
     }
-    Ok(())
+    Ok(JobOutcome::Done)
 }
 
-async fn maintain_rows(cx: &Cx, lifetime: Duration) -> Result<(), PeerError> {
-    let (switch, added) = update_switch(cx, lifetime).await?;
+async fn maintain_rows(
+    cx: &Cx,
+    lifetime: Duration,
+    mut paused: Option<Sweep>,
+) -> Result<JobOutcome, PeerError> {
+    let recount = paused.take_if(|sweep| sweep.added_before.is_none());
+    let (switch, added) = match read_switch(cx).await? {
+        Some((before, added)) => {
+            let switch = adapt_switch(cx, before).await?;
+            if switch != before {
+                TRASH_SWITCH.save(cx, &switch).await?;
+            }
+            (switch, added)
+        }
+        None => {
+            paused = None;
+            let Some(switch) = create_switch(cx, lifetime, recount).await? else {
+                return Ok(JobOutcome::Paused);
+            };
+            (switch, 0)
+        }
+    };
     // After the switch, because the trash is complete only from that commit on.
     let times = Times::read(cx, lifetime).await?;
     let stored = STATE_ROW.read_sound(cx).await?;
@@ -140,46 +188,46 @@ async fn maintain_rows(cx: &Cx, lifetime: Duration) -> Result<(), PeerError> {
         STATE_ROW.save(cx, &state).await?;
     }
     if !needs_sweep {
-        return Ok(());
+        return Ok(JobOutcome::Done);
     }
-    let remains = sweep::sweep_entries(cx, switch.budget, times).await?;
-    let switch = TrashSwitch { counted: remains.weight, added_before: added, ..switch };
+    let may_evict = lacks_room(weight, switch.budget);
+    let sweep = paused.unwrap_or_else(|| Sweep::new(Some(added), may_evict, times));
+    let added_before = sweep.added_before.unwrap_or(0);
+    let Some(remains) = sweep.advance(cx, switch.budget, times).await? else {
+        return Ok(JobOutcome::Paused);
+    };
+    let switch = TrashSwitch { counted: remains.weight, added_before, ..switch };
     state.oldest = remains.oldest;
-    commit_local(cx, vec![TRASH_SWITCH.set_op(&switch), STATE_ROW.set_op(&state)]).await
+    commit_local(cx, vec![TRASH_SWITCH.set_op(&switch), STATE_ROW.set_op(&state)]).await?;
+    Ok(JobOutcome::Done)
 }
 
-/// Stores the switch if it has changed. Returns the switch, and the weight that the hooks have added.
-async fn update_switch(cx: &Cx, lifetime: Duration) -> Result<(TrashSwitch, u64), PeerError> {
-    let stored = read_switch(cx).await?;
-    let budget_max = cx.view().config.trash_budget;
-    let budget = match cx.ask(control::MeasureMetadataRoom).await {
-        Some(room) => choose_budget(room).min(budget_max),
-        None => stored.map_or(budget_max, |(switch, _)| switch.budget),
-    };
+/// The switch for the present free space and the newest snapshot.
+async fn adapt_switch(cx: &Cx, before: TrashSwitch) -> Result<TrashSwitch, PeerError> {
+    let room = cx.ask(control::MeasureMetadataRoom).await;
+    let budget = room.map_or(before.budget, choose_budget).min(cx.view().config.trash_budget);
     let snapshot = offer::find_newest_daily(cx).await?;
     let keeps_from = snapshot.unwrap_or_default().before(ARRIVAL_DELAY_MAX);
-    if let Some((before, added)) = stored {
-        let switch = TrashSwitch { budget, keeps_from, ..before };
-        if switch != before {
-            TRASH_SWITCH.save(cx, &switch).await?;
-        }
-        return Ok((switch, added));
-    }
-    // After damage to the switch, entries of an unknown weight remain, and the hooks have missed changes.
-    let remains = sweep::sweep_entries(cx, budget, Times::read(cx, lifetime).await?).await?;
-    let switch = TrashSwitch { budget, keeps_from, counted: remains.weight, added_before: 0 };
-    let state = TrashState { oldest: remains.oldest, ..TrashState::default() };
-    commit_local(
-        cx,
-        vec![TRASH_SWITCH.set_op(&switch), ADDED_ROW.set_op(&0), STATE_ROW.set_op(&state)],
-    )
-    .await?;
-    Ok((switch, 0))
+    Ok(TrashSwitch { budget, keeps_from, ..before })
 }
 
-/// At most a quarter of the room. It is a power of two, so that few measurements change the switch.
-fn choose_budget(room: u64) -> u64 {
-    (room / 4).checked_ilog2().map_or(0, |bits| 1 << bits)
+/// Switches the hooks on. After damage to the switch, entries of an unknown weight remain, so a sweep counts them first.
+/// Returns `None` if that sweep has paused.
+async fn create_switch(
+    cx: &Cx,
+    lifetime: Duration,
+    paused: Option<Sweep>,
+) -> Result<Option<TrashSwitch>, PeerError> {
+    let unmeasured = TrashSwitch { budget: BASE_BUDGET, ..TrashSwitch::default() };
+    let mut switch = adapt_switch(cx, unmeasured).await?;
+    let times = Times::read(cx, lifetime).await?;
+    let sweep = paused.unwrap_or_else(|| Sweep::new(None, false, times));
+    let Some(remains) = sweep.advance(cx, switch.budget, times).await? else { return Ok(None) };
+    switch.counted = remains.weight;
+    let state = TrashState { oldest: remains.oldest, ..TrashState::default() };
+    let ops = vec![TRASH_SWITCH.set_op(&switch), ADDED_ROW.set_op(&0), STATE_ROW.set_op(&state)];
+    commit_local(cx, ops).await?;
+    Ok(Some(switch))
 }
 
 /// Restarts the complete period if the hooks may have missed changes.
@@ -213,11 +261,13 @@ async fn is_sweep_due(
     if budget > 0 && cx.ask(control::MeasureShortage).await.pauses_eviction() {
         // Undos in a loop must not keep deleted data for ever.
         grace *= 2;
-    } else if survey::lacks_room(weight, budget) {
+    } else if lacks_room(weight, budget) {
         return Ok(true);
     }
     if oldest.after(grace) < times.horizon || times.is_misdated(oldest) {
-        return Pager::local(cx, Table::Meta, key::prefix_range(trash::PREFIX)).has_rows().await;
+        // An interrupted sweep may have removed the last entry without storing its count.
+        let pager = Pager::local(cx, Table::Meta, key::prefix_range(trash::PREFIX));
+        return Ok(weight > 0 || pager.has_rows().await?);
     }
     Ok(gaps::find_latest(cx).await?.is_some_and(|date| times.is_misdated(date)))
 }

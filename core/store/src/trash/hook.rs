@@ -31,6 +31,9 @@ const WRITING_TIME_MAX: Duration = Duration::from_secs(2 * 24 * 3600);
 /// This part of the budget is closed to buckets with a gap, so that a flood leaves room for the other buckets.
 const RESERVED_DIVISOR: u64 = 8;
 
+/// That part is never larger, so that the job begins to evict well before the hooks refuse an entry.
+const RESERVED_MAX: u64 = 16 << 20;
+
 /// The payload for the entry of an inline object.
 #[derive(Clone, Copy)]
 pub(crate) enum Payload<'a> {
@@ -64,7 +67,7 @@ impl<'a> Trash<'a> {
         let added = self.added.saturating_add(weigh(entry_key, value));
         let weight = self.switch.estimate_weight(added);
         let budget = self.switch.budget;
-        if weight > budget - budget / RESERVED_DIVISOR
+        if weight > budget - (budget / RESERVED_DIVISOR).min(RESERVED_MAX)
             && let Some(Owner::Bucket(bucket)) = entry::parse_owner(entry_key)
         {
             let gap = self.writer.get(Table::Meta, &entry::gap_key(bucket))?;

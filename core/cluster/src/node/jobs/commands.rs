@@ -120,3 +120,22 @@ impl<T: Clone + Debug + Default + Send + 'static> Command for Recall<T> {
         kept.and_then(|kept| kept.downcast_ref::<T>()).cloned().unwrap_or_default()
     }
 }
+
+/// Takes back the value that [`Remember`] has kept, for a state that is too large to copy.
+#[derive(Debug)]
+pub struct TakeRemembered<T>(PhantomData<T>);
+
+impl<T> Default for TakeRemembered<T> {
+    fn default() -> Self {
+        Self(PhantomData)
+    }
+}
+
+impl<T: Debug + Send + 'static> Command for TakeRemembered<T> {
+    type Answer = Option<T>;
+
+    fn execute(self, node: &mut Node, _: Now) -> Option<T> {
+        let kept = node.jobs.memories.remove(&TypeId::of::<T>())?;
+        kept.downcast().ok().map(|kept| *kept)
+    }
+}
