@@ -97,7 +97,7 @@ pub fn run_command(
     let dir = options.dir.clone();
     let client = || Client::new(options);
     match command {
-        Command::Status(args) => admin::cluster::run_status(&client()?, &args),
+        Command::Status(args) => admin::cluster::run_status(&client()?, &args, as_json),
         Command::Fix(args) => admin::fix::run_fix(&client()?, &args, as_json),
         Command::Settings(args) => {
             run_with_node_names(&client()?, admin::settings::run_settings, &args)

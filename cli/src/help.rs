@@ -16,7 +16,7 @@ const TOP_COMMANDS: Commands = &[
     ("alert", "Get a message when something fails"),
     ("history", "Show who deleted or changed what"),
     ("trace", "Show recent requests, and why they were refused"),
-    ("settings", "List or change copies, rates and hours"),
+    ("settings", "List or change copies, undo, rates and hours"),
     ("import", "Move from Garage, MinIO or S3"),
 ];
 

@@ -104,7 +104,7 @@ def follow_disks(home):
 
 def follow_undo(home):
     page = Page("undo.md")
-    home.run(page.take("metadata-snapshot-hold"))
+    home.run(page.take("settings undo"), expect="8 daily snapshots")
     snapshot, restore = page.take("meta snapshot").splitlines()
     home.run(snapshot)
     home.stop()

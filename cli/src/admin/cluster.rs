@@ -1,5 +1,7 @@
 //! `mews status`, `mews health`, `mews stats`.
 
+use std::time::Duration;
+
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     advice,
@@ -22,6 +24,9 @@ use super::{
     value::{has_field, or_dash, shorten_id},
 };
 use crate::page::Page;
+
+/// The status waits this long for the size of deleted data, because it is needed most when a node hangs.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Show whether everything is safe, and the next step if it is not.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
@@ -53,12 +58,14 @@ pub struct HealthArgs {
 pub struct StatsArgs {}
 
 /// `mews status`.
-pub fn run_status(client: &Client, args: &StatusArgs) -> Result<Output, Failure> {
+pub fn run_status(client: &Client, args: &StatusArgs, as_json: bool) -> Result<Output, Failure> {
     let health = client.fetch(call::GetClusterHealth, &[])?;
     let status = client.call(call::GetClusterStatus, &[])?;
     let parsed = status.parse()?;
     if !args.verbose && has_remedies(&status) {
-        let page = summarize_health(&health).blank_line().append(show_summary(&parsed));
+        let deleted_data = if as_json { None } else { describe_deleted_data(client) };
+        let summary = show_summary(&parsed, deleted_data);
+        let page = summarize_health(&health).blank_line().append(summary);
         return Ok(Output::with_page(status, page));
     }
     let syncing = match client.fetch(call::GetNodeInfo, &[("node", "*")]) {
@@ -71,6 +78,18 @@ pub fn run_status(client: &Client, args: &StatusArgs) -> Result<Output, Failure>
     };
     let page = summarize_health(&health).blank_line().append(show_status(parsed));
     Ok(Output::with_page(status, page.append(syncing)))
+}
+
+/// The figure of `mews stats`. The gossiped sizes in the status lack the deletions of the last 20 minutes.
+fn describe_deleted_data(client: &Client) -> Option<String> {
+    let client = client.clone().with_timeout(USAGE_TIMEOUT);
+    // The status is complete without this line. `mews stats` waits longer, and reports the error.
+    let usage = client.fetch(call::GetClusterStatistics, &[("showUsage", "true")]).ok()?.usage?;
+    if usage.held_by_snapshots == 0 {
+        return None;
+    }
+    let size = usage.format_deleted(usage.held_by_snapshots);
+    Some(format!("Deleted data, kept for the undo: {size} for each copy."))
 }
 
 /// Nodes that acknowledge writes before they are synced to disk, from the answer of `GetNodeInfo`. Nodes before

@@ -1,5 +1,7 @@
 //! `mews settings`.
 
+mod undo;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use argh::{ArgsInfo, FromArgs};
@@ -11,17 +13,21 @@ use mews_base::spelling;
 use serde_json::{Map, json};
 
 use super::{
-    Client, Failure, Output, find, format_node_errors,
+    Client, Failure, Json, Output, find, format_node_errors,
     plan::{Action, Plan, show_result},
     value::{or_dash, shorten_id},
 };
 use crate::{page::Page, terminal, times};
 
+/// The variables of one node, by name.
+type Variables = BTreeMap<String, String>;
+
 const COPIES: &str = "copies";
 
-/// Names and meanings. All but the first are variables of `mews worker`, under the same names.
-pub const SETTINGS: [(&str, &str); 8] = [
+/// Names and meanings. All but the first two are variables of `mews worker`, under the same names.
+pub const SETTINGS: [(&str, &str); 9] = [
     (COPIES, "wanted copies of each object"),
+    (undo::NAME, "how long deleted data is kept for the undo, or off"),
     ("traffic-rate", "limit for all that a node sends to other zones"),
     ("traffic-hours", "hours without that limit"),
     ("background-rate", "limit for copies that no client waits for"),
@@ -31,13 +37,14 @@ pub const SETTINGS: [(&str, &str); 8] = [
     ("pace", "speed of background work: idle, normal, fast"),
 ];
 
-/// List or change the settings: copies, rates, hours.
+/// List or change the settings: copies, undo, rates, hours.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
     name = "settings",
-    example = "  {command_name}\n  {command_name} copies 3\n  {command_name} background-rate 5Mbit \
-               --node cabin\n  {command_name} background-hours '01:00-07:00 UTC+02:00'"
+    example = "  {command_name}\n  {command_name} copies 3\n  {command_name} undo 7d\n  \
+               {command_name} background-rate 5Mbit --node cabin\n  \
+               {command_name} background-hours '01:00-07:00 UTC+02:00'"
 )]
 pub struct SettingsArgs {
     /// a name, then its new value (default: list all)
@@ -46,7 +53,7 @@ pub struct SettingsArgs {
     /// only this node: a name, an ID prefix, or self (default: all nodes)
     #[argh(option)]
     node: Option<String>,
-    /// accept the plan for the copies without asking
+    /// accept the plan for the copies, or a shorter undo, without asking
     #[argh(switch)]
     yes: bool,
 }
@@ -58,6 +65,7 @@ pub fn run_settings(client: &Client, args: &SettingsArgs) -> Result<Output, Fail
         [] => list_settings(client, node, &SETTINGS),
         [name] => list_settings(client, node, &[find_setting(name)?]),
         [name, value] if name == COPIES => set_copies(client, value, args),
+        [name, value] if name == undo::NAME => undo::set_undo(client, node, value, args.yes),
         [name, value] => set_variable(client, node, find_setting(name)?.0, value),
         _ => Err(Failure::usage("give one name and one value; quote a value with a space")),
     }
@@ -81,8 +89,11 @@ fn list_settings(
 ) -> Result<Output, Failure> {
     let status = find::fetch_status(client)?;
     let copies = status.wanted_copies.or(status.copies);
-    let request = api::GetVariableRequest { variable: None };
-    let answers = find::call_nodes(client, call::GetWorkerVariable, node, &request)?.parse()?;
+    let mut answers = fetch_variables(client, node)?;
+    for variables in answers.success.values_mut() {
+        let value = undo::format_value(variables);
+        variables.extend(value.map(|value| (undo::NAME.to_owned(), value)));
+    }
     let mut document = Map::new();
     let mut rows = Vec::new();
     for &(name, meaning) in settings {
@@ -107,10 +118,7 @@ fn list_settings(
 }
 
 /// The values of a variable by node.
-fn collect_values<'a>(
-    answers: &'a PerNode<BTreeMap<String, String>>,
-    name: &str,
-) -> BTreeMap<&'a str, &'a str> {
+fn collect_values<'a>(answers: &'a PerNode<Variables>, name: &str) -> BTreeMap<&'a str, &'a str> {
     let nodes = answers.success.iter();
     nodes.filter_map(|(node, all)| Some((node.as_str(), all.get(name)?.as_str()))).collect()
 }
@@ -136,13 +144,27 @@ fn set_copies(client: &Client, value: &str, args: &SettingsArgs) -> Result<Outpu
 
 fn set_variable(client: &Client, node: &str, name: &str, value: &str) -> Result<Output, Failure> {
     times::check_variable(name, value).map_err(Failure::Usage)?;
-    let request = api::SetVariableRequest { variable: name.to_owned(), value: value.to_owned() };
-    let json = find::call_nodes(client, call::SetWorkerVariable, node, &request)?;
+    let json = send_variable(client, node, name, value)?;
     let answers = json.parse()?;
     let nodes: Vec<String> = answers.success.keys().map(|id| shorten_id(id)).collect();
     let line = answers.success.values().next();
     let line = line.map(|set| format!("Set {name} to {} at {}.", set.value, nodes.join(", ")));
     Ok(Output::with_page(json, Page::new().lines(line)).with_failure(format_node_errors(&answers)))
+}
+
+fn fetch_variables(client: &Client, node: &str) -> Result<PerNode<Variables>, Failure> {
+    let request = api::GetVariableRequest { variable: None };
+    find::call_nodes(client, call::GetWorkerVariable, node, &request)?.parse()
+}
+
+fn send_variable(
+    client: &Client,
+    node: &str,
+    name: &str,
+    value: &str,
+) -> Result<Json<PerNode<api::LocalSetWorkerVariableResponse>>, Failure> {
+    let request = api::SetVariableRequest { variable: name.to_owned(), value: value.to_owned() };
+    find::call_nodes(client, call::SetWorkerVariable, node, &request)
 }
 
 #[cfg(test)]

@@ -45,7 +45,10 @@ pub(super) fn list_causes(status: &GetClusterStatusResponse) -> impl Iterator<It
 }
 
 /// Everything below the sentence about the cluster's health.
-pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
+pub(super) fn show_summary(
+    status: &GetClusterStatusResponse,
+    deleted_data: Option<String>,
+) -> Page {
     let names = NodeNames::from_answer(status);
     let nodes = sort_nodes(&status.nodes);
     let rows = nodes.iter().map(|node| {
@@ -58,6 +61,7 @@ pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
         .blank_line()
         .append(show_last_backup(&status.backups))
         .lines(super::undo::describe_reach(status))
+        .lines(deleted_data)
         .lines(removed.map(|node| {
             advise_switching_off(&label_node(&names, node)) + advise_wiping(status, node)
         }))
@@ -254,7 +258,7 @@ office may be away for 1h without an alert.
 office is down.
   Wait.
 ";
-        assert_eq!(show_summary(&status).render(Screen::default()), expected);
+        assert_eq!(show_summary(&status, None).render(Screen::default()), expected);
     }
 
     #[test]
@@ -303,6 +307,6 @@ a takes a risk.
   Check a.
   The same problem on b.
 ";
-        assert_eq!(show_summary(&status).render(Screen::default()), expected);
+        assert_eq!(show_summary(&status, None).render(Screen::default()), expected);
     }
 }

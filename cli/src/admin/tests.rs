@@ -241,7 +241,7 @@ fn serve_once(answer: &'static str) -> (Client, std::thread::JoinHandle<String>)
 
 /// The result of a request with these options, in words.
 fn status_error_text(options: AdminOptions) -> String {
-    match Client::new(options).and_then(|client| run_status(&client, &Default::default())) {
+    match Client::new(options).and_then(|client| run_status(&client, &Default::default(), false)) {
         Ok(_) => "an answer".to_owned(),
         Err(failure) => failure.to_string(),
     }
@@ -322,12 +322,12 @@ fn server_errors_and_truncated_responses_are_reported() {
     let answer =
         "HTTP/1.1 400 Bad Request\r\ncontent-length: 40\r\n\r\n{\"message\": \"no, that is wrong\"";
     let (client, server) = serve_once(answer);
-    let error = run_status(&client, &Default::default()).expect_err("cut off");
+    let error = run_status(&client, &Default::default(), false).expect_err("cut off");
     assert!(matches!(error, Failure::Failed(text) if text.contains("truncated")));
     server.join().expect("served");
     let answer = "HTTP/1.1 400 Bad Request\r\ncontent-length: 17\r\n\r\n{\"message\": \"no\"}";
     let (client, server) = serve_once(answer);
-    let error = run_status(&client, &Default::default()).expect_err("refused");
+    let error = run_status(&client, &Default::default(), false).expect_err("refused");
     assert!(matches!(error, Failure::Api { status: 400, message, .. } if message == "no (400)"));
     server.join().expect("served");
 }

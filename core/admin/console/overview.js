@@ -42,7 +42,7 @@ function explainUsage({ oldVersions, openUploads, heldBySnapshots, freeSoon, isE
   return [
     oldVersions > 0 && `including ${isEstimate ? "about " : ""}${bytes(oldVersions)} of old versions`,
     openUploads > 0 && `plus ${bytes(openUploads)} of open uploads`,
-    heldBySnapshots > 0 && `plus ${deleted(heldBySnapshots)} held by snapshots`,
+    heldBySnapshots > 0 && `plus ${deleted(heldBySnapshots)} of deleted data, kept for the undo`,
     freeSoon > 0 && `plus ${deleted(freeSoon)} that is free in some minutes`,
   ].filter(Boolean).map(hint);
 }
@@ -146,8 +146,9 @@ function describeUndo(undo, nameOf) {
   if (!since) return full !== "" && h("p", { class: "hint" }, `Deletions cannot be undone: a disk of ${full} is nearly full.`);
   const way = undo.isAvailable ? ", on the page of their bucket." : formatCommands(" with `mewsd export --at`. `mews undo` needs 0.6.0 on all nodes.");
   const earlier = undo.since && undo.since < since ? ` Daily snapshots reach back to ${time(undo.since)}.` : "";
-  const trash = undo.trashSince ? `${earlier} The trash takes ${bytes(undo.trashBytes)}.` : " Objects that were less than a day old may not come back.";
-  return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone`, way, full && ` A nearly full disk of ${full} has shortened that.`, trash);
+  const trash = undo.trashSince ? earlier : " Objects that were less than a day old may not come back.";
+  const dropped = undo.hasDroppedEarly && " Some deletions were dropped early, because the space for deleted data ran out or its records were damaged.";
+  return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone`, way, full ? ` A nearly full disk of ${full} has shortened that.` : dropped, trash);
 }
 
 function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo }, stored, context) {

@@ -160,7 +160,8 @@ async fn apply_join(
             _ => "It now fetches its copies.",
         };
         let names = NodeNames::from_status(&status);
-        let outcome = describe_outcome(&plan);
+        let reusing = if newcomer.has_blocks { Some(newcomer.id) } else { None };
+        let outcome = describe_outcome(&status, &plan, reusing);
         let lines = [heading].into_iter().chain(outcome.iter().map(String::as_str));
         return Ok(lines.map(|line| names.replace_ids(line)).collect());
     }

@@ -1,12 +1,13 @@
 //! `GetClusterStatistics`: how much new data fits, and what uses the space.
 
 use mews_admin_api::{api, node_names::NodeNames};
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{
         gossip::Space,
         status::{NodeStatus, Status},
     },
-    placement::explain::BinarySize,
+    placement::explain::{BinarySize, LayoutPlan},
     problem::code,
     task::Cx,
 };
@@ -82,6 +83,25 @@ pub(super) fn describe_free_space(status: &Status) -> api::GetClusterStatisticsR
     }
 }
 
+/// The new data that fits once a plan's copies are made. `reusing` has its copies on its disks already. `None` if the stored
+/// bytes or the free space of a node are unknown.
+pub(crate) fn estimate_room(
+    status: &Status,
+    plan: &LayoutPlan,
+    reusing: Option<NodeId>,
+) -> Option<u64> {
+    let mut limits = Vec::new();
+    for planned in plan.nodes.iter().filter(|node| node.partitions() > 0) {
+        let node = status.find_node(planned.node)?;
+        let (free, _) = find_limit(node, node.find_data_room()?, "");
+        let fetched = if reusing == Some(planned.node) { 0 } else { planned.gained };
+        let free = free.saturating_add(plan.estimate_bytes(planned.lost)?);
+        let free = free.saturating_sub(plan.estimate_bytes(fetched)?);
+        limits.push(free.saturating_mul(plan.partitions) / planned.partitions());
+    }
+    limits.into_iter().min()
+}
+
 /// The bytes of blocks that a node can still take, and the resource that runs out then.
 fn find_limit(node: &NodeStatus, data: Space, name: &str) -> (u64, api::SpaceLimit) {
     let usable = |Space { total, available }| disk::Space { total, available }.usable_bytes(None);
@@ -107,10 +127,9 @@ fn find_limit(node: &NodeStatus, data: Space, name: &str) -> (u64, api::SpaceLim
 }
 
 fn format_usage(usage: &api::SpaceUsage) -> String {
-    let deleted = |bytes| match bytes {
-        _ if usage.has_more_deleted => format!("{} (counted in part)", BinarySize(bytes)),
-        0 => BinarySize(0).to_string(),
-        _ => format!("up to {}", BinarySize(bytes)),
+    let free_soon = match usage.free_soon {
+        0 => String::new(),
+        bytes => format!("  deleted data, free in some minutes: {}\n", usage.format_deleted(bytes)),
     };
     let advice = match usage.quarantined {
         0 => "",
@@ -118,14 +137,13 @@ fn format_usage(usage: &api::SpaceUsage) -> String {
     };
     format!(
         "Used by one copy, before compression{}:\n  current objects: {}\n  old versions: {}\n  \
-         open uploads: {}\n  deleted, held by snapshots: {}\n  deleted, free in some minutes: \
-         {}\nQuarantined files that no object claims, on all disks: {}{advice}\n",
+         open uploads: {}\n  deleted data, kept for the undo: {}\n{free_soon}\
+         Quarantined files that no object claims, on all disks: {}{advice}\n",
         if usage.is_estimate { " (estimate)" } else { "" },
         BinarySize(usage.current_objects),
         BinarySize(usage.old_versions),
         BinarySize(usage.open_uploads),
-        deleted(usage.held_by_snapshots),
-        deleted(usage.free_soon),
+        usage.format_deleted(usage.held_by_snapshots),
         BinarySize(usage.quarantined)
     )
 }

@@ -193,7 +193,7 @@ fn single_node_status_has_the_expected_json() {
         "backups": [],
         "undo": {
             "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true,
-            "trashSince": null, "trashBytes": 0,
+            "trashSince": null, "trashBytes": 0, "hasDroppedEarly": false,
         },
         "wantedCopies": 1, "goneNodes": [],
         "problems": [], "acceptedProblems": [],

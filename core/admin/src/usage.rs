@@ -48,6 +48,7 @@ pub(super) async fn get_node_statistics(
         bytes: sum.bytes,
         uploads: sum.uploads,
         usage,
+        snapshot_bytes: Some(cx.view().metrics.snapshot_bytes.get()).filter(|bytes| *bytes > 0),
     })
 }
 

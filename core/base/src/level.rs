@@ -95,6 +95,8 @@ pub enum Feature {
     Undo,
     /// The trash, and reads of that of other nodes.
     Trash,
+    /// Gossip about deletions that the trash has dropped early.
+    DroppedDeletions,
     /// Calls for the trace of a node. They depend on the level of that node, not of the cluster.
     Trace,
     /// Nodes restore their references when another node asks for that.
@@ -154,7 +156,7 @@ impl Feature {
             | Self::Undo => Level(6),
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
-            Self::ConditionalVotes | Self::PartialReads => Level(9),
+            Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
         }
     }
 }

@@ -24,6 +24,7 @@ use mews_store::{
 use crate::{
     gc::blocks::gate::BlockGate,
     rows::{get_row, malformed_key},
+    trash,
 };
 
 /// The pages of versions, and those about deleted data, that a measurement reads. An operator waits for it.
@@ -36,8 +37,8 @@ const VERSIONS_SAMPLED: u64 = 10_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub old_versions: u64,
-    /// No row has the length of a block without references, so it counts with the full block size. Only daily
-    /// snapshots and the trash know the size of their files.
+    /// Deleted data that is kept for the undo. No row has the length of a block without references, so it counts with the full block size.
+    /// Only daily snapshots and the trash know the size of their files.
     pub held_by_snapshots: u64,
     pub free_soon: u64,
     /// Old versions are extrapolated.
@@ -119,6 +120,7 @@ impl Measurement<'_> {
         let Self { cx, .. } = *self;
         let gate = BlockGate::load(cx).await?;
         self.usage.held_by_snapshots = gate.count_waiting_bytes(cx).await?;
+        self.usage.held_by_snapshots += trash::read_summary(cx).await?.bytes;
         let through = |due: Timestamp| Some(key::queue_from(due.after(Duration::from_millis(1))));
         let hold_ends =
             gate.list_ends().into_iter().map(|end| (key::queue_from(end), through(end)));
@@ -152,8 +154,14 @@ impl Measurement<'_> {
                         | QueueItem::Fetch { .. }
                         | QueueItem::Follow { .. } => continue,
                     };
-                    if seen_data.insert(id) {
-                        self.add_listed(tables, key::data_range(position, id)).await?;
+                    if !seen_data.insert(id) {
+                        continue;
+                    }
+                    let bytes = self.measure_listed(tables, key::data_range(position, id)).await?;
+                    if gate.may_keep(id.stamp().wall()) {
+                        self.usage.held_by_snapshots += bytes;
+                    } else {
+                        self.usage.free_soon += bytes;
                     }
                 }
                 self.add_unreferenced(&gate, blocks).await?;
@@ -169,21 +177,25 @@ impl Measurement<'_> {
         !self.usage.has_more_deleted
     }
 
-    /// Adds the size of deleted data by the first of these tables that still lists it.
-    async fn add_listed(&mut self, tables: &[Table], range: RowRange) -> Result<(), PeerError> {
-        let before = self.usage.free_soon;
+    /// The size of deleted data by the first of these tables that still lists it.
+    async fn measure_listed(
+        &mut self,
+        tables: &[Table],
+        range: RowRange,
+    ) -> Result<u64, PeerError> {
+        let mut bytes = 0;
         for &table in tables {
             let mut pager = Pager::local(self.cx, table, range.clone()).limit(page_limit(table));
             while pager.has_more() && self.take_page() {
                 for (_, value) in pager.next_page().await?.unwrap_or_default() {
-                    self.usage.free_soon += decode_size(table, &value)?;
+                    bytes += decode_size(table, &value)?;
                 }
             }
-            if self.usage.free_soon > before {
+            if bytes > 0 {
                 break;
             }
         }
-        Ok(())
+        Ok(bytes)
     }
 
     async fn add_unreferenced(

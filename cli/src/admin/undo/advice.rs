@@ -9,7 +9,6 @@ use mews_admin_api::{
     node_names::NodeNames,
 };
 use mews_base::shell;
-use mews_cluster::placement::explain::BinarySize;
 
 use super::deletions::{Choice, cover_group, fetch_bursts, list_groups, may_be_accident};
 use crate::admin::{Client, find::fetch_status, value::format_time};
@@ -44,6 +43,9 @@ pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
     let mut line = format!("Deletions since {} can be undone{way}", format_time(since));
     if !full.is_empty() {
         line += &format!(" A nearly full disk of {full} has shortened that.");
+    } else if undo.has_dropped_early {
+        line += " Some deletions were dropped early, because the space for deleted data ran out or \
+                 its records were damaged.";
     }
     if undo.trash_since.is_none() {
         return Some(line + " Objects that were less than a day old may not come back.");
@@ -51,7 +53,6 @@ pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
     if let Some(earlier) = undo.since.as_ref().filter(|earlier| *earlier < since) {
         line += &format!(" Daily snapshots reach back to {}.", format_time(earlier));
     }
-    line += &format!(" The trash takes {}.", BinarySize(undo.trash_bytes));
     Some(line)
 }
 
@@ -207,8 +208,7 @@ mod tests {
         };
         assert_eq!(
             describe(json!({ "trashSince": OLDEST, "trashBytes": 12, "isAvailable": true })),
-            "Deletions since 2026-03-02T03:00:00Z can be undone: `mews undo BUCKET`. The trash \
-             takes 12 B."
+            "Deletions since 2026-03-02T03:00:00Z can be undone: `mews undo BUCKET`."
         );
         let later = "2026-03-03T00:00:00.000Z";
         for (undo, part) in [
@@ -216,6 +216,7 @@ mod tests {
             (json!({ "since": OLDEST, "isAvailable": true }), "less than a day old may not"),
             (json!({ "since": OLDEST }), "with `mewsd export --at`. `mews undo` needs 0.6.0"),
             (json!({ "since": OLDEST, "nearlyFullNodes": ["aa"] }), "of attic has shortened"),
+            (json!({ "trashSince": OLDEST, "hasDroppedEarly": true }), "were dropped early"),
             (json!({ "nearlyFullNodes": ["aa"] }), "cannot be undone: a disk of attic"),
         ] {
             let line = describe(undo);

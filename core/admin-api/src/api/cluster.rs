@@ -1,5 +1,6 @@
 //! Answers about the cluster and its nodes.
 
+use mews_cluster::placement::explain::BinarySize;
 use serde::{Deserialize, Serialize};
 
 use super::{HealthStatus, ProblemSeverity};
@@ -72,6 +73,9 @@ pub struct UndoResp {
     /// An estimate of the space that the trash takes on all running nodes together.
     #[serde(default)]
     pub trash_bytes: u64,
+    /// Some deletions from before `trashSince` were dropped early, for lack of room or after damage.
+    #[serde(default)]
+    pub has_dropped_early: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -409,9 +413,9 @@ pub struct SpaceUsage {
     pub current_objects: u64,
     pub old_versions: u64,
     pub open_uploads: u64,
-    /// Deleted data that snapshots and the trash keep. An estimate, which errs on the high side.
+    /// Deleted data that is kept for the undo, by snapshots or the trash. An estimate, which errs on the high side.
     pub held_by_snapshots: u64,
-    /// Data that was deleted in the last minutes. A block without references counts with the full block size.
+    /// Data that was deleted in the last minutes, and is not kept for the undo. A block without references counts with the full block size.
     pub free_soon: u64,
     /// The files in quarantine, or too many to be put there, as of their daily search. Unlike the other sizes, it is the sum over all disks.
     #[serde(default)]
@@ -420,6 +424,17 @@ pub struct SpaceUsage {
     pub is_estimate: bool,
     /// There is more deleted data than was counted.
     pub has_more_deleted: bool,
+}
+
+impl SpaceUsage {
+    /// One of the sizes of deleted data, as the status and the statistics show it.
+    pub fn format_deleted(&self, bytes: u64) -> String {
+        match bytes {
+            _ if self.has_more_deleted => format!("{} (counted in part)", BinarySize(bytes)),
+            0 => BinarySize(0).to_string(),
+            _ => format!("up to {}", BinarySize(bytes)),
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -76,6 +76,9 @@ pub struct LocalGetNodeStatisticsResponse {
     pub uploads: u64,
     /// `null` if the node cannot read the metadata for it; its log says why.
     pub usage: Option<super::SpaceUsage>,
+    /// The size of the node's newest daily snapshot. Null without one, and before 0.9.0.
+    #[serde(rename = "snapshotBytes")]
+    pub snapshot_bytes: Option<u64>,
 }
 
 /// A job or a running repair. Repairs lack `bytesLeft` and `unrepaired`.

@@ -20,7 +20,7 @@ use mews_cluster::{
 };
 
 use super::action::{Operation, Plan};
-use crate::{error::AdminError, kept, usage};
+use crate::{error::AdminError, kept, space, usage};
 
 /// A plan is needed most when a disk hangs.
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,7 +100,7 @@ pub(crate) async fn plan_layout(
     let mut down = status.list_down_members();
     down.retain(|node| !draft.lost.contains(node));
     match down[..] {
-        [] => lines.extend(describe_outcome(&draft.plan)),
+        [] => lines.extend(describe_outcome(status, &draft.plan, None)),
         _ => {
             lines.push(format!(
                 "The change waits for {}. Start these nodes, or decide about them next.",
@@ -145,16 +145,24 @@ async fn estimate_stored_bytes(cx: &Cx, status: &Status) -> Option<u64> {
     }
 }
 
-/// Where the copies are after a change, what moves, and which failure the cluster then survives.
-pub(crate) fn describe_outcome(plan: &LayoutPlan) -> Vec<String> {
+/// Where the copies are after a change, what moves, and which failure the cluster then survives. `reusing` has its
+/// copies on its disks already.
+pub(crate) fn describe_outcome(
+    status: &Status,
+    plan: &LayoutPlan,
+    reusing: Option<NodeId>,
+) -> Vec<String> {
     let stores = plan.nodes.iter().filter(|node| node.partitions() > 0);
     let nodes: Vec<NodeId> = stores.map(|node| node.node).collect();
     let zones = if plan.zones == 1 { "1 zone".to_owned() } else { format!("{} zones", plan.zones) };
+    let room = match space::estimate_room(status, plan, reusing) {
+        Some(bytes) => format!(", with room for {} of new data", BinarySize(bytes)),
+        None => "; `mews stats` shows the room for new data".to_owned(),
+    };
     let mut lines = vec![format!(
-        "Each object gets {}, in {zones}. Data is stored on {}, with a usable capacity of {}.",
+        "Each object gets {}, in {zones}. Data is stored on {}{room}.",
         format_copies(plan.replication),
         format_ids(&nodes),
-        RoundSize(plan.usable_capacity())
     )];
     lines.extend(plan.nodes.iter().filter_map(describe_node_change));
     let moved = plan.estimate_bytes(plan.copies_moved()).filter(|bytes| *bytes > 0);
@@ -184,8 +192,9 @@ fn describe_node_change(node: &NodePlan) -> Option<String> {
     match (&node.before, &node.after) {
         (Some(_), None) => Some(format!("{name} leaves.")),
         (before, Some(after)) if before.as_ref() != Some(after) => {
-            let space =
-                after.capacity.map_or("no storage".to_owned(), |it| RoundSize(it).to_string());
+            let space = after.capacity.map_or("no storage".to_owned(), |it| {
+                format!("a total capacity of {}", RoundSize(it))
+            });
             Some(format!("{name} is in zone {}, with {space}.", after.zone))
         }
         (_, Some(_)) | (None, None) => None,

@@ -95,6 +95,31 @@ fn status_shows_the_trash_of_running_nodes() {
     let undo = crate::undo::describe_reach(&status);
     assert_eq!(undo.trash_since.as_deref(), Some("1970-01-01T00:00:02.000Z"));
     assert_eq!(undo.trash_bytes, 200);
+    // Only the last of these nodes limits the undo.
+    for (node, is_shown) in [(2, false), (0, false), (1, true)] {
+        status.nodes[node].notices.holds.has_dropped_early = true;
+        assert_eq!(crate::undo::describe_reach(&status).has_dropped_early, is_shown, "{node}");
+    }
+}
+
+#[test]
+fn join_reports_the_room_that_is_free_after_the_copies() {
+    let mut status = three_nodes();
+    for (node, free_gib) in status.nodes.iter_mut().zip([200, 100, 74]) {
+        node.disk = Some(Space { total: 251 << 30, available: free_gib << 30 });
+    }
+    let mut plan = status.lineage.draft_change(&Default::default()).unwrap().plan;
+    plan.stored_bytes = Some(10 << 30);
+    let newcomer = plan.nodes.iter_mut().find(|it| it.node == IDS[2]).unwrap();
+    newcomer.gained = std::mem::take(&mut newcomer.kept);
+    for (reusing, room) in [(None, "room for 63"), (Some(IDS[2]), "room for 73")] {
+        let lines = crate::remedy::describe_outcome(&status, &plan, reusing);
+        assert!(lines[0].contains(room), "{lines:?}");
+    }
+    status.nodes[2].disk = None;
+    assert!(
+        crate::remedy::describe_outcome(&status, &plan, None)[0].contains("`mews stats` shows")
+    );
 }
 
 pub(super) fn lacking(queued: u64) -> Option<MissingBlocks> {

@@ -95,8 +95,8 @@ async fn describe_failure(cx: &Cx, nodes: &BTreeSet<NodeId>) -> AdminError {
     let message = format!(
         "nothing was overwritten, because the present objects could not be saved in a snapshot on \
          {}. Make room there, run `mews worker set --node '*' metadata-daily-snapshot on`, or \
-         choose another bucket with --to. If the accident is less than two days old, `mews worker \
-         set --node '*' metadata-snapshot-hold 3d` makes room by removing older snapshots",
+         choose another bucket with --to. If the accident is less than two days old, `mews settings \
+         undo 2d` makes room by removing older snapshots",
         nodes.join(", ")
     );
     AdminError::conflict(ErrorCode::InvalidBucketState, message)

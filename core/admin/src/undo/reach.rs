@@ -12,13 +12,20 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         let nodes = status.nodes.iter().filter(|node| node.up && is_listed(&node.notices.holds));
         nodes.map(|node| node.id.to_string()).collect()
     };
+    let trash_since = find_reach(status, |holds| holds.trash_since);
+    // A node whose deletions other replicas still have does not limit the undo.
+    let limits_reach = |holds: &HoldSummary| {
+        trash_since.is_none_or(|reach| holds.trash_since.is_some_and(|own| own <= reach))
+    };
+    let dropping = list_nodes(&|holds| holds.has_dropped_early && limits_reach(holds));
     api::UndoResp {
         since: since.map(date::to_iso8601),
         nodes: list_nodes(&|holds| holds.since.is_some() && holds.since <= since),
         nearly_full_nodes: list_nodes(&|holds| holds.is_yielding),
         is_available: status.lineage.level() >= Feature::Undo.level(),
-        trash_since: find_reach(status, |holds| holds.trash_since).map(date::to_iso8601),
+        trash_since: trash_since.map(date::to_iso8601),
         trash_bytes: trash_sizes.fold(0, u64::saturating_add),
+        has_dropped_early: !dropping.is_empty(),
     }
 }
 

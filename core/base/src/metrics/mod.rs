@@ -56,6 +56,8 @@ pub struct Metrics {
     pub data_space: SpaceMetrics,
     /// Space in the metadata directory.
     pub metadata_space: SpaceMetrics,
+    /// The size of the newest daily snapshot, or 0. The host keeps it here, so that the statistics wake no disk.
+    pub snapshot_bytes: Gauge,
 }
 
 /// The buckets with series of their own in a metric. Tenants may create any number.

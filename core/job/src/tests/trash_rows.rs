@@ -2,6 +2,7 @@
 
 use mews_base::{id::BucketId, level::Level};
 use mews_core::testing::YEAR;
+use mews_domain::meta::TRASH_SWITCH;
 use mews_store::{
     Answer, Writer as _,
     trash::{self, TrashPage, TrashQuery},
@@ -305,5 +306,107 @@ fn repair_replaces_damaged_rows_of_the_trash_by_a_gap() {
     for bucket in [QUIET, BUSY] {
         let coverage = list_trash(&cluster.hosts[0], bucket).coverage;
         assert!(coverage.evicted_until > damaged_at && coverage.complete_since > damaged_at);
+    }
+}
+
+#[test]
+fn budget_follows_the_room_of_the_metadata_disk() {
+    let mut host = bare_host(1);
+    for (room_mib, budget_mib) in [
+        (None, 64),
+        (Some(100), 16),
+        (Some(256), 64),
+        (Some(2300), 64),
+        (Some(4096), 128),
+        (Some(16_383), 504),
+        (Some(1 << 20), 512),
+        (None, 512),
+    ] {
+        host.faults.metadata_room = room_mib.map(|mib: u64| mib << 20);
+        run_after(&mut host, SECOND);
+        let switch = host.run_flow(|cx| async move { TRASH_SWITCH.read_sound(&cx).await });
+        assert_eq!(switch.unwrap().unwrap().budget >> 20, budget_mib, "{room_mib:?}");
+    }
+}
+
+#[test]
+fn large_disk_keeps_a_new_folder_of_small_objects() {
+    let mut host = bare_host(1);
+    host.faults.metadata_room = Some(18 << 30);
+    run_after(&mut host, SECOND);
+    for number in 0..4000_u32 {
+        let key = key::object(BUSY, 0, &number.to_be_bytes());
+        let [row, tombstone] =
+            [Content::Inline(Default::default()), Content::Deleted].map(|content| {
+                host.elapse(SECOND);
+                ObjectRow::new(test_id(host.now.wall.0), content)
+            });
+        let deletion = Op::merge(key.clone(), &tombstone);
+        let value = table::encode(&row);
+        let inline = Some(vec![1; 8192].into());
+        host.apply_ops(vec![Op::Merge { table: Table::Object, key, value, inline }, deletion]);
+    }
+    run_after(&mut host, SECOND);
+    assert_eq!(list_trash(&host, BUSY).coverage.evicted_until, None);
+    assert!(weigh_entries(&host) > 4000 * 2 * 8192);
+}
+
+/// Runs the job while a newer layout waits for it.
+fn run_with_stale_view(host: &mut Host) -> JobOutcome {
+    let view = host.view.clone();
+    let (task, slot) = crate::create_task(Job::Trash, view.clone(), host.seed.child());
+    let newer = Cluster::without_rows(1, &layout_held_by(view.ring.version() + 1, &[0]));
+    host.view = newer.hosts[0].view.clone();
+    host.run_task(task);
+    host.view = view;
+    slot.get().unwrap().outcome
+}
+
+#[test]
+fn sweep_pauses_after_one_page_for_a_layout_change_and_continues_there() {
+    type Cause = fn(&mut Host);
+    // The 300 entries are three pages. Only an eviction reads them twice.
+    let causes: [(Cause, usize); 4] = [
+        (|host| host.view_mut().config.trash_budget = BUDGET, 4),
+        (|host| host.elapse(50 * HOUR), 2),
+        (|host| host.store.put(Table::Meta, trash::SWITCH_KEY, b"").unwrap(), 2),
+        (|host| host.view_mut().config.tuning.snapshot_hold = Duration::ZERO, 2),
+    ];
+    for (cause, pauses) in causes {
+        let [mut paused, mut unbroken] = [(); 2].map(|()| {
+            let mut host = bare_host(1);
+            run_after(&mut host, SECOND);
+            for _ in 0..100 {
+                host.elapse(HOUR * 3 / 4);
+                trash_object(&mut host, BUSY);
+            }
+            cause(&mut host);
+            host
+        });
+        for _ in 0..pauses {
+            assert_eq!(run_with_stale_view(&mut paused), JobOutcome::Paused);
+        }
+        assert_eq!(run_with_stale_view(&mut paused), JobOutcome::Done);
+        run_after(&mut unbroken, Duration::ZERO);
+        assert_eq!(list_trash_keys(&paused), list_trash_keys(&unbroken));
+        let summary = paused.run_flow(|cx| async move { crate::trash::read_summary(&cx).await });
+        assert_eq!(summary.unwrap().bytes, weigh_entries(&paused));
+    }
+}
+
+#[test]
+fn status_tells_of_dropped_deletions_until_they_would_have_expired() {
+    let mut host = create_host();
+    for (deletions, hours, has_dropped) in
+        [(1, 1, false), (50, 1, true), (0, 94, true), (0, 2, false)]
+    {
+        for _ in 0..deletions {
+            trash_object(&mut host, BUSY);
+        }
+        run_after(&mut host, hours * HOUR);
+        host.run(Job::Watch);
+        let report = host.watch_report.take().unwrap();
+        assert_eq!(report.notices.holds.has_dropped_early, has_dropped, "{hours} h");
+        assert!(report.problems.is_empty() && host.problems.is_empty());
     }
 }

@@ -158,12 +158,13 @@ async fn add_trash(cx: &Cx, summary: &mut HoldSummary, now: Timestamp) -> Result
     let block_bytes = TrashLedger::load(cx).await?.count_bytes();
     summary.bytes = summary.bytes.saturating_add(block_bytes);
     summary.trash_bytes = rows.bytes.saturating_add(block_bytes);
+    let evicted_until = read_evicted_until(cx).await?.max(rows.evicted_until).unwrap_or_default();
+    summary.has_dropped_early = evicted_until > now.before(window);
     if is_metadata_disk_full(cx).await? {
         return Ok(());
     }
     let Some(complete_since) = rows.complete_since else { return Ok(()) };
     let expired_until = Timestamp(now.before(window).0.next_multiple_of(WINDOW_STEP_MILLIS));
-    let evicted_until = read_evicted_until(cx).await?.max(rows.evicted_until).unwrap_or_default();
     summary.trash_since = Some(complete_since.max(expired_until).max(evicted_until).min(now));
     Ok(())
 }

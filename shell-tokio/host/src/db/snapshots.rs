@@ -28,7 +28,7 @@ use mews_core::{
 };
 use redb::backends::FileBackend;
 
-use super::snapshot_reader::SnapshotReader;
+use super::{file::measure_allocated, snapshot_reader::SnapshotReader};
 use crate::{
     disk::{self, if_found},
     start::store_dir::startup_error,
@@ -70,6 +70,15 @@ struct Search {
     found: Vec<(SnapshotId, PathBuf)>,
     /// Why further snapshots may exist.
     failure: Option<PeerError>,
+}
+
+/// The space that the newest of these snapshots takes, or 0 if that is unknown.
+fn measure_newest(found: &[(SnapshotId, PathBuf)]) -> u64 {
+    let Some((_, folder)) = found.iter().max_by_key(|(id, _)| id.at) else { return 0 };
+    measure_allocated(&folder.join(plan::DATABASE)).unwrap_or_else(|error| {
+        log::debug!("cannot measure {}: {error}", folder.display());
+        0
+    })
 }
 
 impl Snapshots {
@@ -132,6 +141,9 @@ impl Snapshots {
             }
         }
         let Search { found, failure } = self.search_dirs(is_daily);
+        if is_daily {
+            db.metrics().snapshot_bytes.set(measure_newest(&found));
+        }
         let ids = found.into_iter().map(|(id, _)| id).collect();
         Ok(SnapshotListing { ids, is_complete: failure.is_none() && self.has_markers() })
     }

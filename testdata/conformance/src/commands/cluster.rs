@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::CliRunner;
+use super::{CliRunner, trust::wait_until};
 use crate::signed;
 
 test_both_daemons! {
@@ -17,6 +17,7 @@ test_both_daemons! {
     layout_changes_are_staged_and_applied,
     node_set_applies_only_its_own_change,
     settings_are_listed_and_changed,
+    deleted_data_has_one_figure_and_one_setting,
     #[ignore = "left to .ci/run"]
     workers_and_repairs_are_controlled,
     blocks_are_inspected_and_purged,
@@ -129,6 +130,34 @@ fn settings_are_listed_and_changed(binary: &Path) {
     cli.expect_err(&["settings", "copies", "2"], 2, "add --yes to confirm");
     cli.run_ok(&["settings", "copies", "2", "--yes"]);
     assert_eq!(cli.json(&["settings"])["copies"], 2);
+}
+
+fn deleted_data_has_one_figure_and_one_setting(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    let hold = ["worker", "get", "metadata-snapshot-hold"];
+    cli.expect(&["settings", "undo"], "4d");
+    // This command starts the first snapshot at once.
+    cli.run_ok(&["worker", "set", "metadata-daily-snapshot", "on"]);
+    wait_until("the size of a snapshot", || {
+        cli.run_ok(&["settings", "undo", "7d"]).contains("8 daily snapshots of its metadata: about")
+    });
+    wait_until("the trash", || cli.json(&["status"])["undo"]["trashSince"].is_string());
+    for byte in [1, 2] {
+        assert_eq!(signed::put(&cli.daemon, "replaced", &vec![byte; 1 << 20]).status, 200);
+    }
+    let figure = "kept for the undo: up to 1.0 MiB";
+    cli.expect(&["stats"], figure);
+    wait_until("the figure in the status", || cli.run_ok(&["status"]).contains(figure));
+    for shorter in ["6d", "off"] {
+        cli.expect_err(&["settings", "undo", shorter], 2, "add --yes to confirm");
+    }
+    cli.expect(&hold, "8d");
+    cli.expect(&["settings", "undo", "off", "--yes"], "Set undo to off");
+    cli.expect(&hold, "0s");
+    cli.run_ok(&["settings", "undo", "1d"]);
+    cli.run_ok(&["worker", "set", "metadata-daily-snapshot", "off", "--yes"]);
+    assert_eq!(cli.json(&["settings"])["undo"][node_id(cli)], "off");
+    cli.expect_err(&["settings", "undo", "7d"], 1, "metadata-daily-snapshot on");
 }
 
 fn workers_and_repairs_are_controlled(binary: &Path) {

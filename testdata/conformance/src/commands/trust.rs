@@ -77,6 +77,7 @@ fn two_joins_give_three_copies_and_a_ban_locks_one_out() {
     let variables = [("MEWS_JOIN", token.as_str()), ("MEWS_NAME", "office")];
     let mut office = launch_node(&programs::mewsd(), &["quickstart"], &variables);
     assert!(office.daemon.output().contains("three copies"), "{}", office.daemon.output());
+    assert!(office.daemon.output().contains("with room for"), "{}", office.daemon.output());
     wait_until("three copies", || {
         let status = home.json(&["status"]);
         status["completeCopies"] == 3 && status["waitingFor"][0].is_null()

@@ -208,6 +208,9 @@ impl Membership {
         if level < Feature::DoubtStates.level() {
             info.notices.doubt = DoubtState::default();
         }
+        if level < Feature::DroppedDeletions.level() {
+            info.notices.holds.has_dropped_early = false;
+        }
         if level < Feature::Trash.level() {
             info.notices.holds.trash_since = None;
             info.notices.holds.trash_bytes = 0;

@@ -250,6 +250,9 @@ pub struct HoldSummary {
     /// An estimate of the trash's rows and blocks. `bytes` counts those blocks too.
     #[serde(rename = "z", default, skip_serializing_if = "is_default")]
     pub trash_bytes: u64,
+    /// The node has dropped deletions that have not expired yet, for lack of room or after damage.
+    #[serde(rename = "d", default, skip_serializing_if = "is_default")]
+    pub has_dropped_early: bool,
 }
 
 mews_base::named_enum! {

@@ -138,6 +138,13 @@ impl BlockGate {
         cover.firm_until.is_some() || cover.newest_daily.is_some() || cover.is_in_window
     }
 
+    /// Whether the trash or a hold will probably keep deleted data whose blocks still have their references. It relies on
+    /// clocks, so only reports may use it.
+    pub(crate) fn may_keep(&self, written_at: Timestamp) -> bool {
+        let mut holds = self.daily_holds.iter().map(|hold| &hold.row).chain(&self.firm_holds);
+        self.is_trash_open() || holds.any(|hold| written_at <= hold.since)
+    }
+
     fn is_trash_open(&self) -> bool {
         self.trash.is_some_and(|trash| trash.is_open)
     }
