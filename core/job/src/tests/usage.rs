@@ -43,7 +43,7 @@ fn deleted_data_counts_until_its_blocks_are_gone() {
 
 #[test]
 fn data_that_the_trash_will_keep_is_never_called_free() {
-    for size in [8000, 100_000] {
+    for size in [5, 100_000] {
         let mut host = Host::new();
         host.run(Job::Trash);
         let mut body = vec![0; size];
