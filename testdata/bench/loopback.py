@@ -5,6 +5,7 @@ import os
 import random
 import re
 import socket
+import struct
 import subprocess
 import sys
 import threading
@@ -278,6 +279,27 @@ class Cluster:
             raise RuntimeError(f"{row['work']} failed: {row['errors']}")
         if row["failed"]:
             self.log(f"{row['work']}: some failed: {row['errors']}")
+
+
+class Clocks:
+    """Those of the programs that the cluster starts from now on."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        library = cluster.folder / "clocks.so"
+        output(["cc", "-shared", "-fPIC", "-O2", "-o", library, Path(__file__).with_name("clocks.c"), "-ldl"])
+        self.file = cluster.folder / "leads"
+        self.file.write_bytes(bytes(16))
+        self.date = self.uptime = 0
+        cluster.environment = {"LD_PRELOAD": str(library), "CLOCK_LEADS_FILE": str(self.file)}
+
+    def advance(self, date: int = 0, uptime: int = 0) -> None:
+        self.date += date
+        self.uptime += uptime
+        with self.file.open("r+b") as file:
+            file.write(struct.pack("qq", self.date, self.uptime))
+
+    def format_now(self, pattern: str) -> str:
+        return time.strftime(pattern, time.gmtime(time.time() + self.date + self.uptime))
 
 
 def read_connections(cluster: Cluster) -> dict[str, tuple[int, int]]:
