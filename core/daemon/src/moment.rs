@@ -35,11 +35,16 @@ pub fn parse_moment(text: &str) -> Result<Moment, String> {
 
 /// Parses a day, or a time with its zone. For files, where no note tells the author how the time is understood.
 pub fn parse_fixed_time(text: &str) -> Option<Timestamp> {
-    let (local, zone) = split_zone(text);
-    if local.contains(':') && zone.is_empty() {
+    if lacks_zone(text) {
         return None;
     }
     parse_period(text).map(|(first, _)| first)
+}
+
+/// Whether the text has a time of day without a zone, which its author may have meant as local time.
+pub fn lacks_zone(text: &str) -> bool {
+    let (local, zone) = split_zone(text.trim());
+    local.contains(':') && zone.is_empty()
 }
 
 /// The first and the last millisecond.
@@ -49,16 +54,23 @@ fn parse_period(text: &str) -> Option<(Timestamp, Timestamp)> {
     }
     let (local, zone) = split_zone(text);
     let local = local.trim_end().replacen(' ', "T", 1);
-    let offset = match zone.strip_prefix("UTC").unwrap_or(zone) {
-        "" => "Z",
-        offset => offset,
-    };
+    let offset = complete_offset(zone.strip_prefix("UTC").unwrap_or(zone));
     let second = if local.contains('.') { 1 } else { 1000 };
     let endings = [("", second), (":00", 60_000), ("T00:00:00", 86_400_000)];
     endings.into_iter().find_map(|(ending, millis)| {
         let first = date::parse_iso8601(format!("{local}{ending}{offset}").as_bytes())?;
         Some((first, Timestamp(first.0 + millis - 1)))
     })
+}
+
+/// RFC 3339 has only `+01:00`, but `date` and git print `+0100`, and PostgreSQL `+01`.
+fn complete_offset(offset: &str) -> String {
+    match offset.split_at_checked("+01".len()) {
+        Some((hours, "")) => format!("{hours}:00"),
+        Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
+        None if offset.is_empty() => "Z".to_owned(),
+        Some(_) | None => offset.to_owned(),
+    }
 }
 
 /// Splits a time before `Z`, `UTC` or an offset.
@@ -139,6 +151,9 @@ mod tests {
             ("2026-12-24 18:00:05 UTC", "24T18:00:05.000", "24T18:00:05.999"),
             ("2026-12-24T18:00+01:00", "24T17:00:00.000", "24T17:00:59.999"),
             ("2026-12-24 UTC-02:00", "24T02:00:00.000", "25T01:59:59.999"),
+            ("2026-12-24 18:00:05 +0100", "24T17:00:05.000", "24T17:00:05.999"),
+            ("2026-12-24T18:00-0330", "24T21:30:00.000", "24T21:30:59.999"),
+            ("2026-12-24 18:00+01", "24T17:00:00.000", "24T17:00:59.999"),
             ("2 days ago", "26T12:00:00.000", "26T12:00:00.000"),
             ("7", "28T11:59:53.000", "28T11:59:53.000"),
         ] {
@@ -146,7 +161,14 @@ mod tests {
             let found = [moment.to_first(now), moment.to_last(now)].map(date::to_iso8601);
             assert_eq!(found, [first, last].map(|time| format!("2026-12-{time}Z")), "{text}");
         }
-        for text in ["24.12.2026", "", "2026-12-24 18:00 CET"] {
+        for text in [
+            "24.12.2026",
+            "",
+            "2026-12-24 18:00 CET",
+            "2026-12-24 18:00+100",
+            "2026-12-24T18-00",
+            "2026-12-24 18:00+0é",
+        ] {
             assert!(parse_moment(text).is_err(), "{text}");
         }
     }
