@@ -2,6 +2,8 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/intro-lifecycle-rules.html>
 
+use std::time::Duration;
+
 use mews_base::time::Timestamp;
 use mews_store::table::{
     lifecycle::{Expiration, LifecycleRule, RuleFilter},
@@ -9,6 +11,9 @@ use mews_store::table::{
 };
 
 pub const DAY_MILLIS: u64 = 24 * 3600 * 1000;
+
+/// Longer than a write takes, and than clocks differ. The tombstone of an expiry is dated back by this time.
+pub const TOMBSTONE_BACKDATING: Duration = Duration::from_secs(600);
 
 /// An object version, delete marker or upload that a rule may remove.
 #[derive(Clone, Copy, Debug)]

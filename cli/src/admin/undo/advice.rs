@@ -10,8 +10,10 @@ use mews_admin_api::{
 };
 use mews_base::shell;
 
-use super::deletions::{Choice, cover_group, fetch_bursts, list_groups, may_be_accident};
-use crate::admin::{Client, find::fetch_status, value::format_time};
+use super::deletions::{
+    Choice, UNKNOWN_START, cover_group, fetch_bursts, list_groups, may_be_accident,
+};
+use crate::admin::{Client, Failure, find::fetch_status, value::format_time};
 
 /// A deletion that the operator may want to undo.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +89,11 @@ pub fn advise_after_history(
         since: &period.since,
         prefix: filter.key.as_deref().or(filter.prefix.as_deref()),
     };
-    choose_advice(client, reach.as_ref(), accident, period.until.as_deref())
+    let mut lines = choose_advice(client, reach.as_ref(), accident, period.until.as_deref());
+    if period.is_start_unknown && !lines.is_empty() {
+        lines.push(format!("{UNKNOWN_START} `mews undo` without times can find it."));
+    }
+    lines
 }
 
 /// `None` if the token may not read the status.
@@ -123,7 +129,8 @@ fn choose_advice(
     }
     // The name may mean another bucket by now, or be a local alias.
     for bucket in accident.bucket_name.into_iter().chain([accident.bucket_id]) {
-        let request = UndoRequest {
+        let mut request = UndoRequest {
+            as_deleted: true,
             bucket: Some(bucket.to_owned()),
             since: accident.since.to_owned(),
             until: until.map(str::to_owned),
@@ -131,7 +138,13 @@ fn choose_advice(
             dry_run: true,
             ..UndoRequest::default()
         };
-        let page = client.post(call::UndoDeletions, &request).and_then(|json| json.parse());
+        let mut answer = client.post(call::UndoDeletions, &request);
+        if matches!(answer, Err(Failure::Api { status: 400, .. })) {
+            // A node before 0.9.0 refuses the field.
+            request.as_deleted = false;
+            answer = client.post(call::UndoDeletions, &request);
+        }
+        let page = answer.and_then(|json| json.parse());
         let Some(page) = page.ok().filter(|page| page.bucket_id == accident.bucket_id) else {
             continue;
         };
@@ -172,12 +185,16 @@ pub(super) fn format_undo(bucket: &str, request: &UndoRequest) -> String {
     command
 }
 
-/// The flags that select the same period again. An age such as `2h` would mean a later time by then.
+/// The flags that select the same versions again. An age such as `2h` would mean a later time by then.
 pub(super) fn format_times(request: &UndoRequest) -> String {
-    match &request.until {
-        Some(until) => format!("--since {} --until {until}", request.since),
-        None => format!("--since {}", request.since),
+    let mut flags = format!("--since {}", request.since);
+    if let Some(until) = &request.until {
+        flags += &format!(" --until {until}");
     }
+    if request.as_deleted {
+        flags += " --as-deleted";
+    }
+    flags
 }
 
 /// Names no node: the one with the oldest snapshot may have been off, and lack most objects.

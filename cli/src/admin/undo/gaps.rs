@@ -1,8 +1,9 @@
 //! The periods in which the trash of a node is incomplete.
 
 use mews_admin_api::api::{UndoGap, UndoGapKind};
+use mews_base::time::Timestamp;
 
-use crate::admin::value::format_time;
+use crate::times::format_with_age;
 
 /// Keeps one gap for each node and kind: under a flood, each page reports a later end.
 pub(super) fn merge_gap(gaps: &mut Vec<UndoGap>, gap: UndoGap) {
@@ -19,7 +20,11 @@ fn rank_end(gap: &UndoGap) -> (bool, Option<&str>) {
 }
 
 /// One line for each kind, with the IDs of the nodes. Leaves out the kinds in `printed`.
-pub(super) fn describe_gaps(gaps: &[UndoGap], printed: &[UndoGap]) -> Vec<String> {
+pub(super) fn describe_gaps(
+    gaps: &[UndoGap],
+    printed: &[UndoGap],
+    now: Option<Timestamp>,
+) -> Vec<String> {
     let mut described: Vec<&UndoGapKind> = printed.iter().map(|gap| &gap.kind).collect();
     let mut lines = Vec::new();
     for gap in gaps {
@@ -30,13 +35,14 @@ pub(super) fn describe_gaps(gaps: &[UndoGap], printed: &[UndoGap]) -> Vec<String
         let alike = || gaps.iter().filter(|other| other.kind == gap.kind);
         let nodes: Vec<String> = alike().map(|it| format!("{:.16}", it.node)).collect();
         let longest = alike().max_by_key(|it| rank_end(it)).unwrap_or(gap);
-        lines.push(describe_gap(longest, &nodes.join(", ")));
+        lines.push(describe_gap(longest, &nodes.join(", "), now));
     }
     lines
 }
 
-fn describe_gap(gap: &UndoGap, nodes: &str) -> String {
-    let until = gap.until.as_deref().map_or_else(|| "now".to_owned(), format_time);
+fn describe_gap(gap: &UndoGap, nodes: &str, now: Option<Timestamp>) -> String {
+    let until =
+        gap.until.as_deref().map_or_else(|| "now".to_owned(), |it| format_with_age(it, now));
     match &gap.kind {
         UndoGapKind::NotKept | UndoGapKind::Other(_) => {
             format!(
@@ -91,11 +97,11 @@ mod tests {
         ] {
             merge_gap(&mut gaps, make_gap(node, kind, until));
         }
-        let lines = describe_gaps(&gaps, &[]);
+        let lines = describe_gaps(&gaps, &[], None);
         assert_eq!((gaps.len(), lines.len()), (3, 2));
         assert!(lines[0].contains("aa, bb dropped") && lines[0].contains("T13:00:00Z"));
         assert!(lines[1].contains("before now."), "{lines:?}");
-        assert_eq!(describe_gaps(&gaps, &gaps[..1]), lines[1..]);
+        assert_eq!(describe_gaps(&gaps, &gaps[..1], None), lines[1..]);
     }
 
     #[test]

@@ -10,24 +10,26 @@ mod former_bucket;
 mod gaps;
 mod pages;
 mod plan;
+mod question;
 mod reversal;
 
 pub(super) use advice::{Accident, advise_after_history, advise_undo, describe_reach};
 pub use args::UndoArgs;
-use deletions::Period;
 pub(super) use deletions::subtract_margin;
+use deletions::{Period, UNKNOWN_START};
 use mews_admin_api::{
     api::{ErrorCode, UndoPage, UndoRequest, UndoTargetState},
     call,
 };
 use mews_base::date;
 use pages::{Printer, Sums, read_pages};
+use question::{Answer, confirm_plan};
 use reversal::Reversal;
 use serde_json::json;
 
 use super::{
     Client, Failure, Output,
-    confirm::{abort, ask_for_line, ask_yes_or_no, can_ask, require_confirmation},
+    confirm::{ask_yes_or_no, can_ask},
     find::fetch_status,
     value::format_count,
 };
@@ -36,40 +38,47 @@ use crate::{page::Page, terminal::StatusLine};
 /// The characters of the progress bar.
 const BAR_WIDTH: u64 = 20;
 
-/// The operator's answer to a plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
-    Proceed,
-    IncludeLater,
-}
+const NO_AS_DELETED: &str = "This node is older than 0.9.0, and has no --as-deleted. Objects come \
+                             back as they were at the start of the period, without later changes.";
+
+const WITH_OVERWRITE: &str =
+    "With --overwrite, objects come back as they were at the start of the period.";
 
 /// `mews undo`.
 pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output, Failure> {
-    let period = match (args.since, args.until) {
-        (Some(since), Some(until)) if until < since => {
-            return Err(Failure::usage("--until is earlier than --since; swap the two times"));
-        }
-        (Some(since), until) => {
-            Period { since: date::to_iso8601(since), until: until.map(date::to_iso8601) }
-        }
-        (None, Some(_)) => {
-            return Err(Failure::usage("--until needs --since; for a menu, leave out both"));
-        }
-        (None, None) => deletions::ask_for_period(client, &args.bucket, args.prefix.as_deref())?,
-    };
-    let request = UndoRequest {
+    let is_from_menu = args.since.is_none();
+    let wanted = UndoRequest {
         bucket: Some(args.bucket),
-        since: period.since,
-        until: period.until,
         prefix: args.prefix,
         to: args.to,
         overwrite: args.overwrite,
+        as_deleted: args.as_deleted || (is_from_menu && !args.overwrite),
         allow_access: args.allow_access,
         dry_run: true,
         ..UndoRequest::default()
     };
+    let period = match (args.since, args.until) {
+        (Some(since), Some(until)) if until < since => {
+            return Err(Failure::usage(
+                "--until is earlier than --since; swap the two times, or add your zone to a \
+                 local time",
+            ));
+        }
+        (Some(since), until) => Period {
+            since: date::to_iso8601(since),
+            until: until.map(date::to_iso8601),
+            is_start_unknown: false,
+        },
+        (None, Some(_)) => {
+            return Err(Failure::usage("--until needs --since; for a menu, leave out both"));
+        }
+        (None, None) => deletions::ask_for_period(client, &wanted)?,
+    };
+    let request = UndoRequest { since: period.since, until: period.until, ..wanted };
     let mode = Mode {
-        is_from_menu: args.since.is_none(),
+        is_from_menu,
+        is_start_unknown: period.is_start_unknown,
+        has_as_deleted_flag: args.as_deleted,
         is_dry_run: args.dry_run,
         is_confirmed: args.yes,
     };
@@ -82,38 +91,73 @@ struct Mode {
     is_from_menu: bool,
     is_dry_run: bool,
     is_confirmed: bool,
+    /// The operator has chosen the contents, and not the menu.
+    has_as_deleted_flag: bool,
+    /// The history has lost the start of the chosen burst, and the operator has not answered `earlier`.
+    is_start_unknown: bool,
+}
+
+impl Mode {
+    /// A reason for an exit code of 1.
+    fn describe_unknown_start(self) -> Option<&'static str> {
+        if !self.is_start_unknown {
+            return None;
+        }
+        Some(
+            "the period may lack earlier deletions, because the history has lost the start of this \
+             burst. To include them, choose it from the menu again, and answer `earlier`",
+        )
+    }
+
+    /// A failure may advise a command with the same times, which cannot know that they are too short.
+    fn add_caveat(self, failure: Failure) -> Failure {
+        match self.describe_unknown_start() {
+            Some(caveat) => failure.map_reason(|reason| format!("{reason}\n{caveat}")),
+            None => failure,
+        }
+    }
 }
 
 fn plan_and_undo(
     client: &Client,
-    wanted: UndoRequest,
+    mut wanted: UndoRequest,
     mode: Mode,
     printer: Printer,
 ) -> Result<Output, Failure> {
-    let mut request = wanted.clone();
-    let bucket = wanted.bucket.as_deref().unwrap_or_default();
-    if mode.is_from_menu {
-        let command = advice::format_undo(bucket, &request);
-        printer.print(&Page::new().line(format!("As a command: {command}")))?;
-    }
-    let mut plan = make_plan(client, &mut request, mode.is_dry_run, printer)
-        .map_err(|failure| explain_refused_until(client, failure, &wanted))
-        .map_err(|failure| add_export_advice(failure, bucket, &wanted.since))?;
-    printer.print(&plan::describe_plan(&plan, &request, mode.is_from_menu))?;
-    printer.print(&describe_missing_sources(client, &plan, &Sums::default()))?;
+    let (mut request, mut plan) = show_plan(client, &mut wanted, mode, printer)?;
     if mode.is_dry_run {
-        return Ok(report_outcome(client, &request, &plan, None, 0));
+        return Ok(report_outcome(client, &request, &plan, None, 0, mode));
     }
 
     ask_about_access(client, &mut request, &mut plan, printer)?;
     let total = prepare_work(&mut request, &plan);
     let has_work = total > 0 || plan::revives_bucket(&plan, &request);
-    if confirm_plan(&plan, total, has_work, mode)? == Answer::IncludeLater {
-        return plan_and_undo(client, UndoRequest { until: None, ..wanted }, mode, printer);
+    match confirm_plan(&plan, &wanted, total, has_work, mode).map_err(|it| mode.add_caveat(it))? {
+        Answer::Proceed => {}
+        Answer::UseOriginals => {
+            return plan_and_undo(
+                client,
+                UndoRequest { as_deleted: false, ..wanted },
+                mode,
+                printer,
+            );
+        }
+        Answer::IncludeEarlier(since) => {
+            if since == wanted.since {
+                let line = "The start stays, because a pause of a minute precedes it.";
+                printer.print(&Page::new().line(line))?;
+            }
+            let mode = Mode { is_start_unknown: false, ..mode };
+            return plan_and_undo(client, UndoRequest { since, ..wanted }, mode, printer);
+        }
+        Answer::IncludeLater => {
+            return plan_and_undo(client, UndoRequest { until: None, ..wanted }, mode, printer);
+        }
     }
     let mut work = None;
     if has_work {
-        let done = run_work(client, &request, &plan, total, printer)?;
+        let done =
+            run_work(client, &request, &plan, total, printer).map_err(|it| mode.add_caveat(it))?;
         printer.print(&describe_missing_sources(client, &done, &plan))?;
         let back = format_count(done.restored.objects, "object is", "objects are");
         printer.print(&Page::new().line(format!("{back} back.")))?;
@@ -127,24 +171,42 @@ fn plan_and_undo(
         let has_former_name = request.to.is_none();
         former_bucket::offer_access(client, former, id, &target.name, has_former_name, printer)?;
     }
-    Ok(report_outcome(client, &request, &plan, work.as_ref(), total))
+    Ok(report_outcome(client, &request, &plan, work.as_ref(), total, mode))
 }
 
-/// A slow wipe has several bursts, so the menu offers the later ones. A habitual `y` never includes them.
-fn confirm_plan(plan: &Sums, total: u64, has_work: bool, mode: Mode) -> Result<Answer, Failure> {
-    let objects = format_count(total, "object", "objects");
-    let effect = format!("this brings {objects} back into the bucket {}", plan.target.name);
-    if !mode.is_from_menu || mode.is_confirmed || plan.deleted_later == 0 {
-        require_confirmation(mode.is_confirmed || !has_work, &effect)?;
-        return Ok(Answer::Proceed);
+/// Makes and prints the plan, and returns it with its request. At a node before 0.9.0, the menu's `wanted` loses `as_deleted`.
+fn show_plan(
+    client: &Client,
+    wanted: &mut UndoRequest,
+    mode: Mode,
+    printer: Printer,
+) -> Result<(UndoRequest, Sums), Failure> {
+    let mut notes = Page::new();
+    let mut request = wanted.clone();
+    let mut plan = make_plan(client, &mut request, mode.is_dry_run, printer);
+    if plan.as_ref().is_err_and(is_bad_request) && wanted.as_deleted && !mode.has_as_deleted_flag {
+        // Behind a load balancer, any page can reach an old node. All pages need one meaning, so the plan begins again.
+        wanted.as_deleted = false;
+        request = wanted.clone();
+        plan = make_plan(client, &mut request, mode.is_dry_run, printer);
+        notes = notes.warning(NO_AS_DELETED);
+    } else if mode.is_from_menu && wanted.overwrite && !wanted.as_deleted {
+        notes = notes.line(WITH_OVERWRITE);
     }
-    let question =
-        format!("{effect}; `later` includes all later deletions. Continue? [y/N/later] ");
-    match ask_for_line(&question).unwrap_or_default().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(Answer::Proceed),
-        "l" | "later" => Ok(Answer::IncludeLater),
-        _ => Err(abort()),
+    let bucket = wanted.bucket.as_deref().unwrap_or_default();
+    let plan = plan
+        .map_err(|failure| explain_refused_flag(client, failure, wanted))
+        .map_err(|failure| add_export_advice(failure, bucket, &wanted.since))?;
+    if mode.is_from_menu {
+        notes = notes.line(format!("As a command: {}", advice::format_undo(bucket, wanted)));
     }
+    if mode.is_start_unknown {
+        notes = notes.warning(UNKNOWN_START);
+    }
+    printer.print(&notes)?;
+    printer.print(&plan::describe_plan(&plan, &request, mode.is_from_menu))?;
+    printer.print(&describe_missing_sources(client, &plan, &Sums::default()))?;
+    Ok((request, plan))
 }
 
 /// The document of `--json`, and the reasons for an exit code of 1. `total` objects should be back.
@@ -154,18 +216,22 @@ fn report_outcome(
     plan: &Sums,
     work: Option<&Sums>,
     total: u64,
+    mode: Mode,
 ) -> Output {
     let last = work.unwrap_or(plan);
     let mut reasons = Vec::from_iter(find_missing_objects(last, total));
     reasons.extend(plan::describe_skipped(plan, request));
+    reasons.extend(mode.describe_unknown_start().map(str::to_owned));
     let eviction = gaps::find_eviction(&plan.gaps).or(gaps::find_eviction(&last.gaps));
     reasons.extend(eviction.map(str::to_owned));
     if lacks_node_with_data(client, plan, last) {
         reasons.push(describe_missing_snapshots(plan, &advice::format_times(request)));
     }
     let failure = if reasons.is_empty() { None } else { Some(reasons.join("\n")) };
-    let UndoRequest { since, until, .. } = request;
-    let json = json!({ "since": since, "until": until, "plan": plan, "work": work });
+    let UndoRequest { since, until, as_deleted, .. } = request;
+    let json = json!({
+        "since": since, "until": until, "asDeleted": as_deleted, "plan": plan, "work": work,
+    });
     Output::with_page(json, Page::new()).with_failure(failure)
 }
 
@@ -180,7 +246,9 @@ fn make_plan(
         if !lists_keys || page.returning.is_empty() {
             return Ok(());
         }
-        printer.print(&Page::new().lines(page.returning.iter().map(plan::format_returning)))
+        let now = date::parse_iso8601(page.time.as_bytes());
+        let lines = page.returning.iter().map(|object| plan::format_returning(object, now));
+        printer.print(&Page::new().lines(lines))
     };
     let mut has_quota = false;
     let plan = sum_plan(client, request, |page| {
@@ -216,13 +284,21 @@ fn sum_plan(
     Ok(plan)
 }
 
-/// A node before 0.8.0 refuses `until` like any invalid request. A dry run without it shows whether that is the cause.
-fn explain_refused_until(client: &Client, failure: Failure, dry_run: &UndoRequest) -> Failure {
-    if dry_run.until.is_none() || !matches!(failure, Failure::Api { status: 400, .. }) {
+fn is_bad_request(failure: &Failure) -> bool {
+    matches!(failure, Failure::Api { status: 400, .. })
+}
+
+/// An old node refuses `until` and `as_deleted` like any invalid request. A dry run without both shows whether that is the cause.
+fn explain_refused_flag(client: &Client, failure: Failure, dry_run: &UndoRequest) -> Failure {
+    if (dry_run.until.is_none() && !dry_run.as_deleted) || !is_bad_request(&failure) {
         return failure;
     }
-    let request = UndoRequest { until: None, ..dry_run.clone() };
+    let request = UndoRequest { until: None, as_deleted: false, ..dry_run.clone() };
     match client.post(call::UndoDeletions, &request).and_then(|json| json.parse()) {
+        Ok(_) if dry_run.as_deleted => Failure::failed(
+            "--as-deleted needs 0.9.0 on this node; nothing was changed. Upgrade the node, or \
+             leave out --as-deleted, which brings objects back as they were at --since",
+        ),
         Ok(page) if page.supports_until => failure,
         Ok(_) => Failure::failed(
             "--until needs 0.8.0 on this node; nothing was changed. Upgrade the node, or leave out \
@@ -254,10 +330,13 @@ fn ask_about_access(
         return Ok(());
     }
     request.allow_access = ask_yes_or_no(&plan::format_access_question(plan));
-    if request.allow_access && plan.exposed > 0 && plan.quota_room.is_some() {
-        // The first plan has not counted the exposed objects towards the quota.
+    if request.allow_access && plan.exposed > 0 && (plan.quota_room.is_some() || request.as_deleted)
+    {
+        // The first plan has not counted the exposed objects towards the quota, or as changed.
         *plan = make_plan(client, request, false, printer)?;
-        printer.print(&Page::new().lines(plan::describe_quota(plan)))?;
+        printer.print(
+            &Page::new().lines(plan::describe_changed(plan)).lines(plan::describe_quota(plan)),
+        )?;
     }
     Ok(())
 }
@@ -325,7 +404,7 @@ fn format_progress(done: u64, total: u64) -> String {
 fn describe_missing_sources(client: &Client, sums: &Sums, known: &Sums) -> Page {
     let missing =
         sums.missing_nodes.iter().filter(|(id, _)| !known.missing_nodes.contains_key(*id));
-    let gaps = gaps::describe_gaps(&sums.gaps, &known.gaps);
+    let gaps = gaps::describe_gaps(&sums.gaps, &known.gaps, sums.now);
     let page = Page::new().lines(gaps.iter().map(|line| client.name_nodes(line)));
     missing.fold(page, |page, (id, reason)| {
         page.warning(client.name_nodes(&format!(

@@ -8,11 +8,12 @@ use std::{
 
 use mews_admin_api::{
     api::{
-        BucketRecord, ObjectCount, OmissionReason, QuotaRoom, ReturningObject, UndoGap,
-        UndoOmission, UndoPage, UndoRequest, UndoTarget,
+        BucketRecord, EarlierDeletions, ObjectCount, OmissionReason, QuotaRoom, ReturningObject,
+        UndoGap, UndoOmission, UndoPage, UndoRequest, UndoTarget,
     },
     call,
 };
+use mews_base::{date, time::Timestamp};
 use serde::Serialize;
 
 use super::gaps::merge_gap;
@@ -20,12 +21,13 @@ use crate::{
     admin::{Client, Failure, follow_pages},
     page::{Page, Screen},
     terminal,
+    times::format_with_age,
 };
 
 /// The objects of each list that are kept for `--json`. All of them are printed as they arrive.
 const LISTED_MAX: usize = 1000;
 
-/// The number of short-lived objects that a plan names.
+/// The number of short-lived objects, and of changed ones, that a plan names.
 const EXAMPLES_MAX: usize = 5;
 
 /// How long a page is repeated after a 503. A node restarts within that time.
@@ -48,6 +50,15 @@ pub(super) struct Sums {
     pub expired: u64,
     pub written: u64,
     pub outdated: u64,
+    pub changed: u64,
+    /// The first keys that count as `changed` or `outdated`.
+    #[serde(skip)]
+    pub changed_keys: Vec<String>,
+    #[serde(skip)]
+    pub earlier: EarlierDeletions,
+    /// The clock of the node.
+    #[serde(skip)]
+    pub now: Option<Timestamp>,
     pub deleted_earlier: u64,
     pub last_earlier_deletion: Option<String>,
     pub public_settings: BTreeSet<String>,
@@ -85,6 +96,10 @@ pub(super) struct Sums {
 }
 
 impl Sums {
+    pub fn format_time(&self, time: &str) -> String {
+        format_with_age(time, self.now)
+    }
+
     pub fn add_page(&mut self, page: UndoPage) {
         self.bucket_id = page.bucket_id;
         self.target = page.target;
@@ -97,6 +112,11 @@ impl Sums {
         self.expired += page.expired;
         self.written += page.written;
         self.outdated += page.outdated;
+        self.changed += page.changed;
+        let changed = page.returning.iter().filter(|it| it.is_changed).map(|it| it.key.clone());
+        self.changed_keys.extend(changed.take(EXAMPLES_MAX - self.changed_keys.len()));
+        self.earlier.add_spans(&page.earlier_spans);
+        self.now = date::parse_iso8601(page.time.as_bytes());
         self.deleted_earlier += page.deleted_earlier;
         // The times have one format, so their texts sort like them.
         self.last_earlier_deletion =
@@ -208,6 +228,13 @@ impl Printer {
         for key in page.undated.iter().filter(|key| !printed.undated.contains(key)) {
             lines.push(format!(
                 "? {key}: it comes back, but may have been deleted or overwritten after --until"
+            ));
+        }
+        for object in page.returning.iter().filter(|it| it.may_be_deleted_later) {
+            lines.push(format!(
+                "? {}: it comes back because it was changed in that time, but may have been \
+                 deleted after --until",
+                object.key
             ));
         }
         if lines.is_empty() {

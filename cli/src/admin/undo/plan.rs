@@ -3,17 +3,14 @@
 use mews_admin_api::api::{
     ObjectCount, ReturningObject, UndoGapKind, UndoRequest, UndoTargetState,
 };
-use mews_base::shell;
+use mews_base::{shell, time::Timestamp};
 use mews_cluster::placement::explain::BinarySize;
 
 use super::{
     advice::{format_times, format_undo},
     pages::Sums,
 };
-use crate::{
-    admin::value::{format_count, format_time},
-    page::Page,
-};
+use crate::{admin::value::format_count, page::Page, times::format_with_age};
 
 const QUOTA_ADVICE: &str =
     "Raise it with `mews bucket set-quotas`, or with `mews key set-quotas` for the bucket's owner.";
@@ -29,6 +26,7 @@ fn format_amount(count: ObjectCount) -> String {
 pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> Page {
     Page::new()
         .lines(describe_changes(plan, request, is_from_menu))
+        .lines(describe_changed(plan))
         .lines(describe_exceptions(plan, request))
         .lines(describe_rewrites(plan, request))
         .lines(describe_quota(plan))
@@ -39,10 +37,16 @@ pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest, is_from_menu: bo
 }
 
 /// A line of `--dry-run`.
-pub(super) fn format_returning(object: &ReturningObject) -> String {
+pub(super) fn format_returning(object: &ReturningObject, now: Option<Timestamp>) -> String {
     let sign = if object.is_overwritten { '~' } else { '+' };
-    let written = format_time(&object.last_modified);
-    let remark = if object.is_short_lived { ", created after --since" } else { "" };
+    let written = format_with_age(&object.last_modified, now);
+    let remark = if object.is_short_lived {
+        ", created after --since"
+    } else if object.is_changed {
+        ", changed after --since"
+    } else {
+        ""
+    };
     format!("{sign} {} ({}, from {written}{remark})", object.key, BinarySize(object.size))
 }
 
@@ -102,9 +106,9 @@ fn describe_fruitless_prefix(plan: &Sums, request: &UndoRequest) -> Option<Strin
 }
 
 fn describe_deleted(plan: &Sums, request: &UndoRequest) -> String {
-    let since = format_time(&request.since);
+    let since = plan.format_time(&request.since);
     let period = match &request.until {
-        Some(until) => format!("between {since} and {}", format_time(until)),
+        Some(until) => format!("between {since} and {}", plan.format_time(until)),
         None => format!("since {since}"),
     };
     let prefix = describe_prefix(request.prefix.as_deref());
@@ -156,7 +160,8 @@ fn describe_changes(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> V
             "Only --overwrite brings back the earlier contents."
         };
         let amount = format_amount(plan.overwritten);
-        lines.push(format!("Overwritten in that time: {amount}. {fate}"));
+        let also = if request.as_deleted { ", or written again after a deletion" } else { "" };
+        lines.push(format!("Overwritten in that time{also}: {amount}. {fate}"));
     }
     let name = &plan.target.name;
     let has_objects = has_returning_objects(plan, request);
@@ -169,10 +174,32 @@ fn describe_changes(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> V
     lines
 }
 
-/// The objects that do not come back, or not as they last were.
+/// The objects that have two contents to choose from.
+pub(super) fn describe_changed(plan: &Sums) -> Vec<String> {
+    let fate = match (plan.changed, plan.outdated) {
+        (0, 0) => return Vec::new(),
+        (0, _) => "The contents from before come back. For the newest contents, add --as-deleted.",
+        (_, _) => {
+            "The newest contents come back. If ransomware has written them, you need the original \
+             ones, which come back without --as-deleted."
+        }
+    };
+    let number = plan.changed + plan.outdated;
+    let objects = count_objects(number);
+    let mut lines = vec![format!("Changed in that time, and then deleted: {objects}. {fate}")];
+    lines.extend(plan.changed_keys.iter().map(|key| format!("  {key:?}")));
+    let named = plan.changed_keys.len() as u64;
+    // A node before 0.9.0 marks no object.
+    if (1..number).contains(&named) {
+        lines.push(format!("  and {} more, which --dry-run lists", number - named));
+    }
+    lines
+}
+
+/// The objects that do not come back.
 fn describe_exceptions(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let last_deletion = match &plan.last_earlier_deletion {
-        Some(time) => format!("The last such deletion was at {}. ", format_time(time)),
+        Some(time) => format!("The last such deletion was at {}. ", plan.format_time(time)),
         None => String::new(),
     };
     let earlier = format!("{last_deletion}An earlier --since includes more.");
@@ -189,11 +216,6 @@ fn describe_exceptions(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let exceptions = [
         (plan.too_new, "In neither the trash nor a snapshot", "See the lines with `!`."),
         (written, "New since then", fate_of_written),
-        (
-            plan.outdated,
-            "Changed in that time, and then deleted",
-            "The contents from before come back. For the last contents, use a later --since.",
-        ),
         (plan.deleted_earlier, "Deleted earlier, and not coming back", earlier.as_str()),
         (plan.deleted_later, "Deleted later, and not coming back", later),
         (overwritten_later, "Overwritten later, and staying so", later),
@@ -223,7 +245,9 @@ fn describe_exceptions(plan: &Sums, request: &UndoRequest) -> Vec<String> {
 fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let Some(since) = &plan.first_rewrite else { return Vec::new() };
     let bucket = request.bucket.as_deref().unwrap_or(&plan.bucket_id);
-    let later = UndoRequest { since: since.clone(), overwrite: true, ..request.clone() };
+    // With `as_deleted`, a later time would give the same contents again.
+    let later =
+        UndoRequest { since: since.clone(), overwrite: true, as_deleted: false, ..request.clone() };
     // An undo replaces no object in another bucket, or in one that it has created again.
     let caveat = if plan.target.state == UndoTargetState::Same {
         "This command also reverts harmless edits after its time; --dry-run lists them"
@@ -302,7 +326,7 @@ fn describe_limits(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     if let Some(oldest) = plan.oldest_snapshot.as_deref().filter(|oldest| *oldest > since)
         && !is_in_trash_before(plan, oldest)
     {
-        let oldest = format_time(oldest);
+        let oldest = plan.format_time(oldest);
         lines.push(format!(
             "The oldest snapshot is from {oldest}. Earlier deletions cannot be undone."
         ));
@@ -324,7 +348,7 @@ fn describe_publication(plan: &Sums) -> Option<String> {
     if plan.exposed == 0 {
         return None;
     }
-    let time = format_time(plan.public_since.as_deref()?);
+    let time = plan.format_time(plan.public_since.as_deref()?);
     Some(format!("The bucket became public, with its present settings, at {time}."))
 }
 
@@ -457,9 +481,9 @@ mod tests {
             "2 objects (0 B) were deleted",
             "--overwrite brings back",
             "The bucket photos is created",
+            "and then deleted: 4 objects",
             "nor a snapshot: 1 object.",
             "New since then: 9 objects. New objects stay. Any object under a day old",
-            "and then deleted: 4 objects",
             "5 objects. The last such deletion was at 2026-03-02T11:59:00Z",
             "later, and not coming back: 10 objects",
             "lifecycle rule, and not coming back: 6 objects",

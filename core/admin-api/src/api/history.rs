@@ -56,11 +56,18 @@ pub struct ListHistoryResponse {
     /// Only on request, and only from `ListHistory`: the three largest bursts, then the three newest of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bursts: Vec<DeletionBurst>,
+    /// Only with `bursts`: the objects that lifecycle rules have deleted, whatever the pauses between them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiries: Option<DeletionBurst>,
+    /// Only with `bursts`, and from 0.9.0 on. For each `actorKind` whose older deletions may be dropped: the time from which none is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_since: Option<BTreeMap<String, String>>,
 }
 
 /// The deletions of one actor in one bucket, up to a quiet minute.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
 pub struct DeletionBurst {
     /// The deletions, joined into one entry.
     pub entry: HistoryEntry,
@@ -70,6 +77,9 @@ pub struct DeletionBurst {
     /// The `until` of that call.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: String,
+    /// The history does not reach back to a pause before these deletions, so they may have begun before `since`.
+    #[serde(default)]
+    pub is_start_unknown: bool,
 }
 
 impl DeletionBurst {

@@ -20,6 +20,7 @@ mod request;
 mod trace;
 mod trust;
 mod undo;
+mod undo_menu;
 mod undo_offers;
 mod words;
 
@@ -30,7 +31,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     alert::*, backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*,
     key::*, layout::*, lenient::read_answer, node::*, record::*, remedy::*, request::*, trace::*,
-    trust::*, undo::*, undo_offers::*, words::*,
+    trust::*, undo::*, undo_menu::*, undo_offers::*, words::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BucketRecord, OmissionReason, UndoGapKind, UndoTargetState};
+use super::{BucketRecord, DeletionSpan, OmissionReason, UndoGapKind, UndoTargetState};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -28,6 +28,9 @@ pub struct UndoRequest {
     /// Also bring back the earlier contents of overwritten objects.
     #[serde(default)]
     pub overwrite: bool,
+    /// Bring each deleted object back in the version that its last deletion within the period removed, and not as it was at `since`. Nodes before 0.9.0 refuse this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub as_deleted: bool,
     /// Keep public ACLs, and bring back objects that get new readers. Needs the scope `UpdateBucket`.
     #[serde(default)]
     pub allow_access: bool,
@@ -68,13 +71,19 @@ pub struct UndoPage {
     pub expired: u64,
     /// Objects that were written since `since`, while no earlier object with their key is known. They stay. Each is new, or has replaced an object that cannot come back.
     pub written: u64,
-    /// Deleted objects that were also changed after `since`. They come back as they were before.
+    /// Deleted objects that were also changed after `since`. They come back as they were before. Zero with `asDeleted`.
     pub outdated: u64,
+    /// With `asDeleted`: deleted objects that come back with other contents than they had at `since`. Ransomware may have written these contents.
+    #[serde(default)]
+    pub changed: u64,
     /// Objects that were deleted before `since`, and stay deleted.
     pub deleted_earlier: u64,
     /// The latest of these deletions.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub last_earlier_deletion: Option<String>,
+    /// In a dry run: the times of these deletions, joined up to pauses of a minute, oldest first.
+    #[serde(default)]
+    pub earlier_spans: Vec<DeletionSpan>,
     /// The node accepts `until` and `skipShortLived`.
     #[serde(default)]
     pub supports_until: bool,
@@ -151,6 +160,12 @@ pub struct ReturningObject {
     /// A website, a public prefix, a public policy or its own ACL may let everybody read the object.
     #[serde(default)]
     pub is_public: bool,
+    /// The object counts as `changed` or `outdated`.
+    #[serde(default)]
+    pub is_changed: bool,
+    /// The object comes back because it was overwritten within the period, although its deletion may be after `until`. Never with `asDeleted`.
+    #[serde(default)]
+    pub may_be_deleted_later: bool,
 }
 
 /// How much the quotas of a bucket and of its owner still admit. Null is no limit.

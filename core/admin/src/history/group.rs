@@ -42,10 +42,9 @@ pub(super) fn join_groups(mut entries: Vec<HistoryEntry>, grouping: Grouping) ->
     joined
 }
 
-/// `entry` begins no earlier than the group.
-fn extend_group(group: &mut HistoryEntry, entry: HistoryEntry) {
+pub(super) fn extend_group(group: &mut HistoryEntry, entry: HistoryEntry) {
     let count = group.count.unwrap_or(1) + entry.count.unwrap_or(1);
-    let first_time = date::to_iso8601(find_start(group));
+    let first_time = date::to_iso8601(find_start(group).min(find_start(&entry)));
     if entry.cursor > group.cursor {
         *group = entry;
     }

@@ -20,7 +20,7 @@ use mews_base::{
 use mews_cluster::{
     flow::{Either, either},
     history::{
-        EntryKind,
+        ActorKind, EntryKind,
         search::{Entry, Filter, Grouping},
     },
     problem::format_id,
@@ -123,6 +123,7 @@ pub(super) async fn list_own_entries(
     if let (Some(name), None) = (&filter.bucket, filter.bucket_id) {
         filter.bucket_id = find_bucket_locally(cx, name).await?.map(|bucket| bucket.id);
     }
+    let is_for_menu = filter.grouping == Some(Grouping::Bursts);
     let timeout = cx.sleep(RPC_TIMEOUT, Reason("the history's files"));
     let Either::Left(found) = either(cx.search_history(filter), timeout).await else {
         return Err(AdminError::unavailable("the metadata disk has not answered in time"));
@@ -130,7 +131,16 @@ pub(super) async fn list_own_entries(
     let found = found.map_err(AdminError::internal)?;
     let names = NodeNames::from_status(&cluster::read_status(cx).await);
     let name = capitalize_name(&names.get(&node));
-    let beginnings = found.beginnings.iter().map(|(section, at)| {
+    let starts = found
+        .beginnings
+        .iter()
+        .map(|(section, at)| (section.actor.name().to_owned(), date::to_iso8601(*at)));
+    // The menu's line on expiries has its own warning.
+    let relevant = found
+        .beginnings
+        .iter()
+        .filter(|(section, _)| !is_for_menu || section.actor != ActorKind::Lifecycle);
+    let beginnings = relevant.map(|(section, at)| {
         let actor = section.actor.name();
         let kind = section.kind.name();
         let at = date::to_iso8601(*at);
@@ -144,6 +154,10 @@ pub(super) async fn list_own_entries(
         has_more: found.has_more,
         missing_nodes: BTreeMap::new(),
         bursts: Vec::new(),
+        expiries: found
+            .expiries
+            .map(|it| bursts::cover_expiries(describe_entry(it, &node, &names))),
+        complete_since: if is_for_menu { Some(starts.collect()) } else { None },
     })
 }
 
@@ -200,10 +214,17 @@ async fn search_all_nodes(
     body: &[u8],
     limit: usize,
 ) -> Result<ListHistoryResponse, AdminError> {
+    let (answers, names) = ask_all_nodes(cx, body).await?;
+    Ok(merge_answers(answers, limit, &names))
+}
+
+async fn ask_all_nodes(
+    cx: &Cx,
+    body: &[u8],
+) -> Result<(api::PerNode<Value>, NodeNames), AdminError> {
     let call = NodeCall::ListNodeHistory(call::ListNodeHistory);
     let answers = per_node::fan_out(cx, call, Some("*"), body).await?;
-    let names = NodeNames::from_status(&cluster::read_status(cx).await);
-    Ok(merge_answers(answers, limit, &names))
+    Ok((answers, NodeNames::from_status(&cluster::read_status(cx).await)))
 }
 
 fn remove_group(body: &[u8]) -> Vec<u8> {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use mews_admin_api::api::{DeletionBurst, ListHistoryResponse};
+use mews_admin_api::api::ListHistoryResponse;
+use mews_cluster::job::Job;
+use mews_core::testing::Req;
 
 use super::{
     undo::{HOUR, Store},
@@ -11,14 +13,14 @@ use super::{
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn list_bursts(store: &mut Store) -> Vec<DeletionBurst> {
+fn read_menu(store: &mut Store) -> ListHistoryResponse {
     let request = json!({ "bucket": "bucket", "bursts": true });
     let answer = store.cluster.admin(0, "ListHistory", &request).ok();
-    serde_json::from_value::<ListHistoryResponse>(answer).unwrap().bursts
+    serde_json::from_value(answer).unwrap()
 }
 
 fn list_counts(store: &mut Store) -> Vec<u64> {
-    list_bursts(store).iter().map(|burst| burst.entry.count.unwrap_or(1)).collect()
+    read_menu(store).bursts.iter().map(|burst| burst.entry.count.unwrap_or(1)).collect()
 }
 
 fn delete_burst(store: &mut Store, count: u64) {
@@ -53,4 +55,36 @@ fn bursts_beyond_the_trash_are_offered_only_if_there_are_no_others() {
     assert_eq!(list_counts(store), [5]);
     delete_burst(store, 2);
     assert_eq!(list_counts(store), [2]);
+}
+
+#[test]
+fn burst_that_begins_beyond_the_trash_has_no_known_start() {
+    let store = &mut Store::new(1);
+    for _ in 0..4 {
+        store.delete("key");
+        store.cluster.elapse(MINUTE / 2);
+    }
+    assert!(!read_menu(store).bursts[0].is_start_unknown);
+    store.cluster.elapse(4 * 24 * HOUR - MINUTE);
+    assert!(read_menu(store).bursts[0].is_start_unknown);
+}
+
+#[test]
+fn expiries_are_counted_apart_and_their_period_brings_them_back() {
+    let store = &mut Store::with_trash(1);
+    store.set_versioning("Enabled");
+    ["a", "b", "b"].into_iter().for_each(|key| store.put(key, "text"));
+    store.send_ok(Req::put_lifecycle(
+        "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration>\
+         <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+         </NoncurrentVersionExpiration></Rule>",
+    ));
+    store.cluster.elapse(49 * HOUR);
+    store.cluster.run(0, Job::Lifecycle);
+    store.send_ok(Req::new("DELETE", "/bucket?lifecycle"));
+    let menu = read_menu(store);
+    let expiries = menu.expiries.unwrap();
+    assert_eq!((menu.bursts.len(), expiries.entry.count), (0, Some(2)));
+    store.since = expiries.since;
+    assert_eq!(store.undo(json!({ "until": expiries.until, "asDeleted": true })), (2, Vec::new()));
 }

@@ -183,5 +183,58 @@ fn until_must_be_a_time_after_since() {
 #[test]
 fn a_request_has_no_unset_field_that_the_previous_release_refuses() {
     let request = json!(UndoRequest::default());
-    assert_eq!([request.get("until"), request.get("skipShortLived")], [None, None]);
+    assert_eq!(["until", "skipShortLived", "asDeleted"].map(|it| request.get(it)), [None; 3]);
+}
+
+#[test]
+fn as_deleted_brings_back_the_removed_versions_and_no_later_deletion() {
+    for (has_trash, versioning) in
+        [(true, None), (true, Some("Enabled")), (true, Some("Suspended")), (false, Some("Enabled"))]
+    {
+        let mut store = if has_trash { Store::with_trash(1) } else { Store::new(1) };
+        if let Some(status) = versioning {
+            store.set_versioning(status);
+        }
+        let keys = ["again", "saved", "withdrawn"];
+        keys.into_iter().for_each(|key| store.put(key, "draft"));
+        store.mark_time();
+        keys.into_iter().for_each(|key| store.put(key, "final"));
+        ["again", "saved"].into_iter().for_each(|key| store.delete(key));
+        (0..3).for_each(|number| store.put("again", format!("rewritten {number}")));
+        let until = store.end_accident();
+        ["again", "withdrawn"].into_iter().for_each(|key| store.delete(key));
+
+        let plan = store.run_page(json!({ "until": until, "dryRun": true }));
+        let marks: Vec<_> = plan.returning.iter().map(|it| it.may_be_deleted_later).collect();
+        assert_eq!((plan.outdated, marks), (3, vec![false, false, true]), "{versioning:?}");
+        for count in [2, 0] {
+            let page = store.run_page(json!({ "until": until, "asDeleted": true }));
+            let counts = [page.restored.objects, page.changed, page.overwritten.objects];
+            assert_eq!((counts, page.deleted_later), ([count, count, 0], 1), "{page:?}");
+        }
+        for path in ["/bucket/again", "/bucket/saved"] {
+            assert_eq!(store.get(path), Some(b"final".to_vec()), "{versioning:?}");
+        }
+    }
+}
+
+#[test]
+fn as_deleted_brings_back_the_newest_of_all_deleted_versions_with_its_last_tags() {
+    for order in [[0, 1, 2], [2, 1, 0]] {
+        let mut store = Store::with_trash(1);
+        store.set_versioning("Enabled");
+        ["first", "second"].into_iter().for_each(|body| store.put("key", body));
+        store.mark_time();
+        store.put("key", "third");
+        let tags = "<Tagging><TagSet><Tag><Key>k</Key><Value>last</Value></Tag></TagSet></Tagging>";
+        store.send_ok(Req::put("/bucket/key?tagging", tags).with_md5());
+        let ids = store.send_ok(Req::get("/bucket?versions")).elements("VersionId");
+        for index in order {
+            store.cluster.elapse(HOUR / 3600);
+            store.delete(&format!("key?versionId={}", ids[index]));
+        }
+        assert_eq!(store.undo(json!({ "asDeleted": true })), (1, Vec::new()));
+        assert_eq!(store.get("/bucket/key"), Some(b"third".to_vec()));
+        assert_eq!(store.send_ok(Req::get("/bucket/key?tagging")).elements("Value"), ["last"]);
+    }
 }

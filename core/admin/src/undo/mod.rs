@@ -89,6 +89,7 @@ async fn undo_page(
     let rule = Rule {
         since,
         until,
+        as_deleted: request.as_deleted,
         now,
         horizon: gaps::find_horizon(cx),
         node: cx.view().node,

@@ -49,7 +49,7 @@ pub(super) struct WantedObject<'a> {
     pub candidate: Box<Candidate>,
     /// The row that has overwritten it; `None` if it was deleted.
     pub present: Option<Box<ObjectRow>>,
-    pub is_outdated: bool,
+    pub is_changed: bool,
     pub is_short_lived: bool,
     /// See [`Arrival::is_undated`].
     pub is_undated: bool,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use mews_admin_api::api::{OmissionReason, ReturningObject, UndoOmission, UndoPage};
+use mews_admin_api::api::{
+    EarlierDeletions, OmissionReason, ReturningObject, UndoOmission, UndoPage,
+};
 use mews_base::{date, sort, time::Timestamp};
 use mews_cluster::flow::{self, CONCURRENT_CALLS, Window};
 use mews_domain::{
@@ -48,8 +50,13 @@ pub(super) async fn undo_keys(
     flow::try_join_bounded(reads.collect()).await?;
 
     let deadline = cx.now().mono.after(PAGE_TIME);
-    let mut tally =
-        Tally { undo, page, first_rewrite: None, last_earlier_deletion: None, unfinished: None };
+    let mut tally = Tally {
+        undo,
+        page,
+        first_rewrite: None,
+        earlier: EarlierDeletions::default(),
+        unfinished: None,
+    };
     let mut window = Window::new(CONCURRENT_CALLS);
     let mut weight_in_flight = 0;
     let mut has_begun = false;
@@ -140,7 +147,7 @@ struct Tally<'a> {
     undo: &'a ObjectUndo<'a>,
     page: &'a mut UndoPage,
     first_rewrite: Option<Timestamp>,
-    last_earlier_deletion: Option<Timestamp>,
+    earlier: EarlierDeletions,
     unfinished: Option<UnfinishedUpload>,
 }
 
@@ -158,7 +165,7 @@ impl Tally<'_> {
             record,
             candidate,
             present: None,
-            is_outdated: false,
+            is_changed: false,
             is_short_lived: false,
             is_undated,
             fallback,
@@ -168,8 +175,8 @@ impl Tally<'_> {
             deadline: None,
         };
         match verdict {
-            Verdict::Deleted { candidate, is_outdated, is_short_lived } => {
-                return Some(WantedObject { is_outdated, is_short_lived, ..want(candidate) });
+            Verdict::Deleted { candidate, is_changed, is_short_lived } => {
+                return Some(WantedObject { is_changed, is_short_lived, ..want(candidate) });
             }
             Verdict::Overwritten { candidate, present } if undo.request.overwrite => {
                 return Some(WantedObject { present: Some(present), ..want(candidate) });
@@ -188,7 +195,9 @@ impl Tally<'_> {
             Verdict::Written { .. } => self.page.written += 1,
             Verdict::DeletedEarlier(time) => {
                 self.page.deleted_earlier += 1;
-                self.last_earlier_deletion = self.last_earlier_deletion.max(time);
+                if let Some(time) = time {
+                    self.earlier.add_time(time);
+                }
             }
             Verdict::DeletedLater => self.page.deleted_later += 1,
             Verdict::OverwrittenLater => self.page.overwritten_later += 1,
@@ -235,7 +244,11 @@ impl Tally<'_> {
             Some(_) => self.page.overwritten.add_object(size),
             None => self.page.deleted.add_object(size),
         }
-        self.page.outdated += u64::from(wanted.is_outdated);
+        if request.as_deleted {
+            self.page.changed += u64::from(wanted.is_changed);
+        } else {
+            self.page.outdated += u64::from(wanted.is_changed);
+        }
         if wanted.is_short_lived {
             self.page.short_lived.add_object(size);
         }
@@ -258,6 +271,10 @@ impl Tally<'_> {
                 is_overwritten: wanted.present.is_some(),
                 is_short_lived: wanted.is_short_lived,
                 is_public,
+                is_changed: wanted.is_changed,
+                may_be_deleted_later: wanted.present.is_none()
+                    && !wanted.is_undated
+                    && self.undo.rule.may_be_deleted_later(wanted.record),
             });
         }
     }
@@ -314,7 +331,11 @@ impl Tally<'_> {
 
     /// Completes the page, and returns the upload that the next one continues.
     fn finish(self) -> Option<UnfinishedUpload> {
-        self.page.last_earlier_deletion = self.last_earlier_deletion.map(date::to_iso8601);
+        let spans = self.earlier.to_spans();
+        self.page.last_earlier_deletion = spans.last().map(|span| span.last.clone());
+        if self.undo.request.dry_run {
+            self.page.earlier_spans = spans;
+        }
         self.page.first_rewrite = self.first_rewrite.map(date::to_iso8601);
         sort::by_key(&mut self.page.returning, |object| object.key.clone());
         sort::by_key(&mut self.page.omitted, |omission| omission.key.clone());

@@ -99,6 +99,7 @@ async fn find_offer(cx: &Cx, name: &VersionName) -> Result<Option<UndoOffer>, Ad
         let rule = Rule {
             since,
             until: None,
+            as_deleted: false,
             now: cx.now().wall,
             horizon: gaps::find_horizon(cx),
             node: cx.view().node,

@@ -121,7 +121,7 @@ pub struct Record {
 const FIELD_BYTES_MAX: usize = 1024;
 
 /// The operation of an entry that stands for lost ones.
-const GAP_OPERATION: &str = "EntriesLost";
+pub const GAP_OPERATION: &str = "EntriesLost";
 
 impl Record {
     pub fn encode(

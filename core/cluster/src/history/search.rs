@@ -125,6 +125,8 @@ pub struct SearchResult {
     /// The time of the oldest entry of each section that may have dropped matching entries.
     pub beginnings: BTreeMap<Section, Timestamp>,
     pub damaged_lines: u64,
+    /// With [`Grouping::Bursts`]: all expiries of current versions, as one group. They are not among the entries.
+    pub expiries: Option<Entry>,
 }
 
 /// The time and the number of an entry.
@@ -179,8 +181,7 @@ impl Search {
 
     pub fn needs_section(&self, section: Section) -> bool {
         if self.filter.grouping == Some(Grouping::Bursts) {
-            // The work of a lifecycle rule is no accident, and an undo leaves it alone.
-            return section.kind == EntryKind::Deletion && section.actor != ActorKind::Lifecycle;
+            return section.kind == EntryKind::Deletion;
         }
         self.filter.kind.is_none_or(|kind| kind == section.kind)
     }
@@ -202,6 +203,9 @@ impl Search {
         let place = (entry.at, entry.number);
         if Some(place) < self.omitted || !self.matches_entry(&entry) {
             return;
+        }
+        if self.filter.grouping == Some(Grouping::Bursts) && section.actor == ActorKind::Lifecycle {
+            return self.count_expiry(&entry, line);
         }
         let mut found =
             Match { section, line: line.to_owned(), count: 1, first_at: entry.at, group: None };
@@ -228,6 +232,24 @@ impl Search {
             && let Some(evicted) = self.evict_match()
         {
             self.found_bytes -= evicted.line.len();
+        }
+    }
+
+    /// The work of a lifecycle rule is seldom an accident, so it must displace no burst.
+    fn count_expiry(&mut self, entry: &Entry<&str>, line: &str) {
+        // Only the removal of an older version or a marker has a detail, and no undo brings those back.
+        if !entry.detail.is_empty() {
+            return;
+        }
+        match &mut self.result.expiries {
+            Some(group) => {
+                group.count += 1;
+                group.first_at = group.first_at.min(entry.at);
+                group.at = group.at.max(entry.at);
+            }
+            None => {
+                self.result.expiries = parse_line(entry.section, entry.number, line, unescape_field)
+            }
         }
     }
 
@@ -277,7 +299,12 @@ impl Search {
     }
 
     pub fn finish(mut self) -> SearchResult {
-        self.result.beginnings.retain(|_, at| Some(*at) >= self.filter.since);
+        // A burst may continue one that was dropped just before `since`.
+        let reach = match self.filter.grouping {
+            Some(Grouping::Bursts) => Grouping::Bursts.pause_max(),
+            Some(Grouping::Overview) | None => Duration::ZERO,
+        };
+        self.result.beginnings.retain(|_, at| Some(at.after(reach)) >= self.filter.since);
         let decode = |((_, number), found): (Place, Match)| {
             let entry = parse_line(found.section, number, &found.line, unescape_field)?;
             Some(Entry { count: found.count, first_at: found.first_at, ..entry })

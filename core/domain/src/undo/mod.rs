@@ -1,6 +1,7 @@
 //! Brings deleted and overwritten objects back from the trash and the snapshots of all nodes. See `architecture/undo.md`.
 //!
 //! * [`rule`] decides for each key which version should come back, and [`choice`] finds the alternatives.
+//! * `removal` finds the version that the last deletion of the accident removed.
 //! * [`until`] leaves out the versions that have outlived the accident.
 //! * [`judge`] decides whether the target may get that version, and [`access`] whether it would have new readers.
 //! * [`source`] reads its rows from all sources, and [`blocks`] gives its blocks references again.
@@ -9,6 +10,7 @@ pub mod access;
 pub mod blocks;
 pub mod choice;
 pub mod judge;
+mod removal;
 pub mod rule;
 pub mod source;
 #[cfg(test)]

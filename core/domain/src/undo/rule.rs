@@ -14,7 +14,10 @@ use mews_store::table::{
     object::{Content, Meta, MutableAttrs, ObjectRow, VersionSlot, WriteOrder},
 };
 
-use super::{Omission, OmissionKind, source::SnapshotSource, trash::TrashOrigin, until::Until};
+use super::{
+    Omission, OmissionKind, removal::Timeline, source::SnapshotSource, trash::TrashOrigin,
+    until::Until,
+};
 use crate::data::Version;
 
 const HIDDEN_BY_DAMAGE: &str =
@@ -83,7 +86,7 @@ impl KeyRecord {
 /// A version that should come back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its best copy, with the tags and the ACL from before [`Rule::since`].
+    /// Its best copy, with the tags and the ACL from before [`Rule::since`]. With [`Rule::as_deleted`], from before its deletion.
     pub sighting: Sighting,
     pub audience: Audience,
     /// The object returns with older tags than it had last. If the bucket's policy depends on tags, the newer ones may have
@@ -112,7 +115,7 @@ pub enum Verdict {
     Deleted {
         candidate: Box<Candidate>,
         /// The key had other contents between the time and its deletion.
-        is_outdated: bool,
+        is_changed: bool,
         /// The key was created after the time.
         is_short_lived: bool,
     },
@@ -134,12 +137,20 @@ pub enum Verdict {
     Omitted(Omission),
 }
 
+impl Verdict {
+    pub(super) fn omit_hidden() -> Self {
+        Self::Omitted(Omission::new(OmissionKind::Damaged, HIDDEN_BY_DAMAGE))
+    }
+}
+
 /// What the verdicts about all keys of a page depend on.
 #[derive(Clone, Copy)]
 pub struct Rule<'a> {
     pub since: Timestamp,
     /// `None` if all changes up to now belong to the accident.
     pub until: Option<Until>,
+    /// A deleted object returns as its last deletion within the accident found it, and not as it was at `since`.
+    pub as_deleted: bool,
     pub now: Timestamp,
     /// The trash has expired up to this time. Earlier deletions are a gap, so their keys are not named one by one.
     pub horizon: Timestamp,
@@ -164,10 +175,20 @@ impl Rule<'_> {
         let successor = last_version.and_then(|then| self.find_early_successor(record, &then.row));
         let version_then = if successor.is_none() { last_version } else { None };
         let is_then_unknown = successor.is_some_and(|successor| !successor.is_deletion);
-        let choose = |sighting: &Sighting| self.choose_copy(record, &sightings, sighting);
+        let (during, after) = self.split_at_until(record, later);
+        let timeline = Timeline {
+            original: version_then,
+            is_original_unknown: is_then_unknown,
+            during: &during,
+        };
+        if self.as_deleted
+            && let Some(verdict) = self.decide_as_deleted(record, &sightings, &timeline)
+        {
+            return verdict;
+        }
+        let choose =
+            |sighting: &Sighting| self.choose_copy(record, &sightings, sighting, self.since);
         let is_hidden = self.is_hidden_by_damage(record, &sightings);
-        let omit_hidden =
-            || Verdict::Omitted(Omission::new(OmissionKind::Damaged, HIDDEN_BY_DAMAGE));
 
         if let Some(present) = self.find_present(record)
             && let Some(meta) = present.content.meta()
@@ -176,7 +197,7 @@ impl Rule<'_> {
                 _ if self.is_before(record, &present) => Verdict::Unchanged,
                 // An earlier undo has brought it back.
                 Some(then) if then.row.content.meta() == Some(meta) => Verdict::Unchanged,
-                _ if is_hidden => omit_hidden(),
+                _ if is_hidden => Verdict::omit_hidden(),
                 Some(then) => {
                     Verdict::Overwritten { candidate: choose(then), present: Box::new(present) }
                 }
@@ -190,27 +211,22 @@ impl Rule<'_> {
         }
 
         if is_hidden {
-            return omit_hidden();
+            return Verdict::omit_hidden();
         }
         if is_then_unknown {
             return Verdict::Omitted(Omission::not_kept());
         }
-        let (during, after) = self.split_at_until(record, later);
         let new_versions = during.iter().filter(|it| it.is_new_version());
         let newest = new_versions.max_by_key(|sighting| self.rank(&sighting.row));
         if let Some(then) = version_then {
-            let is_outdated =
+            let is_changed =
                 newest.is_some_and(|newest| newest.row.content.meta() != then.row.content.meta());
-            return Verdict::Deleted {
-                candidate: choose(then),
-                is_outdated,
-                is_short_lived: false,
-            };
+            return Verdict::Deleted { candidate: choose(then), is_changed, is_short_lived: false };
         }
         if let Some(newest) = newest {
             return Verdict::Deleted {
                 candidate: choose(newest),
-                is_outdated: false,
+                is_changed: false,
                 is_short_lived: true,
             };
         }
@@ -237,7 +253,7 @@ impl Rule<'_> {
     }
 
     /// Whether a damaged row may be the state to bring back. An older version must not take its place unsaid.
-    fn is_hidden_by_damage(&self, record: &KeyRecord, intact: &[&Sighting]) -> bool {
+    pub(super) fn is_hidden_by_damage(&self, record: &KeyRecord, intact: &[&Sighting]) -> bool {
         let mut damaged = record.sightings.iter().filter(|sighting| sighting.is_damaged());
         damaged.any(|sighting| match sighting.origin {
             Origin::Snapshot(index) => {
@@ -392,11 +408,12 @@ impl Rule<'_> {
     }
 
     /// Chooses among the sightings of one version.
-    fn choose_copy(
+    pub(super) fn choose_copy(
         &self,
         record: &KeyRecord,
         sightings: &[&Sighting],
         chosen: &Sighting,
+        attrs_before: Timestamp,
     ) -> Box<Candidate> {
         let version = chosen.row.version;
         let copies = || sightings.iter().copied().filter(|it| it.row.version == version);
@@ -413,8 +430,8 @@ impl Rule<'_> {
         let mut sighting = best.unwrap_or(chosen).clone();
 
         sighting.row.attrs = MutableAttrs {
-            tags: self.choose_value(copies().map(|copy| &copy.row.attrs.tags)),
-            acl: self.choose_value(copies().map(|copy| &copy.row.attrs.acl)),
+            tags: Self::choose_value(attrs_before, copies().map(|copy| &copy.row.attrs.tags)),
+            acl: Self::choose_value(attrs_before, copies().map(|copy| &copy.row.attrs.acl)),
         };
         let attrs = &sighting.row.attrs;
 
@@ -435,10 +452,10 @@ impl Rule<'_> {
 
     /// The last value from before the time, or else the first. Tags and ACL are dated separately, perhaps by different clocks.
     fn choose_value<'v, T: Clone + Default + 'v>(
-        &self,
+        time: Timestamp,
         values: impl Iterator<Item = &'v Lww<T>> + Clone,
     ) -> Lww<T> {
-        let earlier = values.clone().filter(|value| value.at.wall() < self.since);
+        let earlier = values.clone().filter(|value| value.at.wall() < time);
         let chosen = earlier.max_by_key(|value| value.at).or(values.min_by_key(|value| value.at));
         chosen.cloned().unwrap_or_default()
     }

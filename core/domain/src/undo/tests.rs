@@ -62,6 +62,7 @@ struct Case {
     snapshots: Vec<SnapshotSource>,
     record: KeyRecord,
     until: Option<Until>,
+    as_deleted: bool,
 }
 
 impl Case {
@@ -80,13 +81,14 @@ impl Case {
         let record =
             KeyRecord { key: b"key".to_vec(), sightings: sightings.collect(), purges: Vec::new() };
         let bucket = BucketRow { shards: 1, ..BucketRow::default() };
-        Self { bucket, snapshots: snapshots.to_vec(), record, until: None }
+        Self { bucket, snapshots: snapshots.to_vec(), record, until: None, as_deleted: false }
     }
 
     fn build_rule(&self) -> Rule<'_> {
         Rule {
             since: Timestamp(SINCE),
             until: self.until,
+            as_deleted: self.as_deleted,
             now: Timestamp(NOW),
             horizon: Timestamp(0),
             node: NodeId([1; 32]),
@@ -102,8 +104,8 @@ impl Case {
     fn describe_verdict(&self) -> String {
         match self.decide() {
             Verdict::Unchanged => "unchanged".to_owned(),
-            Verdict::Deleted { candidate, is_outdated, .. } => {
-                let outdated = if is_outdated { ", outdated" } else { "" };
+            Verdict::Deleted { candidate, is_changed, .. } => {
+                let outdated = if is_changed { ", outdated" } else { "" };
                 format!("deleted {}{outdated}", candidate.meta().etag)
             }
             Verdict::Overwritten { candidate, .. } => {
@@ -504,4 +506,38 @@ fn in_a_gap_a_quorum_must_have_seen_the_version_after_the_accident() {
         assert_eq!(describe_until(&rows, false, 1), "deleted later");
         assert_eq!(describe_until(&rows, false, 2), "deleted 10, undated");
     }
+}
+
+#[test]
+fn as_deleted_chooses_the_version_that_the_last_deletion_of_the_accident_removed() {
+    let deleted = |time, end| trash_row(put_at(time), &delete_at(end));
+    let replaced = |time, end| trash_row(put_at(time), &put_at(end));
+    let undone = ObjectRow { version: to_version(90), ..put_at(55) };
+    let cases = [
+        (vec![deleted(10, 60)], "deleted 10"),
+        (vec![replaced(10, 55), deleted(55, 60)], "deleted 55, outdated"),
+        (vec![deleted(52, 54), deleted(55, 70)], "deleted 55"),
+        (vec![deleted(55, 60), deleted(65, 71)], "deleted 55"),
+        (vec![replaced(10, 55), deleted(55, 71)], "deleted later"),
+        (vec![deleted(10, 49)], "earlier Some(49)"),
+        (vec![replaced(10, 55), deleted(55, 60), (Replica, undone)], "unchanged"),
+        (vec![replaced(10, 55), deleted(55, 60), (Replica, put_at(65))], "overwritten 55"),
+        (vec![replaced(10, 55), (Replica, put_at(55))], "overwritten 10"),
+        // One replica has missed the last write.
+        (vec![deleted(52, 60), deleted(55, 60)], "deleted 55"),
+        // No source has the last write.
+        (vec![replaced(10, 55), (Replica, delete_at(60))], "TooNew"),
+    ];
+    for (index, (rows, expected)) in cases.into_iter().enumerate() {
+        let until = Some(Until { time: Timestamp(70), has_all_writes: true, quorum: 1 });
+        let case = Case { until, as_deleted: true, ..Case::new(rows) };
+        assert_eq!(case.describe_verdict(), expected, "case {index}");
+    }
+}
+
+#[test]
+fn as_deleted_names_a_damaged_row_from_just_before_the_deletion() {
+    let damaged = ObjectRow::new(VersionId::default(), Content::Inline(Meta::default()));
+    let rows = vec![(Replica, put_at(55)), (Snapshot(2), damaged), (Replica, delete_at(90))];
+    assert_eq!(Case { as_deleted: true, ..Case::new(rows) }.describe_verdict(), "Damaged");
 }

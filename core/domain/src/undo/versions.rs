@@ -38,7 +38,8 @@ pub async fn add_versions(
     let mut later_contents = Vec::new();
     let sight = |row| Sighting { origin: Origin::VersionRow, shard: target.shard, row };
     // The last skipped row has replaced the next older version, and so dates the end of that version.
-    let mut skipped = None;
+    let mut skipped: Option<Sighting> = None;
+    let mut has_removed_version = false;
     while let Some((row_key, value)) = pager.next_row().await? {
         let row: ObjectRow = table::decode(Table::Object, &value)?;
         let id = key::split_version(&row_key).and_then(|(_, id)| id);
@@ -55,8 +56,12 @@ pub async fn add_versions(
         // The null version comes first, whatever its age.
         let is_in_order = id.is_some();
         if is_in_order && !is_earlier {
-            // Only the last two contents matter, and a key may have millions of versions.
+            // A key may have millions of versions. Only the last two contents matter, and those below the last delete marker.
+            let is_removed = skipped.as_ref().is_some_and(|next| {
+                !next.has_contents() && !rule.is_after_accident(record, &next.row)
+            });
             match row.content.meta() {
+                Some(_) if is_removed && !has_removed_version => has_removed_version = true,
                 Some(meta)
                     if later_contents.len() < 2
                         && !later_contents.contains(meta)
@@ -64,7 +69,7 @@ pub async fn add_versions(
                 {
                     later_contents.push(meta.clone());
                 }
-                Some(_) | None if rule.until.is_some() => {
+                Some(_) | None if rule.until.is_some() || rule.as_deleted => {
                     skipped = Some(sight(row));
                     continue;
                 }

@@ -1,7 +1,5 @@
 //! Removes a version that is due, unless a client has replaced it meanwhile.
 
-use std::time::Duration;
-
 use mews_base::{
     id::{Position, VersionId},
     time::Stamp,
@@ -15,7 +13,7 @@ use mews_cluster::{
 };
 use mews_domain::{
     data::{Target, Version},
-    lifecycle::ItemKind,
+    lifecycle::{ItemKind, TOMBSTONE_BACKDATING},
     object::lock,
     request_log::record_change,
     version::{self, object_row_ops},
@@ -30,9 +28,6 @@ use mews_store::{
 
 use super::{Candidate, LifecycleBucket};
 use crate::rows::malformed_key;
-
-/// Longer than a write takes, and than clocks differ. Tombstones are dated back by this time.
-const TOMBSTONE_BACKDATING: Duration = Duration::from_secs(600);
 
 /// Applies the rules of one bucket at the time of a pass.
 #[derive(Clone, Copy)]

@@ -22,6 +22,8 @@ mod trace;
 mod trust;
 mod undo;
 mod undo_accidents;
+#[cfg(target_os = "linux")]
+mod undo_menu;
 mod words;
 
 use std::{

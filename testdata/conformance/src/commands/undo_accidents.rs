@@ -6,11 +6,11 @@ use super::{
 };
 use crate::{daemon::BUCKET, programs, signed};
 
-fn put_object(cli: &CliRunner, key: &str, body: &str) {
+pub(super) fn put_object(cli: &CliRunner, key: &str, body: &str) {
     assert_eq!(signed::put(&cli.daemon, key, body.as_bytes()).status, 200, "{key}");
 }
 
-fn delete_object(cli: &CliRunner, key: &str) {
+pub(super) fn delete_object(cli: &CliRunner, key: &str) {
     assert_eq!(signed::send(&cli.daemon, "DELETE", key, b"").status, 204, "{key}");
 }
 
@@ -19,7 +19,7 @@ fn put_and_delete(cli: &CliRunner, key: &str) {
     delete_object(cli, key);
 }
 
-fn has_object(cli: &CliRunner, key: &str) -> bool {
+pub(super) fn has_object(cli: &CliRunner, key: &str) -> bool {
     signed::get(&cli.daemon, key).status == 200
 }
 
@@ -38,6 +38,11 @@ fn withdrawn_file_of_a_website_is_named_and_stays_deleted_with_until() {
     assert!(plan.contains("\".env\", which becomes public") && plan.contains("menu"), "{plan}");
     cli.expect_err(&["undo", BUCKET, "--until", until], 2, "needs --since");
     cli.expect_err(&["undo", BUCKET, "--since", until, "--until", since], 2, "swap");
+    cli.expect_err(
+        &["undo", BUCKET, "--since", since, "--until", "2999-01-01 12:00", "--yes"],
+        2,
+        "Add your offset",
+    );
     let undo = ["undo", BUCKET, "--since", since, "--until", until, "--yes"];
     for _ in 0..2 {
         cli.expect(&undo, "Deleted later, and not coming back: 1 object.");
@@ -118,7 +123,8 @@ fn menu_undoes_one_burst_and_offers_the_later_ones() {
     put_and_delete(cli, "tmp/later");
 
     for answer in ["y", "later"] {
-        let replies = [("which one? ", "1"), ("[y/N/later] ", answer), ("[y/N] ", "y")];
+        let replies =
+            [("which one? ", "1"), ("[y/N/earlier/later] ", answer), ("[y/N/earlier] ", "y")];
         let (code, shown) = converse(cli, &["undo", BUCKET], |shown| {
             let (_, reply) = replies.iter().find(|(question, _)| shown.ends_with(question))?;
             Some((*reply).to_owned())

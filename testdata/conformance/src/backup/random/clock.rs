@@ -38,7 +38,11 @@ impl Clock {
     }
 
     pub fn set_lead_minutes(&mut self, minutes: u64) {
-        self.lead = Duration::from_secs(minutes * 60);
+        self.set_lead_seconds(minutes * 60);
+    }
+
+    pub fn set_lead_seconds(&mut self, seconds: u64) {
+        self.lead = Duration::from_secs(seconds);
         // In place, so that no program finds the file empty.
         let file = File::options().write(true).open(&self.lead_file).expect("the file");
         file.write_all_at(&self.lead.as_secs().to_ne_bytes(), 0).expect("a write");
