@@ -148,6 +148,47 @@ deepEqual(changes, [{ until: undefined, skipShortLived: true }]);
 await page.unrouteAll();
 console.log("ok undo later deletions within a quota");
 
+// Ransomware has overwritten eleven objects, and the history has lost the start of their deletion.
+const minutesAgo = (minutes) => new Date(Date.parse(emptyPlan.time) - minutes * 60000).toISOString();
+const cutBurst = { entry: { time: since, bucketId: files, count: 35 }, since: minutesAgo(125), until: since, isStartUnknown: true };
+for (const { isOld, clicks, expected } of [
+  { clicks: ["Include the earlier deletions", "Take the original contents"], expected: [minutesAgo(131), undefined] },
+  { clicks: ["The changes were harmless"], expected: [cutBurst.since, true] },
+  { isOld: true, clicks: [], expected: [cutBurst.since, undefined] },
+]) {
+  const works = [];
+  await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [cutBurst], expiries: cutBurst, warnings: [] } }));
+  await page.route(/UndoDeletions/, (route) => {
+    const { since, asDeleted, dryRun, cursor } = route.request().postDataJSON();
+    const span = (first, last) => ({ first: minutesAgo(first), last: minutesAgo(last) });
+    if (!cursor) return route.fulfill({ json: { ...emptyPlan, earlierSpans: [span(127, 126)], next: "second" } });
+    if (isOld && asDeleted) return route.fulfill({ status: 400, json: { code: "InvalidRequest", message: "unknown field" } });
+    if (!dryRun) works.push([since, asDeleted]);
+    const deleted = { objects: 11, bytes: 0 };
+    const returning = [{ key: "<b>thesis", size: 0, lastModified: since, isChanged: true }];
+    return route.fulfill({ json: { ...emptyPlan, deleted, restored: deleted, returning, changed: asDeleted ? 11 : 0, earlierSpans: [span(140, 132), span(130, 128)] } });
+  });
+  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
+  await page.getByText(/Expired by lifecycle rules: 35 objects.* --as-deleted/).waitFor();
+  await page.getByText("Show the plan").click();
+  await page.getByText(/were deleted between .*\(2 h 5 min ago\)/).waitFor();
+  await page.getByText(isOld ? "older than 0.9.0" : "11 objects, such as <b>thesis").waitFor();
+  if (!isOld) {
+    await page.getByText("Bring them back").click();
+    await page.getByText("Choose their original or their newest contents").waitFor();
+  }
+  for (const text of clicks) await page.locator("dialog[open]").getByText(text).click();
+  await page.getByRole("button", { name: "Bring them back" }).click();
+  if (expected[0] === cutBurst.since) {
+    await page.getByText("The undo may be incomplete").waitFor();
+    await page.getByRole("button", { name: "Close" }).click();
+  }
+  await undone;
+  deepEqual(works, [expected]);
+  await page.unrouteAll();
+}
+console.log("ok undo with a choice of contents and of the start");
+
 // Real parts would take 32 GiB. These are empty, so their checksum is zero.
 for (const count of COUNTS) {
   const changes = [];

@@ -86,6 +86,18 @@ export function time(iso) {
   return `${day} ${two(date.getHours())}:${two(date.getMinutes())}`;
 }
 
+/** Such as "2026-01-31 12:00 (2 h 5 min ago)". */
+export function timeWithAge(iso, now = Date.now()) {
+  const age = now - new Date(iso).getTime();
+  const seconds = Math.floor(Math.abs(age) / 1000);
+  const [days, hours, minutes] = [86400, 3600, 60].map((unit) => Math.floor(seconds / unit));
+  let length = `${seconds} s`;
+  if (days > 0) length = `${days} d ${hours % 24} h`;
+  else if (hours > 0) length = `${hours} h ${minutes % 60} min`;
+  else if (minutes > 0) length = `${minutes} min`;
+  return `${time(iso)} (${age < 0 ? `in ${length}` : `${length} ago`})`;
+}
+
 /** The local time to the second, with its zone, so that `mews undo --since` reads it correctly. */
 export function exactTime(iso) {
   const date = new Date(iso);

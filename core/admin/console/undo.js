@@ -1,16 +1,31 @@
 // Brings deleted and overwritten objects back from the trash and the snapshots, as `mews undo` does: a choice, a plan, and the work.
 
 import { get, post } from "./api.js";
-import { bytes, count, nameNodes, number, quoteForShell, time } from "./format.js";
+import { bytes, count, nameNodes, number, quoteForShell, time, timeWithAge } from "./format.js";
 import { button, checkbox, confirmWork, dialog, field, h, select, showWork, toast } from "./ui.js";
 
 /** The deletions of a request can be older than its entry in the history, and the clocks of nodes differ. */
 const MARGIN_MS = 60 * 1000;
 
+/** A longer pause between two deletions ends a burst. */
+const PAUSE_MS = 60 * 1000;
+
+/** The newest spans of earlier deletions that a plan keeps. They cover at least a week. */
+const SPANS_MAX = 7 * 24 * 60;
+
+/** If more objects were changed before their deletion, ransomware is likely, and the operator must choose their contents. */
+const HARMLESS_CHANGES_MAX = 10;
+
+const NO_AS_DELETED = "This node is older than 0.9.0, so objects come back as they were at the start of the period, without later changes.";
+
+const WITH_OVERWRITE = "Because overwritten objects are included, all objects come back as they were at the start of the period.";
+
+const UNKNOWN_START = "The history has lost the start of these deletions, so they may have begun earlier.";
+
 /** The length of the menu if the nodes find no bursts. */
 const GROUPS_MAX = 5;
 
-/** The number of short-lived objects that a plan names. */
+/** The number of short-lived objects, and of changed ones, that a plan names. */
 const EXAMPLES_MAX = 5;
 
 /** The age of the time that the dialog suggests. */
@@ -22,7 +37,7 @@ const LISTED_MAX = 100;
 /** How often a page is repeated after a 503, at intervals of a second. */
 const RETRIES_MAX = 30;
 
-const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "deletedEarlier", "deletedLater", "overwrittenLater", "rewritten"];
+const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "changed", "deletedEarlier", "deletedLater", "overwrittenLater", "rewritten"];
 
 const AMOUNTS = ["deleted", "overwritten", "restored", "shortLived", "skipped", "growth"];
 
@@ -52,8 +67,8 @@ export function isUndoable({ kind, actorKind, bucketId, time }, reach) {
 
 async function fetchMenu(filter) {
   try {
-    const { bursts = [], warnings } = await post("ListHistory", { ...filter, bursts: true });
-    return { bursts, warnings };
+    const { bursts = [], warnings, expiries } = await post("ListHistory", { ...filter, bursts: true });
+    return { bursts, warnings, expiries };
   } catch (error) {
     // A node before 0.8.0 refuses the field with 400, and a newer one with such peers with 501.
     if (error.status !== 400 && error.status !== 501) throw error;
@@ -76,12 +91,25 @@ async function loadMenu(filter) {
   }
 }
 
-function describeBurst({ entry }) {
+function describeBurst({ entry, isStartUnknown }) {
   const begun = entry.firstTime ?? entry.time;
   const minutes = Math.floor((Date.parse(entry.time) - Date.parse(begun)) / 60000);
   const length = minutes > 0 ? ` in ${count(minutes, "minute")}` : "";
   const actor = entry.actorName ?? entry.actorId ?? "somebody without a key";
-  return `${time(begun)}: ${count(entry.count ?? 1, "object")}${length}, by ${actor}`;
+  return `${timeWithAge(begun)}: ${count(entry.count ?? 1, "object")}${length}, by ${actor}${isStartUnknown ? " (the history has lost its start)" : ""}`;
+}
+
+/** A field for a time has no milliseconds, so exact times need the command. */
+function formatCommand(bucket, { since, until, asDeleted, overwrite, prefix, to }) {
+  const formatOption = (name, value) => value && `--${name} ${quoteForShell(value)}`;
+  const flags = [formatOption("until", until), asDeleted && "--as-deleted", overwrite && "--overwrite", formatOption("prefix", prefix), formatOption("to", to)];
+  return [`mews undo ${quoteForShell(bucket)} --since ${since}`, ...flags.filter(Boolean)].join(" ");
+}
+
+function describeExpiries({ entry, since, until, isStartUnknown }, prefix) {
+  const loss = isStartUnknown ? ", and perhaps more that need an earlier --since" : "";
+  const command = formatCommand(entry.bucketId, { since, until, prefix, asDeleted: true });
+  return h("p", { class: "hint" }, `Expired by lifecycle rules: ${count(entry.count ?? 1, "object")}${loss}. To undo all deletions of that time, remove the rule, and run `, h("code", {}, command));
 }
 
 /** The fields have whole minutes, and the last minute counts in full. */
@@ -91,8 +119,8 @@ function parsePeriod({ since, until }) {
   return { since: new Date(since).toISOString(), until: until ? new Date(Date.parse(until) + 59999).toISOString() : undefined };
 }
 
-/** Resolves with the body of `UndoDeletions`, or with undefined if the dialog was cancelled. */
-function askForRequest(bucketId, name, { bursts, warnings }, { prefix = "", prefersNewest }) {
+/** Resolves with a choice, whose `request` is the body of `UndoDeletions`, or with undefined if the dialog was cancelled. */
+function askForChoice(bucketId, name, { bursts, warnings, expiries }, { prefix = "", prefersNewest }) {
   const input = (name, type = "text") => h("input", { name, type, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const newest = bursts.findIndex(({ entry }) => bursts.every((other) => other.entry.time <= entry.time));
   const choices = bursts.map((burst, at) => [String(at), describeBurst(burst) + (at === newest ? " (newest)" : "")]);
@@ -107,6 +135,7 @@ function askForRequest(bucketId, name, { bursts, warnings }, { prefix = "", pref
   prefixInput.value = prefix;
   const body = [
     bursts.length > 0 && field("Deletion", choice),
+    expiries && describeExpiries(expiries, prefix),
     ...warnings.map((text) => h("p", { class: "warning" }, text)),
     ...ownTimes,
     field("Only below the prefix", prefixInput, "Empty: all objects."),
@@ -114,8 +143,11 @@ function askForRequest(bucketId, name, { bursts, warnings }, { prefix = "", pref
     field("Into another bucket", input("to"), "Empty: the same bucket. A bucket that does not exist is created."),
   ];
   const submit = (values) => {
-    const { since, until } = bursts[values.choice] ?? parsePeriod(values);
-    return { bucketId, since, until, prefix: values.prefix || undefined, to: values.to.trim() || undefined, overwrite: Boolean(values.overwrite) };
+    const burst = bursts[values.choice];
+    const { since, until, isStartUnknown } = burst ?? parsePeriod(values);
+    const request = { bucketId, since, until, prefix: values.prefix || undefined, to: values.to.trim() || undefined, overwrite: Boolean(values.overwrite) };
+    if (burst && !request.overwrite) request.asDeleted = true;
+    return { request, isStartUnknown, note: burst && request.overwrite && WITH_OVERWRITE };
   };
   return dialog({ title: `Undo deletions in ${name}`, action: "Show the plan", body, submit });
 }
@@ -143,9 +175,21 @@ const NO_OBJECTS = { objects: 0, bytes: 0 };
 /** Behind a load balancer, a node of an earlier release may answer, which lacks these fields. */
 const PAGE_DEFAULTS = {
   shortLived: NO_OBJECTS, skipped: NO_OBJECTS, growth: NO_OBJECTS,
-  rewritten: 0, deletedLater: 0, overwrittenLater: 0,
-  returning: [], undated: [], gaps: [],
+  changed: 0, rewritten: 0, deletedLater: 0, overwrittenLater: 0,
+  returning: [], undated: [], gaps: [], earlierSpans: [],
 };
+
+/** Adds the spans of a page to those so far, and joins them up to the pauses. */
+function joinSpans(known, ofPage) {
+  const spans = known.concat(ofPage.map(({ first, last }) => ({ first: Date.parse(first), last: Date.parse(last) })));
+  const joined = [];
+  for (const span of spans.sort((a, b) => a.first - b.first)) {
+    const previous = joined.at(-1);
+    if (previous && span.first <= previous.last + PAUSE_MS) previous.last = Math.max(previous.last, span.last);
+    else joined.push(span);
+  }
+  return joined.slice(-SPANS_MAX);
+}
 
 function addPage(sums, page) {
   for (const name of AMOUNTS) {
@@ -158,8 +202,13 @@ function addPage(sums, page) {
   sums.tooNew += page.omitted.filter(({ reason }) => reason === "too-new").length;
   sums.omitted.push(...page.omitted.slice(0, LISTED_MAX - sums.omitted.length));
   sums.returning.push(...page.returning.slice(0, LISTED_MAX - sums.returning.length));
-  sums.undatedObjects += page.undated.length;
-  sums.undated.push(...page.undated.slice(0, LISTED_MAX - sums.undated.length));
+  const listMarked = (mark) => page.returning.filter((object) => object[mark]).map(({ key }) => key);
+  sums.changedKeys = sums.changedKeys.concat(listMarked("isChanged")).slice(0, EXAMPLES_MAX);
+  sums.earlierSpans = joinSpans(sums.earlierSpans, page.earlierSpans);
+  sums.now = Date.parse(page.time);
+  const undated = page.undated.concat(listMarked("mayBeDeletedLater"));
+  sums.undatedObjects += undated.length;
+  sums.undated.push(...undated.slice(0, LISTED_MAX - sums.undated.length));
   const examples = sums.examples.concat(page.returning.filter(({ isShortLived }) => isShortLived));
   sums.examples = examples.sort((a, b) => Boolean(b.isPublic) - Boolean(a.isPublic)).slice(0, EXAMPLES_MAX);
   sums.publicSince ??= page.publicSince;
@@ -185,6 +234,8 @@ async function sumPages(request, signal, visit) {
     ...Object.fromEntries(AMOUNTS.map((name) => [name, { objects: 0, bytes: 0 }])),
     returning: [],
     examples: [],
+    changedKeys: [],
+    earlierSpans: [],
     undated: [],
     undatedObjects: 0,
     gaps: {},
@@ -229,8 +280,8 @@ function describeSkipped({ skipped }) {
   return skipped.objects > 0 && `A quota is too small for everything, so the undo leaves out ${formatAmount(skipped)} created in that time. Raise the quota of the bucket, or of its owner's key, and repeat the undo.`;
 }
 
-function describeDeleted({ deleted }, { since, until, prefix }) {
-  const period = until ? `between ${time(since)} and ${time(until)}` : `since ${time(since)}`;
+function describeDeleted({ deleted, now }, { since, until, prefix }) {
+  const period = until ? `between ${timeWithAge(since, now)} and ${timeWithAge(until, now)}` : `since ${timeWithAge(since, now)}`;
   if (deleted.objects === 1) return `${formatAmount(deleted)} was deleted ${period}, and comes back.`;
   if (deleted.objects > 1) return `${formatAmount(deleted)} were deleted ${period}, and come back.`;
   if (!prefix) return `Deleted ${period}: nothing to bring back.`;
@@ -249,15 +300,19 @@ function describeShortLived({ deleted, shortLived, examples }) {
   ];
 }
 
-/** A field for a time has no milliseconds, so exact times need the command. */
-function formatOverwrite(bucket, since, { until, prefix, to }) {
-  const formatOption = (name, value) => (value ? ` --${name} ${quoteForShell(value)}` : "");
-  return `mews undo ${quoteForShell(bucket)} --since ${since}${formatOption("until", until)} --overwrite${formatOption("prefix", prefix)}${formatOption("to", to)}`;
+const formatOverwrite = (bucket, since, { until, prefix, to }) => formatCommand(bucket, { since, until, prefix, to, overwrite: true });
+
+/** The objects that have two contents to choose from. A node before 0.9.0 names none. */
+function describeChanged({ changed, outdated, changedKeys }) {
+  const total = changed + outdated;
+  const fate = changed > 0 ? "The newest contents come back. If ransomware has written them, you need the original ones." : "The contents from before come back.";
+  const names = changedKeys.flatMap((key, at) => [at > 0 ? ", " : ", such as ", formatKey(key)]);
+  return total > 0 && [`Changed in that time, and then deleted: ${count(total, "object")}`, ...names, `. ${fate}`];
 }
 
-function describeRewrites({ rewritten, firstRewrite, target }, request) {
+function describeRewrites({ rewritten, firstRewrite, target, now }, request) {
   const command = formatOverwrite(target.state === "same" ? target.name : request.bucketId, firstRewrite, request);
-  return [`Created since then, and then overwritten: ${count(rewritten, "object")}. For their earlier contents, first try a later time, such as ${time(firstRewrite)}, or run `, h("code", {}, command)];
+  return [`Created since then, and then overwritten: ${count(rewritten, "object")}. For their earlier contents, first try a later time, such as ${timeWithAge(firstRewrite, now)}, or run `, h("code", {}, command)];
 }
 
 function describePlan(plan, request) {
@@ -271,26 +326,26 @@ function describePlan(plan, request) {
   return [
     describeDeleted(plan, request),
     describeShortLived(plan),
-    overwritten.objects > 0 && `Overwritten in that time: ${formatAmount(overwritten)}. ${fate}`,
+    overwritten.objects > 0 && `Overwritten in that time${request.asDeleted ? ", or written again after a deletion" : ""}: ${formatAmount(overwritten)}. ${fate}`,
     target.state === "new" && `The bucket ${target.name} is created: private, and without permissions.`,
     target.state === "other" && `The objects go into the bucket ${target.name}. Nothing is replaced there.`,
     plan.tooNew > 0 && `In neither the trash nor a snapshot: ${count(plan.tooNew, "object")}.`,
     plan.written > 0 && mayHideOverwrites && `New since then: ${count(plan.written, "object")}. New objects stay.${plan.hasTrash ? "" : " Any object under a day old that they have replaced cannot come back."}`,
     plan.firstRewrite && describeRewrites(plan, request),
-    plan.outdated > 0 && `Changed in that time, and then deleted: ${count(plan.outdated, "object")}. The contents from before come back. For the last contents, choose a later time.`,
-    plan.deletedEarlier > 0 && `Deleted earlier, and not coming back: ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${time(plan.lastEarlierDeletion)}`}. An earlier time includes more.`,
+    describeChanged(plan),
+    plan.deletedEarlier > 0 && `Deleted earlier, and not coming back: ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${timeWithAge(plan.lastEarlierDeletion, plan.now)}`}. An earlier time includes more.`,
     plan.deletedLater > 0 && `Deleted later, and not coming back: ${count(plan.deletedLater, "object")}.`,
     plan.overwrittenLater > 0 && overwrite && `Overwritten later, and staying so: ${count(plan.overwrittenLater, "object")}.`,
     plan.expired > 0 && `Expired by a lifecycle rule, and not coming back: ${count(plan.expired, "object")}. If the rule is a mistake, remove it first.`,
     plan.publicAcls > 0 && `With a public ACL: ${count(plan.publicAcls, "object")}. Such objects come back private, unless you allow the access below.`,
     plan.exposed > 0 && `Would get new readers: ${count(plan.exposed, "object")}. Such objects come back only if you allow the access below.`,
     ...Array.from(plan.publicSettings, (text) => `The reason: ${text}.`),
-    plan.exposed > 0 && plan.publicSince && `The bucket became public, with its present settings, at ${time(plan.publicSince)}.`,
+    plan.exposed > 0 && plan.publicSince && `The bucket became public, with its present settings, at ${timeWithAge(plan.publicSince, plan.now)}.`,
     describeSkipped(plan),
     describeQuota(plan),
     !plan.hasTrash && deleted.objects + (overwrite ? overwritten.objects : 0) > 0 && "An object that was changed after its last daily snapshot may come back with its earlier contents.",
     plan.isShortened && "A nearly full disk has shortened the undo, so some objects may have lost their data.",
-    oldestSnapshot > Date.parse(since) && oldestSnapshot <= trashStart && `The oldest snapshot is from ${time(plan.oldestSnapshot)}. Earlier deletions cannot be undone.`,
+    oldestSnapshot > Date.parse(since) && oldestSnapshot <= trashStart && `The oldest snapshot is from ${timeWithAge(plan.oldestSnapshot, plan.now)}. Earlier deletions cannot be undone.`,
     plan.hasVersions && "Only the current version of each object comes back.",
   ].filter(Boolean).map((text) => h("p", {}, text));
 }
@@ -303,25 +358,25 @@ function listObjects(label, rows, total) {
     total > rows.length && h("p", { class: "hint" }, `These are the first ${number(rows.length)}. `, h("code", {}, "mews undo --dry-run"), " lists all."));
 }
 
-const describeReturning = ({ key, size, lastModified, isOverwritten }) => [key, `${bytes(size)}, from ${time(lastModified)}${isOverwritten ? "; replaces the present contents" : ""}`];
+const describeReturning = ({ key, size, lastModified, isOverwritten }, now) => [key, `${bytes(size)}, from ${timeWithAge(lastModified, now)}${isOverwritten ? "; replaces the present contents" : ""}`];
 
-function describeGap(kind, { nodes, end }, nameOf) {
+function describeGap(kind, { nodes, end }, nameOf, now) {
   const names = Array.from(nodes, (id) => nameOf(id)).join(", ");
-  const until = end === Infinity ? "now" : time(end);
+  const until = end === Infinity ? "now" : timeWithAge(end, now);
   if (kind === "metadata-evicted") return h("p", { class: "warning" }, `For lack of room, or after damage or a change of disks, ${names} dropped records of deletions and overwrites in this bucket up to ${until}. Objects may be missing, or come back with earlier contents, without being named.`);
   if (kind === "data-evicted") return h("p", {}, `For lack of room, ${names} freed some data that was deleted up to ${until}. The undo names each object that has lost its data; the plan cannot.`);
   return h("p", {}, `The trash of ${names} does not cover deletions and overwrites before ${until}. An object that was lost before then, and was under a day old, may be missing or come back with earlier contents.`);
 }
 
 /** The objects that are left out or lack a date, the missing nodes, and these gaps of the trash. */
-async function describeMissing({ omitted, omittedObjects, undated, undatedObjects, missingNodes, hasTrash, restored }, gaps) {
+async function describeMissing({ omitted, omittedObjects, undated, undatedObjects, missingNodes, hasTrash, restored, now }, gaps) {
   const missing = Object.entries(missingNodes);
   // Without the status, the IDs identify the nodes as well.
   const nameOf = nameNodes(missing.length + gaps.length > 0 ? await get("GetClusterStatus").then(({ nodes }) => nodes, () => []) : []);
   return [
-    ...gaps.map(([kind, gap]) => describeGap(kind, gap, nameOf)),
+    ...gaps.map(([kind, gap]) => describeGap(kind, gap, nameOf, now)),
     ...missing.map(([id, reason]) => h("p", { class: "warning" }, `The snapshots or the trash of ${nameOf(id)} are missing (${reason}). They may have further or newer objects.`)),
-    listObjects("Included without a date", undated.map((key) => [key, "may have been deleted or overwritten later"]), undatedObjects),
+    listObjects("Included, but perhaps outside the period", undated.map((key) => [key, "may have been deleted or overwritten later"]), undatedObjects),
     listObjects(hasTrash && restored.objects > 0 ? "Left out, or back in an older version" : "Left out", omitted.map(({ key, message }) => [key, message]), omittedObjects),
   ].filter(Boolean);
 }
@@ -359,10 +414,11 @@ function describeFormerBucket({ target, formerBucket }) {
   ].filter(Boolean);
 }
 
-async function showResult(plan, done, reversals) {
+async function showResult(plan, done, reversals, isStartUnknown) {
   const isShort = done.omittedObjects === 0 && done.restored.objects < done.total;
   const title = `${count(done.restored.objects, "object is", "objects are")} back.`;
   const body = [
+    isStartUnknown && h("p", { class: "warning" }, `The undo may be incomplete. ${UNKNOWN_START} Repeat it, and include the earlier ones.`),
     isShort && h("p", { class: "warning" }, `The plan had ${count(done.total, "object")}. An earlier attempt or a client has written the others, or the nodes no longer keep them.`),
     done.skipped.objects > 0 && h("p", { class: "warning" }, describeSkipped(done)),
     ...await describeMissing(done, Object.entries(done.gaps).filter(([kind]) => kind === "metadata-evicted")),
@@ -375,33 +431,68 @@ async function showResult(plan, done, reversals) {
 
 const countPlanned = (plan, { overwrite }) => plan.deleted.objects + (overwrite ? plan.overwritten.objects : 0);
 
+/** The `since` at the previous pause of a minute, or undefined. An unknown start stays if a pause precedes it. */
+function findEarlierStart({ earlierSpans }, since, isStartUnknown) {
+  const span = earlierSpans.at(-1);
+  if (span && (!isStartUnknown || span.last + PAUSE_MS >= Date.parse(since))) return new Date(span.first - MARGIN_MS).toISOString();
+  return isStartUnknown ? since : undefined;
+}
+
+/** The labels of the other plans, each with its choice. A slow wipe has several bursts, and ransomware overwrites first. */
+function listAlternatives(plan, choice) {
+  const vary = (fields) => ({ ...choice, request: { ...choice.request, ...fields } });
+  const since = findEarlierStart(plan, choice.request.since, choice.isStartUnknown);
+  return [
+    plan.changed > 0 && ["Take the original contents", vary({ asDeleted: undefined })],
+    since && ["Include the earlier deletions", { ...vary({ since }), isStartUnknown: false }],
+    plan.deletedLater > 0 && ["Include the later deletions", vary({ until: undefined })],
+  ].filter(Boolean);
+}
+
 /** Shows the plan, and does the work after a confirmation. Resolves with true if the work has begun. */
-async function planAndUndo(title, request) {
-  const plan = await showWork("Making the plan", (progress) => makePlan(request, progress));
+async function planAndUndo(title, choice) {
+  const { request, isStartUnknown, note } = choice;
+  let plan;
+  try {
+    plan = await showWork("Making the plan", (progress) => makePlan(request, progress));
+  } catch (error) {
+    if (error.status !== 400 || !request.asDeleted) throw error;
+    // Behind a load balancer, any page can reach an old node. All pages need one meaning, so the plan begins again.
+    return planAndUndo(title, { ...choice, request: { ...request, asDeleted: undefined }, note: NO_AS_DELETED });
+  }
   const planned = countPlanned(plan, request);
-  // A slow wipe has several bursts.
-  let includesLater = false;
-  const laterButton = button("Include the later deletions", () => {
-    includesLater = true;
-    laterButton.closest("dialog").close();
-  });
+  let nextChoice = null;
+  const alternatives = listAlternatives(plan, choice).map(([label, alternative]) => button(label, ({ target }) => {
+    nextChoice = alternative;
+    target.closest("dialog").close();
+  }));
+  const newest = checkbox("The changes were harmless: bring back the newest contents", "newest", false);
   const access = checkbox("Allow this access: keep public ACLs, and bring back the objects that get new readers", "allowAccess", false);
   const details = [
+    note && h("p", {}, note),
+    isStartUnknown && h("p", { class: "warning" }, UNKNOWN_START),
     ...describePlan(plan, request),
-    plan.deletedLater > 0 && h("p", {}, laterButton),
+    ...alternatives.map((element) => h("p", {}, element)),
+    plan.changed > HARMLESS_CHANGES_MAX && newest,
     ...await describeMissing(plan, Object.entries(plan.gaps)),
-    listObjects("Coming back", plan.returning.map(describeReturning), planned),
+    listObjects("Coming back", plan.returning.map((object) => describeReturning(object, plan.now)), planned),
     plan.publicAcls + plan.exposed > 0 && access,
   ].filter(Boolean);
   let hasBegun = false;
   const reversals = [];
   const work = async (progress) => {
-    const allowAccess = access.querySelector("input").checked;
+    const allowAccess = request.allowAccess || access.querySelector("input").checked;
     if (planned === 0 && !allowAccess) throw new Error("Without this access, no object comes back.");
-    hasBegun = true;
-    laterButton.disabled = true;
     // The first plan has not counted the exposed objects, also not towards a quota.
     const finalPlan = allowAccess && plan.exposed > 0 ? await makePlan({ ...request, allowAccess }, progress) : plan;
+    if (finalPlan.changed > plan.changed) {
+      // The operator has not seen these changes yet.
+      nextChoice = { ...choice, request: { ...request, allowAccess } };
+      return undefined;
+    }
+    if (plan.changed > HARMLESS_CHANGES_MAX && !newest.querySelector("input").checked) throw new Error("Many objects were overwritten before their deletion. Choose their original or their newest contents.");
+    hasBegun = true;
+    for (const element of alternatives) element.disabled = true;
     // Each request with `overwrite` costs a snapshot.
     const overwrite = request.overwrite && finalPlan.overwritten.objects > 0;
     const { skipShortLived } = finalPlan;
@@ -410,8 +501,8 @@ async function planAndUndo(title, request) {
   let done;
   if (planned + plan.exposed === 0) await dialog({ title, body: details, cancel: "Close", isWide: true });
   else done = await confirmWork({ title, details, action: "Bring them back", work });
-  if (includesLater) return planAndUndo(title, { ...request, until: undefined });
-  if (done) await showResult(plan, done, reversals);
+  if (nextChoice) return (await planAndUndo(title, nextChoice)) || hasBegun;
+  if (done) await showResult(plan, done, reversals, isStartUnknown);
   else if (reversals.length > 0) await dialog({ title: "The undo was interrupted", body: describeReversals(reversals), cancel: "Close", isWide: true });
   return hasBegun;
 }
@@ -424,9 +515,9 @@ export async function undoDeletions(bucketId, name, options = {}) {
   const { prefix, entry } = options;
   const ofEntry = entry && { since: entry.firstTime ?? entry.time, until: entry.time, actor: entry.actorId };
   const menu = await loadMenu({ bucket: bucketId, prefix: prefix || undefined, ...ofEntry });
-  const request = await askForRequest(bucketId, name, menu, options);
-  if (!request) return false;
-  return planAndUndo(`Undo deletions in ${name}`, request);
+  const choice = await askForChoice(bucketId, name, menu, options);
+  if (!choice) return false;
+  return planAndUndo(`Undo deletions in ${name}`, choice);
 }
 
 /** The notice of a deletion below `prefix`. It offers the undo where that can work, and calls `refresh` after it. */
