@@ -165,6 +165,10 @@ pub enum PlantedFault {
     NeedlessGap,
     /// An undo ignores the end of the accident.
     IgnoredUntil,
+    /// An undo from the menu brings objects back as they were at the start of the period.
+    IgnoredAsDeleted,
+    /// The history does not report that it has dropped entries.
+    SilentRotation,
     /// The trash forgets replaced tombstones, so a repeated DELETE moves a deletion out of the accident.
     RedatedDeletion,
     /// An eviction from the trash also costs the snapshots their rows, so a flood prevents a reversal.
@@ -202,7 +206,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 64] = [
+    pub const CLUSTER: [Self; 66] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -264,6 +268,8 @@ impl PlantedFault {
         Self::SilentGap,
         Self::NeedlessGap,
         Self::IgnoredUntil,
+        Self::IgnoredAsDeleted,
+        Self::SilentRotation,
         Self::RedatedDeletion,
         Self::FloodedSnapshot,
         Self::StubbornTrash,
@@ -352,6 +358,8 @@ impl PlantedFault {
             Self::SilentGap => "silent-gap",
             Self::NeedlessGap => "needless-gap",
             Self::IgnoredUntil => "ignored-until",
+            Self::IgnoredAsDeleted => "ignored-as-deleted",
+            Self::SilentRotation => "silent-rotation",
             Self::RedatedDeletion => "redated-deletion",
             Self::FloodedSnapshot => "flooded-snapshot",
             Self::StubbornTrash => "stubborn-trash",

@@ -116,6 +116,8 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
 | PlantedFault::SilentGap
 | PlantedFault::NeedlessGap
 | PlantedFault::IgnoredUntil
+| PlantedFault::IgnoredAsDeleted
+| PlantedFault::SilentRotation
 | PlantedFault::RedatedDeletion
 | PlantedFault::FloodedSnapshot
 | PlantedFault::StubbornTrash

@@ -65,6 +65,9 @@ pub fn corrupt_request(fault: Option<PlantedFault>, mut request: UndoRequest) ->
     if fault == Some(PlantedFault::IgnoredUntil) {
         request.until = None;
     }
+    if fault == Some(PlantedFault::IgnoredAsDeleted) {
+        request.as_deleted = false;
+    }
     request
 }
 

@@ -9,6 +9,7 @@ mod damage;
 mod data_dirs;
 mod disks;
 mod downloads;
+mod history;
 mod http;
 mod offers;
 mod options;
@@ -200,6 +201,7 @@ pub struct Host {
     offers: BTreeMap<SnapshotId, offers::Offer>,
     damage: damage::DamageRecord,
     salvage: salvage::SalvageState,
+    history: history::History,
 }
 
 impl Host {
@@ -232,6 +234,7 @@ impl Host {
             offers: BTreeMap::new(),
             damage: damage::DamageRecord::default(),
             salvage: salvage::SalvageState::default(),
+            history: history::History::new(),
         }
     }
 

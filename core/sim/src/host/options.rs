@@ -22,6 +22,8 @@ pub struct HostOptions {
     pub checks_holds: bool,
     /// Whether downloads must often give their memory back.
     pub shrinks_downloads: bool,
+    /// The lines of one file of the history. Without this number, the host keeps no history.
+    pub history_lines: Option<usize>,
     /// Whether it is a single-node cluster.
     pub is_single_node: bool,
     /// The level of its release.
@@ -55,6 +57,7 @@ impl Default for HostOptions {
             has_failing_disks: false,
             checks_holds: false,
             shrinks_downloads: false,
+            history_lines: None,
             is_single_node: true,
             level: Level::CURRENT,
             fault: None,

@@ -130,9 +130,8 @@ impl Host {
                 self.check_withdrawal(world);
                 Completion::Control(answer)
             }
-            // The simulator keeps no history.
-            Effect::Local(LocalEffect::SearchHistory(_)) => {
-                Completion::Searched(Ok(Default::default()))
+            Effect::Local(LocalEffect::SearchHistory(filter)) => {
+                Completion::Searched(Ok(self.search_history(*filter)))
             }
             Effect::Local(LocalEffect::InitializeDisk(path)) => {
                 Completion::Initialized(self.initialize_disk(&path))

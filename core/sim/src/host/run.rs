@@ -333,8 +333,7 @@ impl Host {
                     damaged_reads: running.damaged_reads,
                 });
             }
-            // No decision depends on the history.
-            Effect::Record(_) => {}
+            Effect::Record(record) => self.append_record(record),
             Effect::Waited(waits) => {
                 let now = self.now(world);
                 self.process().node.record_waits(now, &waits);

@@ -3,8 +3,8 @@
 use super::{
     ADVISED_AGAIN, BECOMES_WHOLE, BOUNDS_TRASH, COUNTS_ON_EVIDENCE, DOES_NO_HARM, FaultCase,
     FaultSetting, KEEPS_PROMISES, KEEPS_READABLE, NAMES_FAILURES, NAMES_ITS_LOSSES,
-    REACHES_THE_GOAL, UNDO_GIVES_NO_ACCESS, UNDO_HAS_AN_END, UNDO_HAS_NO_GAP, UNDO_KEEPS_WRITES,
-    UNDO_RETURNS,
+    REACHES_THE_GOAL, UNDO_GIVES_NO_ACCESS, UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_HAS_NO_GAP,
+    UNDO_KEEPS_WRITES, UNDO_RETURNS,
 };
 use crate::{
     disaster::Disaster,
@@ -68,8 +68,12 @@ const fn in_undo_until(fault: PlantedFault, property: &'static str) -> FaultCase
     FaultCase { fault, setting: FaultSetting::Undo { script: "until", property } }
 }
 
+const fn in_undo_menu(fault: PlantedFault, property: &'static str) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Undo { script: "menu", property } }
+}
+
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 89] = [
+pub const ALL: [FaultCase; 91] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -282,6 +286,8 @@ pub const ALL: [FaultCase; 89] = [
     in_undo(PlantedFault::NeedlessGap, UNDO_HAS_NO_GAP),
     in_undo_until(PlantedFault::IgnoredUntil, UNDO_HAS_AN_END),
     in_undo_until(PlantedFault::RedatedDeletion, UNDO_RETURNS),
+    in_undo_menu(PlantedFault::IgnoredAsDeleted, UNDO_RETURNS),
+    in_undo_menu(PlantedFault::SilentRotation, UNDO_HAS_A_START),
     in_undo(PlantedFault::FloodedSnapshot, UNDO_KEEPS_WRITES),
     in_undo(PlantedFault::StubbornTrash, BOUNDS_TRASH),
 ];

@@ -29,7 +29,8 @@
 //! | [`EXPORTS_WHOLE`] | `host::offers` | early-release |
 //! | [`FITS_WITH_HOLDS`] | `scripts::holds` | endless-hold |
 //! | [`FREES_HELD_BLOCKS`] | `stress::holds` | endless-hold |
-//! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot, stale-trash, silent-gap, redated-deletion |
+//! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot, stale-trash, silent-gap, redated-deletion, ignored-as-deleted |
+//! | [`UNDO_HAS_A_START`] | `scripts::undo` | silent-rotation |
 //! | [`UNDO_HAS_AN_END`] | `scripts::undo` | ignored-until |
 //! | [`UNDO_HAS_NO_GAP`] | `scripts::undo` | needless-gap |
 //! | [`BOUNDS_TRASH`] | `stress::trash` | stubborn-trash |
@@ -135,6 +136,9 @@ pub const UNDO_RETURNS: &str = "an undo does not bring the right object back";
 
 /// A change after `until` stays, unless the undo reports a gap and names the object.
 pub const UNDO_HAS_AN_END: &str = "an undo reverts a change after the accident";
+
+/// The period of the menu begins with its burst, unless the menu reports that start as unknown.
+pub const UNDO_HAS_A_START: &str = "the menu mistakes the start of an accident";
 
 /// An acknowledged write stays current. If an undo was told to overwrite it, a second one brings it back.
 pub const UNDO_KEEPS_WRITES: &str = "an undo loses a write";

@@ -120,6 +120,7 @@ test_scenarios! {
     thief_keeps_trying,
     timer_not_looked_at,
     undo,
+    undo_menu,
     undo_speed,
     undo_until,
     undo_with_four_hosts,

@@ -37,6 +37,8 @@ enum Event {
     /// A write that waits until the undo has claimed its key. A random moment seldom lies between a claim and its row.
     RacingWrite(Write),
     Crash,
+    /// A crash of the operator's host, soon after the undo has claimed its first key.
+    Interruption,
     Boot(usize),
     LayoutChange,
 }
@@ -69,6 +71,10 @@ impl Meanwhile {
             race_ends_at: story.now(),
             deadline: story.now().after(HOUR),
         }
+    }
+
+    pub(super) fn with_interruption(story: &Story<'_>) -> Self {
+        Self { unscheduled: vec![Event::Interruption], ..Self::calm(story) }
     }
 
     pub(super) fn draw(story: &mut Story<'_>) -> Self {
@@ -113,7 +119,7 @@ impl Meanwhile {
         for _ in 0..count {
             let event = self.unscheduled.swap_remove(rng.index(self.unscheduled.len()));
             let percent: u32 = match event {
-                Event::RacingWrite(_) => 0,
+                Event::RacingWrite(_) | Event::Interruption => 0,
                 Event::Write(_) | Event::Crash | Event::Boot(_) | Event::LayoutChange => {
                     u32::try_from(rng.below(100)).unwrap_or(0)
                 }
@@ -192,11 +198,24 @@ impl Meanwhile {
     fn cause_event(&mut self, story: &mut Story<'_>, event: Event) -> Result<(), String> {
         let now = story.now();
         match event {
-            Event::RacingWrite(write) if now < self.race_ends_at && !is_claimed(story, write) => {
+            Event::RacingWrite(write)
+                if now < self.race_ends_at && !is_claimed(story, &story.ledger[write.key].name) =>
+            {
                 self.agenda.push((now.after(2 * MILLISECOND), event));
             }
             Event::Write(write) | Event::RacingWrite(write) => self.send_write(story, write),
-            Event::Crash => self.crash_host(story),
+            Event::Crash => {
+                let host =
+                    if story.stress.rng.one_in(2) { self.coordinator } else { story.pick_host() };
+                self.crash_host(story, host);
+            }
+            Event::Interruption
+                if now < self.race_ends_at
+                    && !(is_claimed(story, "") && story.stress.rng.one_in(20)) =>
+            {
+                self.agenda.push((now.after(2 * MILLISECOND), event));
+            }
+            Event::Interruption => self.crash_host(story, self.coordinator),
             Event::Boot(host) => story.stress.boot(host)?,
             Event::LayoutChange => story.begin_layout_change()?,
         }
@@ -211,8 +230,7 @@ impl Meanwhile {
         self.open_writes.insert(story.stress.send(host, &put), write);
     }
 
-    fn crash_host(&mut self, story: &mut Story<'_>) {
-        let host = if story.stress.rng.one_in(2) { self.coordinator } else { story.pick_host() };
+    fn crash_host(&mut self, story: &mut Story<'_>, host: usize) {
         let how = story.stress.rng.pick(&[Crash::Kill, Crash::Power]);
         story.stress.stop_host(host, how);
         story.has_interrupted_write = true;
@@ -241,11 +259,10 @@ impl Meanwhile {
     }
 }
 
-/// Whether a host has a claim of a conditional write for this key. That only times the write; no verdict depends on it.
-fn is_claimed(story: &Story<'_>, write: Write) -> bool {
-    let name = story.ledger[write.key].name.as_bytes();
+/// Whether a host has a claim of a conditional write for a key with this suffix. That only times events; no verdict depends on it.
+fn is_claimed(story: &Story<'_>, suffix: &str) -> bool {
     let mut hosts = story.stress.cluster.hosts.iter();
-    hosts.any(|host| host.peek(|rows| has_claim(rows, name)) == Some(true))
+    hosts.any(|host| host.peek(|rows| has_claim(rows, suffix.as_bytes())) == Some(true))
 }
 
 fn has_claim(rows: &dyn Snapshot, name: &[u8]) -> Result<bool, StoreError> {

@@ -12,6 +12,7 @@ mod gaps;
 mod ledger;
 mod leftovers;
 mod meanwhile;
+mod menu;
 mod mishaps;
 mod operator;
 mod requests;
@@ -37,6 +38,12 @@ pub(crate) fn enable_undo(plan: &mut RunPlan, seed: u64, name: &str) -> Result<(
     match name {
         "yes" => draw_plan(plan, seed, story::play),
         "until" => draw_plan(plan, seed, story::play_with_until),
+        "menu" => {
+            draw_plan(plan, seed, menu::play);
+            // The trash has room for everything, so no gap excuses an object.
+            plan.options.config.trash_budget = Config::default().trash_budget;
+            plan.options.history_lines = Some(Rng::new(seed ^ 0x6d65_6e75).pick(&[3, 6, 300]));
+        }
         "four-hosts" => set_plan(plan, seed, 4, fixed::undo_with_four_hosts),
         "speed" => set_plan(plan, seed, 3, fixed::undo_many_objects),
         other => return Err(format!("no undo `{other}`")),

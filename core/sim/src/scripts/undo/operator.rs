@@ -119,7 +119,7 @@ impl Story<'_> {
     }
 
     /// Repeats the command until it has reached each node but the absent one, and names no object as unavailable.
-    fn repeat_command(
+    pub(super) fn repeat_command(
         &mut self,
         meanwhile: &mut Meanwhile,
         command: &UndoRequest,

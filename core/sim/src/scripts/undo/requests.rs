@@ -56,7 +56,7 @@ impl Story<'_> {
     }
 
     /// Tries at random hosts until one succeeds.
-    fn repeat<T>(
+    pub(super) fn repeat<T>(
         &mut self,
         mut attempt: impl FnMut(&mut Stress, usize) -> Result<T, String>,
     ) -> Result<T, String> {

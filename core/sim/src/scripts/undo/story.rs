@@ -402,7 +402,7 @@ impl<'a> Story<'a> {
         }
     }
 
-    fn publish_bucket(&mut self) -> Result<(), String> {
+    pub(super) fn publish_bucket(&mut self) -> Result<(), String> {
         self.expect_success(&PUBLISH_BUCKET)?;
         self.wait_awake(SECOND)?;
         if self.is_readable_by_all(COPY_SOURCES[0].0, Vec::new())? {
