@@ -178,6 +178,10 @@ fn describe_changes(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> V
 pub(super) fn describe_changed(plan: &Sums) -> Vec<String> {
     let fate = match (plan.changed, plan.outdated) {
         (0, 0) => return Vec::new(),
+        // A node before 0.9.0 marks no object, and has no --as-deleted.
+        (0, _) if plan.changed_keys.is_empty() => {
+            "The contents from before come back. For the newest contents, use a later --since."
+        }
         (0, _) => "The contents from before come back. For the newest contents, add --as-deleted.",
         (_, _) => {
             "The newest contents come back. If ransomware has written them, you need the original \
@@ -189,7 +193,6 @@ pub(super) fn describe_changed(plan: &Sums) -> Vec<String> {
     let mut lines = vec![format!("Changed in that time, and then deleted: {objects}. {fate}")];
     lines.extend(plan.changed_keys.iter().map(|key| format!("  {key:?}")));
     let named = plan.changed_keys.len() as u64;
-    // A node before 0.9.0 marks no object.
     if (1..number).contains(&named) {
         lines.push(format!("  and {} more, which --dry-run lists", number - named));
     }

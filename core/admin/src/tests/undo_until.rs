@@ -200,6 +200,7 @@ fn as_deleted_brings_back_the_removed_versions_and_no_later_deletion() {
         store.mark_time();
         keys.into_iter().for_each(|key| store.put(key, "final"));
         ["again", "saved"].into_iter().for_each(|key| store.delete(key));
+        store.cluster.elapse(HOUR / 3600);
         (0..3).for_each(|number| store.put("again", format!("rewritten {number}")));
         let until = store.end_accident();
         ["again", "withdrawn"].into_iter().for_each(|key| store.delete(key));
@@ -228,7 +229,8 @@ fn as_deleted_brings_back_the_newest_of_all_deleted_versions_with_its_last_tags(
         store.put("key", "third");
         let tags = "<Tagging><TagSet><Tag><Key>k</Key><Value>last</Value></Tag></TagSet></Tagging>";
         store.send_ok(Req::put("/bucket/key?tagging", tags).with_md5());
-        let ids = store.send_ok(Req::get("/bucket?versions")).elements("VersionId");
+        let listing = store.send_ok(Req::get("/bucket?versions"));
+        let ids = listing.elements("VersionId");
         for index in order {
             store.cluster.elapse(HOUR / 3600);
             store.delete(&format!("key?versionId={}", ids[index]));

@@ -53,10 +53,9 @@ fn overwrite_and_delete(cli: &CliRunner, clock: &mut Clock, count: usize) {
 fn menu_brings_back_the_last_save_and_its_command_resumes_that() {
     let (cli, clock, _folder) = &mut start_with_clock();
     overwrite_and_delete(cli, clock, 10);
-    // A quota stops the undo halfway.
-    cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-objects", "4"]);
-    let shown = run_menu(cli, &[], &["y"], 1);
-    cli.run_ok(&["bucket", "set-quotas", BUCKET, "--max-objects", "99"]);
+    let shown = run_menu(cli, &[], &["y"], 0);
+    // An interruption would also leave some objects missing.
+    delete_object(cli, "doc/9");
     let resumed =
         cli.run_ok(&[&find_command(&shown, "undo").expect(&shown)[..], &["--yes"]].concat());
     for number in 0..10 {

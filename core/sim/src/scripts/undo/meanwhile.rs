@@ -209,10 +209,7 @@ impl Meanwhile {
                     if story.stress.rng.one_in(2) { self.coordinator } else { story.pick_host() };
                 self.crash_host(story, host);
             }
-            Event::Interruption
-                if now < self.race_ends_at
-                    && !(is_claimed(story, "") && story.stress.rng.one_in(20)) =>
-            {
+            Event::Interruption if now < self.race_ends_at && !draw_interruption(story) => {
                 self.agenda.push((now.after(2 * MILLISECOND), event));
             }
             Event::Interruption => self.crash_host(story, self.coordinator),
@@ -257,6 +254,12 @@ impl Meanwhile {
             self.agenda.push((story.now().after(2 * SECOND), Event::Write(write)));
         }
     }
+}
+
+/// Drawn every 2 ms. The mean delay after the first claim is about the five round trips that an object takes.
+fn draw_interruption(story: &mut Story<'_>) -> bool {
+    let draws = 20 + story.stress.plan.network.far_us / 200;
+    is_claimed(story, "") && story.stress.rng.one_in(draws)
 }
 
 /// Whether a host has a claim of a conditional write for a key with this suffix. That only times events; no verdict depends on it.
