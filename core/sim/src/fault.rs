@@ -268,9 +268,9 @@ impl PlantedFault {
         Self::SilentGap,
         Self::NeedlessGap,
         Self::IgnoredUntil,
+        Self::RedatedDeletion,
         Self::IgnoredAsDeleted,
         Self::SilentRotation,
-        Self::RedatedDeletion,
         Self::FloodedSnapshot,
         Self::StubbornTrash,
     ];

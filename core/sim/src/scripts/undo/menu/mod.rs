@@ -86,8 +86,9 @@ impl MenuStory<'_> {
             self.story.pass_time(26 * HOUR)?;
         }
         let lead = match self.story.stress.rng.below(16) {
-            0 => 48 * HOUR,
-            1..8 => 10 * MINUTE,
+            // Days cost as much as a hundred other seeds, and more with each host.
+            0 if self.story.stress.members.len() == 3 => 48 * HOUR,
+            0..8 => 10 * MINUTE,
             _ => return Ok(()),
         };
         self.story.stress.add_trace_line(&format!("the routine begins {lead:?} before the wipe"));
