@@ -197,7 +197,9 @@ pub(super) async fn store_setting<S: Setting>(
         let field = S::field_mut(row);
         check_revision(call, &field.value, &value)?;
         // A concurrent request that has replaced this value counts as the later one. Otherwise, they would undo each other.
-        if written_at.is_none_or(|written_at| field.at <= written_at) {
+        let is_replaced = written_at.is_some_and(|written_at| field.at > written_at);
+        // A revision that still matches shows that the edit is missing, whatever came in between.
+        if !is_replaced || call.request.header(IF_REVISION_HEADER).is_some() {
             field.set(value.clone(), date);
             written_at = Some(field.at);
         }
