@@ -383,8 +383,10 @@ fn run_work(
     });
     printer.print(&Page::new().lines(reversal.and_then(Reversal::describe_end)))?;
     if let Err(failure) = result {
+        // After the answer `original`, the operator's command may still have the flag.
+        let caution = if plan.outdated > 0 { "without --as-deleted, and " } else { "" };
         let advice = format!(
-            "Back so far: {} of {total}. To go on, repeat the command with {}",
+            "Back so far: {} of {total}. To go on, repeat the command {caution}with {}",
             done.restored.objects,
             advice::format_times(request)
         );

@@ -178,8 +178,12 @@ impl Tally<'_> {
             Verdict::Deleted { candidate, is_changed, is_short_lived } => {
                 return Some(WantedObject { is_changed, is_short_lived, ..want(candidate) });
             }
-            Verdict::Overwritten { candidate, present } if undo.request.overwrite => {
-                return Some(WantedObject { present: Some(present), ..want(candidate) });
+            Verdict::Overwritten { candidate, present, is_changed } if undo.request.overwrite => {
+                return Some(WantedObject {
+                    present: Some(present),
+                    is_changed,
+                    ..want(candidate)
+                });
             }
             Verdict::Overwritten { .. } if has_fallen_back => {
                 let message = "only an older version is back; --overwrite tries the newer one";

@@ -76,14 +76,19 @@ impl Rule<'_> {
         }
         let attrs_before = removal.at.after(Duration::from_millis(1));
         let candidate = self.choose_copy(record, valid, removal.version, attrs_before);
-        if let Some(present) = present {
-            return Some(Verdict::Overwritten { candidate, present: Box::new(present) });
-        }
         let Timeline { original, is_original_unknown, .. } = *timeline;
+        let is_changed =
+            original.map_or(is_original_unknown, |it| it.row.content.meta() != contents);
+        if let Some(present) = present {
+            return Some(Verdict::Overwritten {
+                candidate,
+                present: Box::new(present),
+                is_changed,
+            });
+        }
         Some(Verdict::Deleted {
             candidate,
-            is_changed: original
-                .map_or(is_original_unknown, |it| it.row.content.meta() != contents),
+            is_changed,
             is_short_lived: original.is_none() && !is_original_unknown,
         })
     }

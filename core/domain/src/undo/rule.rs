@@ -122,6 +122,8 @@ pub enum Verdict {
     Overwritten {
         candidate: Box<Candidate>,
         present: Box<ObjectRow>,
+        /// With [`Rule::as_deleted`]: the candidate has other contents than the key had at the time.
+        is_changed: bool,
     },
     /// It was written since the time, and no source has an earlier object. It is new, or has replaced an unknown one.
     Written {
@@ -198,9 +200,11 @@ impl Rule<'_> {
                 // An earlier undo has brought it back.
                 Some(then) if then.row.content.meta() == Some(meta) => Verdict::Unchanged,
                 _ if is_hidden => Verdict::omit_hidden(),
-                Some(then) => {
-                    Verdict::Overwritten { candidate: choose(then), present: Box::new(present) }
-                }
+                Some(then) => Verdict::Overwritten {
+                    candidate: choose(then),
+                    present: Box::new(present),
+                    is_changed: false,
+                },
                 None => {
                     // A copy onto itself has the place of its source.
                     let is_copy = present.copy_source.is_some()

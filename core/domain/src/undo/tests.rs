@@ -108,8 +108,9 @@ impl Case {
                 let outdated = if is_changed { ", outdated" } else { "" };
                 format!("deleted {}{outdated}", candidate.meta().etag)
             }
-            Verdict::Overwritten { candidate, .. } => {
-                format!("overwritten {}", candidate.meta().etag)
+            Verdict::Overwritten { candidate, is_changed, .. } => {
+                let changed = if is_changed { ", changed" } else { "" };
+                format!("overwritten {}{changed}", candidate.meta().etag)
             }
             Verdict::Written { has_replaced: false } => "written".to_owned(),
             Verdict::Written { has_replaced: true } => "replaced".to_owned(),
@@ -521,7 +522,7 @@ fn as_deleted_chooses_the_version_that_the_last_deletion_of_the_accident_removed
         (vec![replaced(10, 55), deleted(55, 71)], "deleted later"),
         (vec![deleted(10, 49)], "earlier Some(49)"),
         (vec![replaced(10, 55), deleted(55, 60), (Replica, undone)], "unchanged"),
-        (vec![replaced(10, 55), deleted(55, 60), (Replica, put_at(65))], "overwritten 55"),
+        (vec![replaced(10, 55), deleted(55, 60), (Replica, put_at(65))], "overwritten 55, changed"),
         (vec![replaced(10, 55), (Replica, put_at(55))], "overwritten 10"),
         // One replica has missed the last write.
         (vec![deleted(52, 60), deleted(55, 60)], "deleted 55"),
