@@ -156,7 +156,7 @@ pub(super) async fn list_own_entries(
         bursts: Vec::new(),
         expiries: found
             .expiries
-            .map(|it| bursts::cover_expiries(describe_entry(it, &node, &names))),
+            .map(|it| bursts::cover_expiries(describe_entry(*it, &node, &names))),
         complete_since: if is_for_menu { Some(starts.collect()) } else { None },
     })
 }

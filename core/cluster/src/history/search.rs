@@ -126,7 +126,7 @@ pub struct SearchResult {
     pub beginnings: BTreeMap<Section, Timestamp>,
     pub damaged_lines: u64,
     /// With [`Grouping::Bursts`]: all expiries of current versions, as one group. They are not among the entries.
-    pub expiries: Option<Entry>,
+    pub expiries: Option<Box<Entry>>,
 }
 
 /// The time and the number of an entry.
@@ -248,7 +248,8 @@ impl Search {
                 group.at = group.at.max(entry.at);
             }
             None => {
-                self.result.expiries = parse_line(entry.section, entry.number, line, unescape_field)
+                let first = parse_line(entry.section, entry.number, line, unescape_field);
+                self.result.expiries = first.map(Box::new);
             }
         }
     }
