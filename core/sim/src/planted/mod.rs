@@ -150,7 +150,8 @@ pub const UNDO_GIVES_NO_ACCESS: &str = "an undo gives access";
 const SEEDS_MAX: u64 = 200;
 
 /// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its fault, the others follow.
-const FIRST_SEEDS: [(PlantedFault, u64); 5] = [
+const FIRST_SEEDS: [(PlantedFault, u64); 6] = [
+    (PlantedFault::UnverifiedPieces, 108),
     (PlantedFault::EarlyTombstoneGc, 164),
     (PlantedFault::IgnoredPromises, 171),
     (PlantedFault::SilentGap, 23),
