@@ -438,6 +438,18 @@ fn the_entry_of_a_moved_row_is_no_deletion() {
 }
 
 #[test]
+fn a_deletion_whose_tombstone_has_moved_ends_its_version() {
+    for (moved_at, end) in [(60, Some(Timestamp(60))), (70, None)] {
+        let rows = vec![trash_row(put_at(55), &delete_at(60)), (Replica, delete_at(moved_at))];
+        let mut case = Case::new(rows);
+        case.reshard();
+        case.record.sightings[1].shard = 1;
+        let successor = case.build_rule().find_successor(&case.record, &put_at(55));
+        assert_eq!(successor.map(|it| it.at), end);
+    }
+}
+
+#[test]
 fn a_fallback_is_recognised_after_a_deletion_during_resharding() {
     let returned = ObjectRow { content: put_at(10).content, ..put_at(70) };
     let mut case = Case::new(vec![

@@ -79,7 +79,13 @@ impl Rule<'_> {
         {
             let is_during_move = successor.at >= reshard.since.wall();
             let mut moved = record.sightings.iter().filter(|it| self.is_in_new_shard(it));
-            if moved.any(|it| is_during_move || it.row.version == entry.row.version) {
+            // The move copies a client's tombstone to the new shard, but never one of its own.
+            let is_copy = |it: &Sighting| {
+                it.row.content == Content::Deleted && it.row.last_modified() == successor.at
+            };
+            if !moved.clone().any(is_copy)
+                && moved.any(|it| is_during_move || it.row.version == entry.row.version)
+            {
                 return None;
             }
         }
