@@ -1,20 +1,20 @@
-//! The tutorial's steps from quickstart to a second key that may read one bucket, word for word.
+//! The manual's steps from quickstart to a second key that may read one bucket, word for word.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use crate::{daemon::Daemon, programs, signed::BucketAccess};
 
-/// The heading in the tutorial.
+/// The heading in access.md.
 const HEADING: &str = "## A second key";
 
 test_both_daemons! {
-    the_tutorial_creates_a_read_only_key,
+    the_manual_creates_a_read_only_key,
 }
 
-fn the_tutorial_creates_a_read_only_key(binary: &Path) {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/docs/tutorial.md");
-    let page = fs::read_to_string(page).expect("there is a tutorial");
-    let section = page.split_once(HEADING).expect("the tutorial shows it").1;
+fn the_manual_creates_a_read_only_key(binary: &Path) {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/docs/access.md");
+    let page = fs::read_to_string(page).expect("a readable page");
+    let section = page.split_once(HEADING).expect("the manual shows it").1;
     let block = section.split("```").nth(1).expect("commands").trim();
     let commands: Vec<&str> =
         block.lines().map(|line| line.split('#').next().unwrap_or(line).trim()).collect();
