@@ -109,6 +109,8 @@ console.log("ok search a folder");
 const since = new Date().toISOString();
 const emptyPlan = JSON.parse(await send("POST", "v2/UndoDeletions", JSON.stringify({ bucketId: files, since, prefix: "none/", dryRun: true })));
 for (const count of COUNTS) {
+  // The real history has lost the start of the deletions above, so the undo would end with a warning that waits for a click.
+  await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [{ entry: { time: since }, since, until: since }], warnings: [] } }));
   await page.route(/UndoDeletions/, (route) => {
     const { cursor = 0, dryRun } = route.request().postDataJSON();
     const deleted = { objects: Math.min(PAGE, count - cursor), bytes: 0 };
