@@ -94,7 +94,7 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
     for line in [
         "7 blocks remain to be copied (about 7.0 MiB).",
         "1 of them failed on all nodes",
-        "The missing blocks of cellar are not known yet.",
+        "It is not yet known how many blocks are missing on cellar.",
         "cellar is drained and can be shut down",
     ] {
         assert!(text.contains(line), "{line} is not in\n{text}");

@@ -87,7 +87,10 @@ pub fn describe_copying(copying: &CopyingResp) -> Vec<String> {
     }
     let unknown: Vec<String> = copying.unknown.iter().map(|id| shorten_id(id)).collect();
     if !unknown.is_empty() {
-        lines.push(format!("The missing blocks of {} are not known yet.", unknown.join(", ")));
+        lines.push(format!(
+            "It is not yet known how many blocks are missing on {}.",
+            unknown.join(", ")
+        ));
     }
     lines
 }

@@ -199,8 +199,8 @@ fn single_node_status_has_the_expected_json() {
         "problems": [], "acceptedProblems": [],
         "advice": [
             { "isWarning": false, "text": "Layout version 1." },
-            { "isWarning": false, "text": "The missing blocks of 1111111111111111 are not known \
-                 yet." },
+            { "isWarning": false, "text": "It is not yet known how many blocks are missing on \
+                 1111111111111111." },
             { "isWarning": false, "text": "Each object has 1 copy, so a failed disk loses data." },
         ],
     });
