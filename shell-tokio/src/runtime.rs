@@ -2,7 +2,7 @@
 
 use std::{
     any::Any,
-    future::Future,
+    future::{self, Future},
     io::{self, ErrorKind},
     net::SocketAddr,
     os::fd::{AsFd, BorrowedFd},
@@ -24,7 +24,7 @@ use tokio::{
     runtime::Handle,
     signal::unix::{SignalKind, signal},
     sync::Notify,
-    task::JoinHandle,
+    task::{JoinError, JoinHandle},
     time::{self, Sleep},
 };
 
@@ -74,8 +74,12 @@ impl Runtime for Tokio {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PeerError> {
-        // It fails if the work has panicked, which is logged already, or if the runtime shuts down.
         let result = self.spawn_blocking_boxed(Box::new(|| Box::new(work()))).await;
+        if result.as_ref().is_err_and(JoinError::is_cancelled) {
+            // The runtime is shutting down and will drop the caller, which would log an error as a disk fault.
+            return future::pending().await;
+        }
+        // Any other failure is a panic, which has been logged already.
         let output = result.ok().and_then(|output| output.downcast().ok());
         output
             .map(|output| *output)

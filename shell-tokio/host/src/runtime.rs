@@ -48,7 +48,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Runs blocking work on a thread for such work.
     ///
     /// # Errors
-    /// [`PeerError::Disk`]: the work has panicked, or the runtime is shutting down.
+    /// [`PeerError::Disk`]: the work has panicked.
     fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
