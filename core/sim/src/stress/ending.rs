@@ -181,12 +181,26 @@ impl Stress {
         }
         for s3_op in self.bucket_clients.list_final_reads() {
             let host = self.rng.pick(&self.members);
+            let may_get_503 = self.lacks_majority_for_missing_bucket(&s3_op);
             let request = self.send(host, &s3_op);
-            self.bucket_clients.record_request(request, 0, s3_op.clone(), false);
+            self.bucket_clients.record_request(request, 0, s3_op.clone(), may_get_503);
             let response = self.wait_for_response(host, request, &s3_op)?;
             let result = self.bucket_clients.handle_response(request, &Some(response));
             self.clients.errors.extend(result.and_then(|(_, result)| result.err()));
         }
         Ok(())
+    }
+
+    /// Only a majority can confirm that a bucket does not exist, and a recovering host has no vote.
+    fn lacks_majority_for_missing_bucket(&self, s3_op: &ClientRequest) -> bool {
+        let ClientRequest::InBucket(name, _) = s3_op else { return false };
+        let views = self.members.iter().filter_map(|host| self.cluster.hosts[*host].view());
+        let recovering = views.filter(|view| view.recovering).count();
+        if 2 * recovering < self.members.len() {
+            return false;
+        }
+        let buckets = self.read_bucket_rows(&self.members);
+        let mut live_buckets = buckets.iter().filter(|row| !row.deleted);
+        !live_buckets.any(|row| row.global_aliases().any(|alias| alias == name))
     }
 }

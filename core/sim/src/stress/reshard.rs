@@ -16,7 +16,7 @@ use crate::client::BUCKET;
 
 impl Stress {
     /// The rows of the buckets on these hosts.
-    fn read_bucket_rows(&self, hosts: &[usize]) -> Vec<BucketRow> {
+    pub(super) fn read_bucket_rows(&self, hosts: &[usize]) -> Vec<BucketRow> {
         let stores = hosts.iter().filter_map(|host| self.cluster.hosts[*host].stores());
         let rows = stores.filter_map(|(db, _)| {
             let rows = db.read(|snapshot| {

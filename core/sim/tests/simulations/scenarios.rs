@@ -86,6 +86,7 @@ test_scenarios! {
     many_bad_pages,
     many_rotten_rows,
     metadata_lost_after_a_ban,
+    missing_bucket_during_a_recovery,
     moved_with_a_rotten_reference,
     named_on_a_lost_disk_alone,
     names_of_a_saved_bucket,
