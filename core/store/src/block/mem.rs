@@ -231,15 +231,7 @@ impl MemDiskState {
         if self.inodes.len() < 2 * (self.names.len() + self.durable_names.len()) + 16 {
             return;
         }
-        let named: BTreeSet<u64> = self
-            .names
-            .values()
-            .chain(self.durable_names.values())
-            .filter_map(|entry| match entry {
-                NameEntry::File(inode) => Some(*inode),
-                NameEntry::Dir => None,
-            })
-            .collect();
+        let named = &list_inodes(&self.names) | &list_inodes(&self.durable_names);
         self.inodes.retain(|inode, _| named.contains(inode));
     }
 
@@ -253,11 +245,12 @@ impl MemDiskState {
             let survivor = if new == old || seed.below(2) == 0 { old } else { new };
             // In order of path, a folder comes before its contents.
             if let Some(entry) = survivor
-                && ancestor_dirs(&path).all(|parent| names.get(parent) == Some(&NameEntry::Dir))
+                && has_ancestors(&names, &path)
             {
                 names.insert(path, *entry);
             }
         }
+        self.complete_torn_renames(&mut names);
         for inode in self.inodes.values_mut() {
             if inode.durable.as_ref() != Some(&inode.bytes) {
                 inode.bytes = torn_contents(inode, seed);
@@ -270,6 +263,30 @@ impl MemDiskState {
         self.failure = None;
         self.drop_unlinked_inodes();
     }
+
+    /// A rename is atomic, so a file that has lost its durable name in a crash has its new one.
+    fn complete_torn_renames(&self, survivors: &mut Names) {
+        let torn = &list_inodes(&self.durable_names) - &list_inodes(survivors);
+        for (path, entry) in &self.names {
+            if matches!(entry, NameEntry::File(inode) if torn.contains(inode))
+                && has_ancestors(survivors, path)
+            {
+                survivors.insert(path.clone(), *entry);
+            }
+        }
+    }
+}
+
+fn list_inodes(names: &Names) -> BTreeSet<u64> {
+    let inodes = names.values().filter_map(|entry| match entry {
+        NameEntry::File(inode) => Some(*inode),
+        NameEntry::Dir => None,
+    });
+    inodes.collect()
+}
+
+fn has_ancestors(names: &Names, path: &str) -> bool {
+    ancestor_dirs(path).all(|parent| names.get(parent) == Some(&NameEntry::Dir))
 }
 
 /// The remains of a file whose bytes were not synced: the old ones, a prefix of the new ones, that prefix with zeros to
@@ -537,54 +554,4 @@ fn base_name(path: &str) -> String {
 fn to_dir_entry(path: &str, number: u64, inode: &Inode) -> DirEntry {
     let len = inode.bytes.len() as u64;
     DirEntry { name: base_name(path), len, modified: inode.modified, change_stamp: number }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_synced_files_always_survive_a_crash() {
-        let mut lost = 0;
-        let mut kept = 0;
-        for n in 0..64 {
-            let disk = MemDisk::new();
-            disk.create_dir("d").unwrap();
-            disk.sync_dirs(&[String::new()]).unwrap();
-            disk.create("d/sure", b"abc").unwrap();
-            disk.sync(&["d/sure".to_owned()]).unwrap();
-            disk.sync_dirs(&["d".to_owned()]).unwrap();
-            disk.create("d/unsynced", b"abc").unwrap();
-            disk.crash(&mut Seed::new([n; 32]));
-            assert_eq!(disk.read("d/sure").unwrap(), b"abc");
-            match disk.read("d/unsynced") {
-                Ok(bytes) if bytes == b"abc" => kept += 1,
-                _ => lost += 1,
-            }
-        }
-        assert!(lost > 16 && kept > 4, "{lost} lost, {kept} kept: a crash must be able to do both");
-    }
-
-    #[test]
-    fn crash_may_lose_a_file_in_an_unsynced_directory() {
-        let lost = (0..64).filter(|n| {
-            let disk = MemDisk::new();
-            disk.create_dir("d").unwrap();
-            disk.create("d/f", b"abc").unwrap();
-            disk.sync(&["d/f".to_owned()]).unwrap();
-            disk.sync_dirs(&["d".to_owned()]).unwrap();
-            disk.crash(&mut Seed::new([*n; 32]));
-            disk.list_files().is_empty()
-        });
-        assert!(lost.count() > 8, "the name of `d` was never synced");
-    }
-
-    #[test]
-    fn full_disk_keeps_a_partially_written_file() {
-        let disk = MemDisk::new();
-        disk.set_capacity(2);
-        assert_eq!(disk.create("f", b"abc"), Err(DiskError::NoSpace));
-        assert_eq!(disk.read("f").unwrap(), b"ab");
-        assert_eq!(disk.space("").unwrap().available, 0);
-    }
 }

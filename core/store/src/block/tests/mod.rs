@@ -5,6 +5,7 @@
 mod crash;
 mod database_room;
 mod dirs;
+mod mem_disk;
 mod orphans;
 mod pieces;
 mod watch;

@@ -79,6 +79,19 @@ fn search_for_files_ends_the_quarantine_only_of_a_referenced_block() {
 }
 
 #[test]
+fn quarantined_file_survives_a_power_failure() {
+    for seed in 0..32 {
+        let disk = Arc::new(MemDisk::new());
+        let files = open_one_dir(&disk);
+        store_all(&files, &[test_block(0)]);
+        disk.set_clock(2 * DAY);
+        assert_eq!(check_orphan(&files, test_block(0).hash(), 2 * DAY, false), OrphanState::Found);
+        disk.crash(&mut Seed::new([seed; 32]));
+        assert_loads(&open_one_dir(&disk), &test_block(0));
+    }
+}
+
+#[test]
 fn future_mtime_restarts_the_retention_of_an_orphan() {
     let disk = Arc::new(MemDisk::new());
     let files = open_one_dir(&disk);
