@@ -165,6 +165,7 @@ def rebuild_metadata(folder, programs):
                 home.run_refused("mews node confirm deletion", "photos/cat.jpg")
                 assert "photos/cat.jpg" in home.answer("restore")
             wait_for_photo(machines[2])
+            home.answer("acceptLoss")
             wait_for_health(home)
             home.run(LIST_LOST)
 

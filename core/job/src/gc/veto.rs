@@ -277,7 +277,16 @@ async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<bool, PeerErro
     let view = cx.view();
     let nodes = match scope {
         Scope::Node => return Pager::local(cx, Table::Meta, records).has_rows().await,
-        Scope::Position(position) => BTreeSet::from_iter(view.ring.possible_holders(position)),
+        Scope::Position(position) => {
+            let mut nodes = BTreeSet::from_iter(view.ring.possible_holders(position));
+            if doubt == Doubt::Loss {
+                // A restored node records the loss, but passes its open writes on to holders that have no such record.
+                nodes.extend(
+                    view.ring.list_storage_nodes().into_iter().filter(|it| view.is_up(*it)),
+                );
+            }
+            nodes
+        }
         Scope::Cluster => {
             // A gateway has the record of a loss that the operator has declared there.
             let members = view.ring.members().iter().copied().filter(|node| view.is_up(*node));

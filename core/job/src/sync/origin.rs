@@ -10,9 +10,14 @@ use mews_domain::meta;
 use mews_store::{Op, Stored, table::origin::OriginRow};
 
 use crate::{
-    facts::{offload_progress::forget_progress_op, references::request_restoration_op},
+    facts::{
+        loss::record_loss, offload_progress::forget_progress_op, references::request_restoration_op,
+    },
     rows::{commit_if, commit_local},
 };
+
+const LOSS_CAUSE: &str = "the database was restored from a snapshot of an earlier cluster. Writes \
+     made since that snapshot may be missing";
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
 async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
@@ -22,14 +27,17 @@ async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
 /// Makes the database a part of this node's cluster, and records whether it brings rows from elsewhere.
 pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
     let view = cx.view();
-    let is_foreign = match read_origin(cx).await? {
+    let origin = read_origin(cx).await?;
+    let has_other_cluster = origin.as_ref().is_some_and(|stored| stored.cluster.is_some());
+    let is_restored = view.complete_version == 0;
+    let is_foreign = match origin {
         Some(stored) if stored.cluster == view.cluster => return Ok(()),
         None => false,
         // A database of an earlier release that has stayed in its place belongs to the layout beside it.
-        Some(OriginRow { cluster: None, .. }) => view.complete_version == 0,
+        Some(OriginRow { cluster: None, .. }) => is_restored,
         Some(_) => true,
     };
-    let ops = if is_foreign {
+    let mut ops = if is_foreign {
         log::warn!(
             "sync: the database is from another cluster, or from an earlier release; objects that \
              the other nodes lack are held back"
@@ -39,6 +47,10 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
     } else {
         vec![meta::ORIGIN.set_op(&OriginRow { cluster: view.cluster, foreign_since: None })]
     };
+    if has_other_cluster && is_restored {
+        // The snapshot of another node may have the objects whose writes are still open in this one.
+        ops.push(record_loss(cx.own_time().date(), LOSS_CAUSE));
+    }
     commit_local(cx, ops).await
 }
 

@@ -79,6 +79,27 @@ fn objects_of_a_snapshot_with_no_or_another_cluster_are_held_with_their_blocks()
     }
 }
 
+fn has_recorded_loss(cluster: &mut Cluster, at: usize) -> bool {
+    cluster.run_flow(at, |cx| async move { meta::LOSS.exists(&cx).await }).unwrap()
+}
+
+#[test]
+fn snapshot_of_another_cluster_records_a_loss() {
+    assert!(has_recorded_loss(&mut restore_into_new_cluster(true), 2));
+    // A snapshot of an earlier release may be from this cluster.
+    assert!(!has_recorded_loss(&mut restore_into_new_cluster(false), 2));
+}
+
+#[test]
+fn complete_database_that_changes_its_cluster_records_no_loss() {
+    let mut cluster = found_cluster();
+    let view = cluster.hosts[2].view_mut();
+    view.cluster = Some(ClusterId([10; 16]));
+    view.complete_version = 1;
+    cluster.run(2, Job::Sync);
+    assert!(!has_recorded_loss(&mut cluster, 2));
+}
+
 #[test]
 fn published_objects_stay_in_doubt_until_the_other_nodes_have_fetched_them() {
     let mut cluster = restore_into_new_cluster(true);

@@ -297,6 +297,14 @@ fn assert_data_waits_for_restored_node(rows: Vec<Op>, stray_row: Op, work: impl 
 }
 
 #[test]
+fn interrupted_write_waits_for_the_loss_of_a_node_that_is_no_holder() {
+    let loss = facts::loss::record_loss(Timestamp(0), "a snapshot was restored");
+    assert_data_waits_for_restored_node(interrupted_write_ops(), loss, |cluster| {
+        clean_up(cluster, Job::Intents);
+    });
+}
+
+#[test]
 fn references_stay_while_only_a_restored_node_lists_their_data() {
     let is_reference = |op: &Op| matches!(op, Op::Merge { table: Table::BlockRef, .. });
     let (references, mut list): (Vec<Op>, Vec<Op>) =
