@@ -102,7 +102,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         round.end_sync(cx).await?;
     }
     let version = view.ring.version();
-    Ok(if run.skipped_reachable {
+    Ok(if run.skipped_reachable || run.is_failed_peer_still_up().await {
         JobOutcome::SyncedByQuorum { version }
     } else {
         JobOutcome::Synced { version }
@@ -312,6 +312,17 @@ impl<'a> SyncRun<'a> {
                 Ok(())
             }
         }
+    }
+
+    /// Whether a failed peer has lost only one of its connections. It never goes down then, so no return begins a sync.
+    async fn is_failed_peer_still_up(&self) -> bool {
+        let mut peers = self.failed_peers.clone();
+        peers.retain(|peer| self.cx.view().is_up(*peer));
+        if peers.is_empty() {
+            return false;
+        }
+        let status = self.cx.ask(control::ReadStatus).await;
+        peers.into_iter().any(|peer| status.is_up(peer))
     }
 
     /// Whether a peer has all rows that it should have. Only then does it answer reads.

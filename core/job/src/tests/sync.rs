@@ -2,8 +2,10 @@
 
 use mews_base::id::BucketId;
 use mews_cluster::{
+    node::status::NodeStatus,
     placement::layout::{Layout, Role},
     rpc::RPC_TIMEOUT,
+    testing::create_single_node,
     view::{Consistency, SyncLimits},
 };
 use mews_golden::search;
@@ -224,6 +226,25 @@ fn sync_that_skips_slow_peer_is_incomplete() {
     assert_eq!(cluster.run(2, Job::Sync), JobOutcome::SyncedByQuorum { version: 1 });
     cluster.down.extend([0, 1]);
     assert_eq!(cluster.run(2, Job::Sync), JobOutcome::Synced { version: 1 }, "until they are back");
+}
+
+#[test]
+fn sync_is_repeated_if_a_connection_breaks_while_its_peer_stays_up() {
+    let outcomes = [
+        (true, JobOutcome::SyncedByQuorum { version: 1 }),
+        (false, JobOutcome::Synced { version: 1 }),
+    ];
+    for (up, outcome) in outcomes {
+        let mut cluster = three_replicas();
+        cluster.set_network(|call| match call.to {
+            0 => Delivery::Unreachable,
+            _ => Delivery::Answered,
+        });
+        let mut status = create_single_node(cluster.now).status(cluster.now);
+        status.nodes = vec![NodeStatus { id: node_id(0), up, ..NodeStatus::default() }];
+        cluster.hosts[2].status = Some(status);
+        assert_eq!(cluster.run(2, Job::Sync), outcome);
+    }
 }
 
 #[test]
