@@ -297,6 +297,20 @@ fn finished_intent_is_queued_for_tombstone_collection() {
 }
 
 #[test]
+fn block_that_arrives_after_the_drop_of_its_reference_is_reaped() {
+    let block = Hash([9; 32]);
+    let row_key = key::block_ref(block, version_at(1));
+    let mut store = MapStore::default();
+    apply_ops(&mut store, vec![merge_op(row_key.clone(), &BlockRefRow::Dropped)]);
+    let late = Batch::new(NOW, vec![merge_op(row_key, &BlockRefRow::Live { owner: None })]);
+    apply_batch(&late, &mut store, &DELAYS).unwrap();
+    assert_eq!(read_refcount(&store, block), None, "no file has arrived");
+    apply_batch(&late.with_stored_block(block), &mut store, &DELAYS).unwrap();
+    assert!(queued_jobs(&store).contains(&(NOW.after(DELAYS.block), QueueItem::Reap { block })));
+    assert_eq!(apply_ops(&mut store, vec![Op::Reap { block }]).reaped, [block]);
+}
+
+#[test]
 fn only_unreferenced_blocks_are_reaped() {
     let block = Hash([9; 32]);
     let reference = |data| {

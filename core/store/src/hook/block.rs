@@ -31,6 +31,11 @@ pub(crate) fn on_block_ref_changed(
     let live = |row: Option<BlockRefRow>| i64::from(row.is_some_and(BlockRefRow::is_live));
     let change = live(after) - live(before);
     debug_assert!(change <= 0 || before.is_none(), "a dropped reference never revives");
+    let is_file_late = before == Some(BlockRefRow::Dropped) && applier.stored_block == Some(block);
+    if is_file_late && applier.writer.get(Table::BlockCount, &key::block_count(block))?.is_none() {
+        // The drop of an aborted upload has overtaken this block. Without a count, the file would stay as an orphan.
+        return change_refcount(applier, block, 0, Some(data)).map(drop);
+    }
     if change == 0 || applier.replaces_damaged {
         return Ok(());
     }
