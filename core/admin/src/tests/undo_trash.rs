@@ -207,6 +207,26 @@ fn a_very_large_fallback_continues_on_the_next_page_and_is_named_once() {
 }
 
 #[test]
+fn a_repeated_undo_completes_an_object_that_only_one_replica_has() {
+    let mut store = Store::with_trash(3);
+    store.mark_time();
+    store.put("key", "contents");
+    store.delete("key");
+    store.cluster.set_network(|call| {
+        match call.to != 0 && call.effect.starts_with("Commit: object") {
+            true => Delivery::Unreachable,
+            false => Delivery::Answered,
+        }
+    });
+    assert_eq!(store.undo(json!({})), (0, omit_one("key", OmissionReason::Unavailable)));
+
+    store.cluster.set_network(|_| Delivery::Answered);
+    assert_eq!(store.undo(json!({})), (0, Vec::new()));
+    store.cluster.down.insert(0);
+    assert_eq!(store.cluster.send(1, Req::get("/bucket/key")).text(), "contents");
+}
+
+#[test]
 fn a_generous_time_counts_overwritten_files_and_names_a_time_that_works() {
     for is_versioned in [false, true] {
         let mut store = if is_versioned { Store::new(1) } else { Store::with_trash(1) };

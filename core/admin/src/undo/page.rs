@@ -6,9 +6,14 @@ use mews_admin_api::api::{
     EarlierDeletions, OmissionReason, ReturningObject, UndoOmission, UndoPage,
 };
 use mews_base::{date, sort, time::Timestamp};
-use mews_cluster::flow::{self, CONCURRENT_CALLS, Window};
+use mews_cluster::{
+    flow::{self, CONCURRENT_CALLS, Window},
+    quorum::ClaimQuorum,
+};
 use mews_domain::{
     bucket::public::effective_acl,
+    data::Target,
+    object::{ObjectError, register::complete_proposals},
     undo::{
         Omission, OmissionKind,
         access::is_key_public,
@@ -48,6 +53,9 @@ pub(super) async fn undo_keys(
     let versioned = records.iter_mut().filter(|record| needs_versions(&undo.rule, record));
     let reads = versioned.map(|record| add_versions(cx, &undo.rule, undo.source, record));
     flow::try_join_bounded(reads.collect()).await?;
+    if !undo.request.dry_run && undo.target.is_source() {
+        Box::pin(complete_interrupted_writes(undo, &records)).await?;
+    }
 
     let deadline = cx.now().mono.after(PAGE_TIME);
     let mut tally = Tally {
@@ -120,6 +128,29 @@ pub(super) async fn undo_keys(
         None => undo.cursor.after.clone(),
     };
     Ok(Some(Cursor { after, upload: unfinished, ..undo.cursor.clone() }))
+}
+
+/// An interrupted undo may have left an object on one replica. This run takes that object for restored, so reads must find it.
+async fn complete_interrupted_writes(
+    undo: &ObjectUndo<'_>,
+    records: &[KeyRecord],
+) -> Result<(), ObjectError> {
+    let cx = undo.cx;
+    let mut targets = Vec::new();
+    for record in records {
+        let Some(present) = undo.rule.find_present(record) else { continue };
+        if present.cas_order.is_none() || undo.rule.is_before(record, &present) {
+            continue;
+        }
+        let shard = undo.rule.bucket.shard_of(&record.key);
+        let target = Target::in_shard(undo.source, shard, &record.key);
+        let quorum = cx.view().ring.replicas(target.position).write_quorum();
+        if record.count_replicas_with(present.version) < quorum {
+            targets.push(target);
+        }
+    }
+    let writes = targets.iter().map(|target| complete_proposals(cx, target, ClaimQuorum::Majority));
+    flow::try_join_bounded(writes.collect()).await.map(drop)
 }
 
 /// Aborts the upload of the last page, unless the next page continues it. That changes nothing if it is complete.

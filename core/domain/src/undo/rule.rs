@@ -73,6 +73,11 @@ pub struct KeyRecord {
 }
 
 impl KeyRecord {
+    pub fn count_replicas_with(&self, version: VersionId) -> usize {
+        let same = self.sightings.iter().filter(|sighting| sighting.row.version == version);
+        same.filter(|sighting| sighting.origin == Origin::Replica).count()
+    }
+
     /// The snapshots that have this version as the object row.
     pub fn list_snapshots_with(&self, version: VersionId) -> impl Iterator<Item = usize> {
         let same = self.sightings.iter().filter(move |sighting| sighting.row.version == version);
