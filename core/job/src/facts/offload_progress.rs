@@ -71,7 +71,7 @@ pub(crate) struct OffloadRow {
     /// The number of rows that the last restoration has held back again, because their holders had dropped the data.
     #[serde(rename = "u", default)]
     pub unrestorable: u64,
-    /// The beginning of an earlier hand-over of the rows that are still here; see [`super::hand_over::HandOver::judged_since`].
+    /// The beginning of an earlier hand-over of the rows that are still here; see `HandOver::judged_since`.
     #[serde(rename = "j", default)]
     pub judged_since: Option<Timestamp>,
     /// Whether this hand-over passes on rows that the node has withheld.
