@@ -77,6 +77,9 @@ pub(crate) struct OffloadRow {
     /// Whether this hand-over passes on rows that the node has withheld.
     #[serde(rename = "w", default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_withholding: bool,
+    /// Whether `restore` has ended early, because of a new layout or of rows that were held back again.
+    #[serde(rename = "f", default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_restoration: bool,
 }
 
 mews_store::impl_decode!(OffloadRow);
@@ -95,7 +98,12 @@ impl OffloadRow {
     /// Whether the holders may have dropped references of the objects that this node has handed over. Until those are restored,
     /// no holder knows that it needs the files of this node.
     pub(crate) fn awaits_references(&self, view: &View) -> bool {
-        self.restore || view.is_left_out
+        self.has_restored() || view.is_left_out
+    }
+
+    /// Whether this node has handed over held rows since its last offload ended.
+    pub(crate) fn has_restored(&self) -> bool {
+        self.restore || self.follows_restoration
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -128,6 +136,7 @@ impl OffloadRow {
             clean_version: self.clean_version,
             unrestorable: self.unrestorable,
             follows_withholding: self.follows_withholding || self.hand_over.damaged > 0,
+            follows_restoration: self.has_restored(),
             ..Self::default()
         };
     }
@@ -167,6 +176,13 @@ impl OffloadRow {
         debug_assert!(held == 0 || self.phase() != Phase::Removing, "held rows keep their data");
     }
 
+    /// Ends a restoration that has held rows back again. The other rows are restored, and still need their references.
+    pub(crate) fn end_partial_restoration(&mut self, unrestorable: u64) {
+        self.unrestorable = unrestorable;
+        self.restore = false;
+        self.follows_restoration = true;
+    }
+
     pub(crate) fn record_end(&mut self, view: &View, now: Timestamp, is_clean: bool) {
         debug_assert_eq!(self.phase(), Phase::Removing);
         self.judged_since = if view.is_left_out { self.hand_over.began } else { None };
@@ -174,6 +190,7 @@ impl OffloadRow {
         self.ended = Some(now);
         self.restore = false;
         self.follows_withholding = false;
+        self.follows_restoration = false;
         if is_clean && self.oldest == self.version {
             self.clean_version = self.version;
         }

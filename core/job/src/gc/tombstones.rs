@@ -21,6 +21,7 @@ use mews_store::{
 };
 
 use crate::{
+    facts::offload_progress::{PROGRESS_ROW, Phase},
     pacing::{backoff_since, run_concurrently},
     rows::{commit_local, malformed_key, parse_position, remove_op},
 };
@@ -49,6 +50,10 @@ impl Tombstone {
     fn table(&self) -> Result<Table, PeerError> {
         let table = Table::ALL.get(usize::from(self.table));
         table.copied().ok_or_else(|| malformed_key(Table::Queue, &self.queue_key))
+    }
+
+    fn is_reference(&self) -> bool {
+        self.table == u8::from(Table::BlockRef)
     }
 
     fn position(&self) -> Result<Position, PeerError> {
@@ -253,7 +258,7 @@ async fn are_collectable(
     Ok(answer.into_compared().into_flags().unwrap_or_default())
 }
 
-/// For each tombstone, whether a former holder has removed the deleted row.
+/// For each tombstone, whether a former holder has removed the deleted row, or cannot do so before the collection.
 async fn are_removed(
     cx: &Cx,
     node: NodeId,
@@ -261,7 +266,26 @@ async fn are_removed(
 ) -> Result<Vec<bool>, PeerError> {
     let values = cx.read(node, Read::Get(list_row_keys(tombstones)?)).await?.into_values();
     let pairs = tombstones.iter().zip(values);
-    Ok(pairs.map(|(each, value)| value.is_none_or(|value| value.equals(&each.value))).collect())
+    let mut flags: Vec<bool> =
+        pairs.map(|(each, value)| value.is_none_or(|value| value.equals(&each.value))).collect();
+    let is_kept_reference =
+        |(each, is_removed): (&Tombstone, &bool)| each.is_reference() && !is_removed;
+    if tombstones.iter().zip(&flags).any(is_kept_reference)
+        && waits_for_references(cx, node).await?
+    {
+        // Waiting would never end. If the node revives a reference later, only a block is kept in vain.
+        for (each, flag) in tombstones.iter().zip(&mut flags) {
+            *flag |= each.is_reference();
+        }
+    }
+    Ok(flags)
+}
+
+/// Whether a node has restored held rows, and keeps all its references until the holders have restored theirs. The holders
+/// can do that only after they have collected the tombstones of those references.
+async fn waits_for_references(cx: &Cx, node: NodeId) -> Result<bool, PeerError> {
+    let progress = PROGRESS_ROW.get_at(cx, node).await?;
+    Ok(progress.is_some_and(|row| row.has_restored() && row.phase() == Phase::Removing))
 }
 
 fn list_row_keys(tombstones: &[Tombstone]) -> Result<Vec<(Table, Vec<u8>)>, PeerError> {

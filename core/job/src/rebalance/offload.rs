@@ -115,8 +115,7 @@ async fn run_phases(
             }
             Phase::AwaitingOperator => {
                 if row.restore {
-                    row.unrestorable = doubtful_rows::count_rows(cx).await?;
-                    row.restore = false;
+                    row.end_partial_restoration(doubtful_rows::count_rows(cx).await?);
                 }
                 return Ok(JobOutcome::Done);
             }

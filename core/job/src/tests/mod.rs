@@ -28,6 +28,7 @@ mod recovering_holder;
 mod recovery;
 mod repair;
 mod request_crashes;
+mod restoring_node;
 mod returning_node;
 mod scrub;
 mod scrub_lag;
