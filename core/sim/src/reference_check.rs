@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
-    id::{Hash, Position, VersionId},
+    id::{Hash, NodeId, Position, VersionId},
     store::{StoreError, Table},
     table::{
         block::{BlockListRow, BlockRefRow},
@@ -28,29 +28,83 @@ struct ClusterRows {
     files: BTreeSet<Hash>,
 }
 
-/// Looks only at the disks, because a client's read would restore a missing reference.
-pub(crate) fn check_references(cluster: &Cluster) -> Result<(), String> {
-    let mut files = BTreeSet::new();
-    for host in cluster.hosts.iter().filter(|host| host.is_up()) {
-        files.extend(host.list_block_files(None).into_iter().map(|(block, _)| block));
-        files.extend(host.list_quarantined_blocks());
+pub(crate) struct MissingReference {
+    object: String,
+    block: Hash,
+    data: VersionId,
+    /// The numbers of the hosts whose rows have the object.
+    side: Vec<usize>,
+    /// A holder has the reference's tombstone, which keeps the nodes from restoring the reference.
+    pub(crate) is_dropped: bool,
+}
+
+impl MissingReference {
+    pub(crate) fn describe(&self) -> String {
+        let Self { object, block, data, .. } = self;
+        format!("{KEEPS_REFERENCES}: {object} needs {block:?} for its data {data:?}")
     }
-    let rows = ClusterRows {
-        objects: read_at_holders(cluster, Table::Object)?,
-        manifests: read_at_holders(cluster, Table::Manifest)?,
-        lists: read_at_holders(cluster, Table::BlockList)?,
-        references: read_at_holders(cluster, Table::BlockRef)?,
-        files,
-    };
-    match rows.find_missing_reference().map_err(|error| error.to_string())? {
-        Some(finding) => Err(format!("{KEEPS_REFERENCES}: {finding}")),
-        None => Ok(()),
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (self.block, self.data) == (other.block, other.data)
+    }
+
+    /// Without a file, the object is no longer readable, and so the check of the references would skip it.
+    pub(crate) fn check_file_is_kept(&self, cluster: &Cluster) -> Result<(), String> {
+        if list_files(cluster, &self.side).contains(&self.block) {
+            return Ok(());
+        }
+        Err(format!("{}, and the last file of that block is now deleted", self.describe()))
     }
 }
 
-fn read_at_holders(cluster: &Cluster, table: Table) -> Result<HeldRows, String> {
+pub(crate) fn check_references(cluster: &Cluster) -> Result<(), String> {
+    list_missing_references(cluster)?.first().map_or(Ok(()), |missing| Err(missing.describe()))
+}
+
+/// Looks only at the disks, because a client's read would restore a missing reference.
+pub(crate) fn list_missing_references(cluster: &Cluster) -> Result<Vec<MissingReference>, String> {
+    let mut missing = Vec::new();
+    for side in list_sides(cluster) {
+        let rows = ClusterRows {
+            objects: read_at_holders(cluster, &side, Table::Object)?,
+            manifests: read_at_holders(cluster, &side, Table::Manifest)?,
+            lists: read_at_holders(cluster, &side, Table::BlockList)?,
+            references: read_at_holders(cluster, &side, Table::BlockRef)?,
+            files: list_files(cluster, &side),
+        };
+        missing.extend(rows.list_missing_references(&side).map_err(|error| error.to_string())?);
+    }
+    Ok(missing)
+}
+
+/// Groups the numbers of the hosts whose layouts share a node. Sides without a common node exchange no rows, so a
+/// deletion on one side says nothing about an object on the other.
+fn list_sides(cluster: &Cluster) -> BTreeSet<Vec<usize>> {
+    let views = cluster.hosts.iter().filter_map(|host| Some((host.number, host.view()?)));
+    let layouts: Vec<_> = views.map(|(host, view)| (host, view.ring.members().to_vec())).collect();
+    let mut sides = BTreeSet::new();
+    for (_, members) in &layouts {
+        // A host without a layout may still have files.
+        let is_on_side =
+            |other: &[NodeId]| other.is_empty() || other.iter().any(|it| members.contains(it));
+        let side = layouts.iter().filter(|(_, other)| is_on_side(other));
+        sides.insert(side.map(|(host, _)| *host).collect());
+    }
+    sides
+}
+
+fn list_files(cluster: &Cluster, side: &[usize]) -> BTreeSet<Hash> {
+    let mut files = BTreeSet::new();
+    for host in cluster.hosts.iter().filter(|host| host.is_up() && side.contains(&host.number)) {
+        files.extend(host.list_block_files(None).into_iter().map(|(block, _)| block));
+        files.extend(host.list_quarantined_blocks());
+    }
+    files
+}
+
+fn read_at_holders(cluster: &Cluster, side: &[usize], table: Table) -> Result<HeldRows, String> {
     let mut rows = HeldRows::new();
-    for host in &cluster.hosts {
+    for host in cluster.hosts.iter().filter(|host| side.contains(&host.number)) {
         let Some(view) = host.view() else { continue };
         for (row_key, value) in host.read_rows(table)? {
             if view.ring.holds(host.node, decode_position(&row_key)) {
@@ -62,19 +116,22 @@ fn read_at_holders(cluster: &Cluster, table: Table) -> Result<HeldRows, String> 
 }
 
 impl ClusterRows {
-    fn find_missing_reference(&self) -> Result<Option<String>, StoreError> {
+    fn list_missing_references(&self, side: &[usize]) -> Result<Vec<MissingReference>, StoreError> {
+        let mut missing = Vec::new();
         for (row_key, values) in &self.objects {
             let rows = values.iter().map(|value| decode::<ObjectRow>(Table::Object, value));
             let rows: Vec<ObjectRow> = rows.collect::<Result<_, _>>()?;
             let Some(row) = rows.iter().max_by_key(|row| row.write_order()) else { continue };
             for (block, data) in self.list_readable_blocks(decode_position(row_key), row)? {
                 if !self.is_live(block, data)? {
-                    let name = String::from_utf8_lossy(key::parse_object_key(row_key));
-                    return Ok(Some(format!("{name} needs {block:?} for its data {data:?}")));
+                    let object = String::from_utf8_lossy(key::parse_object_key(row_key)).into();
+                    let is_dropped = self.references.contains_key(&key::block_ref(block, data));
+                    let side = side.to_vec();
+                    missing.push(MissingReference { object, block, data, side, is_dropped });
                 }
             }
         }
-        Ok(None)
+        Ok(missing)
     }
 
     /// The blocks of an object with their data. Empty if a row or a file of the object is lost.

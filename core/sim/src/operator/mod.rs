@@ -144,10 +144,26 @@ impl<'a> Operator<'a> {
 
     /// No status shows the restoring of references, which begins some seconds after its cause.
     fn check_references(&mut self) -> Result<(), String> {
-        if reference_check::check_references(&self.stress.cluster).is_ok() {
+        let at_first = reference_check::list_missing_references(&self.stress.cluster)?;
+        if at_first.is_empty() {
             return Ok(());
         }
         self.wait(MINUTE)?;
+        let still_missing = reference_check::list_missing_references(&self.stress.cluster)?;
+        if still_missing.is_empty() {
+            return Ok(());
+        }
+        for missing in &still_missing {
+            let was_dropped = at_first.iter().any(|it| it.is_dropped && it.is_same(missing));
+            if !was_dropped && !missing.is_dropped {
+                return Err(missing.describe());
+            }
+        }
+        // The operator has restored a deleted object. Its references return after the collection of their tombstones.
+        self.wait(2 * self.stress.plan.options.config.tombstone_delay)?;
+        for missing in &still_missing {
+            missing.check_file_is_kept(&self.stress.cluster)?;
+        }
         reference_check::check_references(&self.stress.cluster)
     }
 
