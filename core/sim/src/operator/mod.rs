@@ -171,11 +171,20 @@ impl<'a> Operator<'a> {
     fn check_objects_in_a_month(&mut self) -> Result<(), String> {
         self.wait(MONTH)?;
         if self.stress.plan.frees_unclaimed {
+            // The hand-over after the last layout change may have held rows back, and the repairs wait for a decision on those.
+            if self.are_rows_held() {
+                self.set_everything_right()?;
+            }
             self.stress.free_unclaimed_data()?;
         }
         // Longer than a quarantine, and than the holds on the blocks of dropped data.
         self.wait(8 * DAY)?;
         self.check_objects().map_err(|error| format!("a month later, {error}"))
+    }
+
+    fn are_rows_held(&self) -> bool {
+        let mut views = self.stress.cluster.hosts.iter().filter_map(|host| host.view());
+        views.any(|view| view.peers.values().any(|peer| peer.holds_rows_back))
     }
 
     fn list_hosts(&self) -> Vec<usize> {
