@@ -113,5 +113,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("not released yet", Format::CURRENT, Level::CURRENT);
+    check_row("`12b9d44`", Format::CURRENT, Level::CURRENT);
 }
