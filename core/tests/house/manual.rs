@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use mews_core::level::Level;
+
 use crate::{list_sources, read_code};
 
 /// The pages and sections that released programs name.
@@ -109,9 +111,7 @@ fn headings_have_the_usual_search_terms() {
 
 /// Whether this is the number of a release of Mews, other than the current one.
 fn is_other_release(number: &str) -> bool {
-    let parts: Vec<&str> = number.split('.').collect();
-    matches!(parts[..], ["0", minor, "0"] if minor.len() == 1)
-        && number != env!("CARGO_PKG_VERSION")
+    (1..Level::CURRENT.0).any(|level| Level(level).release() == number)
 }
 
 fn mentions_other_release(line: &str) -> bool {

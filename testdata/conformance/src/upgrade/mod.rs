@@ -46,9 +46,12 @@ pub const SIXTH_RELEASE: Release =
 pub const SEVENTH_RELEASE: Release =
     Release { level: Level(7), format: Format(4), commit: "c74bf32" };
 
+pub const EIGHTH_RELEASE: Release =
+    Release { level: Level(8), format: Format(4), commit: "6d28800" };
+
 /// The release before this one.
 pub const PREVIOUS_RELEASE: Release =
-    Release { level: Level(8), format: Format(4), commit: "6d28800" };
+    Release { level: Level(9), format: Format(4), commit: "319c106" };
 
 /// All earlier releases, oldest first.
 pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
@@ -59,6 +62,7 @@ pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
     FIFTH_RELEASE,
     SIXTH_RELEASE,
     SEVENTH_RELEASE,
+    EIGHTH_RELEASE,
     PREVIOUS_RELEASE,
 ];
 
@@ -113,5 +117,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("`12b9d44`", Format::CURRENT, Level::CURRENT);
+    check_row("not released yet", Format::CURRENT, Level::CURRENT);
 }

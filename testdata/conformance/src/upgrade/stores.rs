@@ -14,8 +14,8 @@ use mews_core::{daemon::plan, level::Level, release::VERSION, store::redb::Forma
 use tempfile::TempDir;
 
 use super::{
-    FIFTH_RELEASE, FIRST_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE, Release, SECOND_RELEASE,
-    SEVENTH_RELEASE, SIXTH_RELEASE, THIRD_RELEASE, features, find_repository,
+    EIGHTH_RELEASE, FIFTH_RELEASE, FIRST_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE, Release,
+    SECOND_RELEASE, SEVENTH_RELEASE, SIXTH_RELEASE, THIRD_RELEASE, features, find_repository,
 };
 use crate::{
     admin,
@@ -40,6 +40,8 @@ test_both_daemons! {
     store_of_the_sixth_release_upgrades_without_data_loss,
     #[ignore = "left to .ci/run"]
     store_of_the_seventh_release_upgrades_without_data_loss,
+    #[ignore = "left to .ci/run"]
+    store_of_the_eighth_release_upgrades_without_data_loss,
     #[ignore = "left to .ci/run"]
     store_of_the_previous_release_upgrades_without_data_loss,
     migration_does_not_start_if_its_snapshot_fails,
@@ -187,6 +189,10 @@ fn store_of_the_sixth_release_upgrades_without_data_loss(binary: &Path) {
 
 fn store_of_the_seventh_release_upgrades_without_data_loss(binary: &Path) {
     check_store_upgrade(binary, SEVENTH_RELEASE);
+}
+
+fn store_of_the_eighth_release_upgrades_without_data_loss(binary: &Path) {
+    check_store_upgrade(binary, EIGHTH_RELEASE);
 }
 
 fn store_of_the_previous_release_upgrades_without_data_loss(binary: &Path) {
