@@ -51,6 +51,12 @@ fn backup_of_0_8_0_is_restored_searched_and_continued_with_its_open_question() {
     check_sample_with_open_question("0.8.0");
 }
 
+#[test]
+#[ignore = "left to .ci/run"]
+fn backup_of_0_9_0_is_restored_searched_and_continued_with_its_open_question() {
+    check_sample_with_open_question("0.9.0");
+}
+
 fn check_sample_with_open_question(release: &str) {
     let site = Site::start();
     let backup = copy_sample(&site, release);
