@@ -183,12 +183,12 @@ impl Stress {
         self.heal_faults()?;
         self.check_offers();
         self.wait_for_health()?;
-        self.wipe_unconfirmed_hosts()?;
+        self.wipe_unconfirmed_hosts(CONVERGE_TIMEOUT)?;
         if self.disks.may_have_postponed_work() {
             self.converge_within_days()?;
         } else if let Err(error) = self.converge() {
             // After a long outage, a removed host may begin its hand-over only now, and ask about old rows.
-            if !self.wipe_unconfirmed_hosts()? {
+            if !self.wipe_unconfirmed_hosts(Duration::ZERO)? {
                 return Err(error);
             }
             self.converge()?;

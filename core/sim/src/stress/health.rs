@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mews_core::{admin, time::Instant};
+use mews_core::{admin, node::gossip::DoubtState, time::Instant};
 
 use super::{CONVERGE_TIMEOUT, Stress};
 use crate::{
@@ -39,24 +39,34 @@ impl Stress {
     }
 
     /// Wipes the removed hosts that keep unconfirmed rows, as their operator would. That must lose no acknowledged
-    /// object. Returns whether there were any.
-    pub(super) fn wipe_unconfirmed_hosts(&mut self) -> Result<bool, String> {
+    /// object. A wipe would hide a stalled hand-over, so each of them must first have judged all its rows, within `wait`.
+    /// Returns whether there were any.
+    pub(super) fn wipe_unconfirmed_hosts(&mut self, wait: Duration) -> Result<bool, String> {
+        self.wait_until("a hand-over does not end", wait, POLL_INTERVAL, |stress| {
+            let holding = stress.list_unconfirmed_hosts()?;
+            match holding.iter().find(|(_, doubt)| *doubt == DoubtState::Growing) {
+                Some((host, _)) => Err(format!("host {host} still searches for rows to hold")),
+                None => Ok(()),
+            }
+        })?;
+        let holding = self.list_unconfirmed_hosts()?;
+        for (host, _) in &holding {
+            self.stop_host(*host, Crash::Kill);
+            self.cluster.hosts[*host].wipe(&mut self.cluster.world);
+            self.boot(*host)?;
+        }
+        Ok(!holding.is_empty())
+    }
+
+    /// The removed hosts that hold rows back, by the status of a member.
+    fn list_unconfirmed_hosts(&self) -> Result<Vec<(usize, DoubtState)>, String> {
         let status = self.cluster.hosts[self.members[0]]
             .status(&self.cluster.world)
             .ok_or("a host is down")?;
-        let mut has_wiped = false;
-        for host in 0..self.cluster.hosts.len() {
-            let id = self.cluster.hosts[host].node;
-            let has_doubts =
-                status.nodes.iter().any(|node| node.id == id && node.unconfirmed_rows > 0);
-            if has_doubts && !self.members.contains(&host) {
-                self.stop_host(host, Crash::Kill);
-                self.cluster.hosts[host].wipe(&mut self.cluster.world);
-                self.boot(host)?;
-                has_wiped = true;
-            }
-        }
-        Ok(has_wiped)
+        let removed = self.cluster.hosts.iter().filter(|it| !self.members.contains(&it.number));
+        let nodes = removed.filter_map(|host| Some((host.number, status.find_node(host.node)?)));
+        let holding = nodes.filter(|(_, node)| node.unconfirmed_rows > 0);
+        Ok(holding.map(|(host, node)| (host, node.notices.doubt)).collect())
     }
 
     /// Waits for a claim of health, unless a host needs its operator. Then reads every object at every host.
