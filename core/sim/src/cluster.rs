@@ -11,6 +11,7 @@ use mews_core::{
 };
 
 use crate::{
+    drop_check::Removal,
     host::{ClientEvent, Crash, FailedStart, Host, HostOptions, SentRequest},
     net::{Net, NetConditions},
     rng::Rng,
@@ -77,6 +78,7 @@ impl Cluster {
     pub fn boot(&mut self, host: usize) -> Result<(), FailedStart> {
         self.net.set_node_id(host, self.hosts[host].node);
         let booted = self.hosts[host].boot(&mut self.world);
+        self.check_removals(host);
         self.flush();
         booted
     }
@@ -168,11 +170,7 @@ impl Cluster {
             match self.world.pop_event()? {
                 WorldEvent::Host(host, event) => {
                     self.hosts[host].handle_event(&mut self.world, event);
-                    let split = self.world.is_split_brain;
-                    for (host, listed) in std::mem::take(&mut self.world.dropped_data) {
-                        let verdict = self.world.proven_drops.check_drop(&self.hosts, host, listed);
-                        self.world.errors.extend(verdict.err().filter(|_| !split));
-                    }
+                    self.check_removals(host);
                 }
                 WorldEvent::Net(event) => {
                     self.net.handle_event(&mut self.world, &mut self.hosts, event)
@@ -184,6 +182,19 @@ impl Cluster {
             self.flush();
         }
         Some(self.world.client_events.drain(..).collect())
+    }
+
+    /// Checks the deletions of a host's last event.
+    fn check_removals(&mut self, host: usize) {
+        let World { removals, drop_check, errors, is_split_brain, .. } = &mut self.world;
+        let unlinked = self.hosts[host].disk().take_unlinked_blocks();
+        removals.extend(unlinked.into_iter().map(|block| (host, Removal::File(block))));
+        for (at, removal) in removals.drain(..) {
+            if *is_split_brain {
+                drop_check.note_loss();
+            }
+            errors.extend(drop_check.check_removal(&self.hosts, at, removal).err());
+        }
     }
 
     pub fn next_event_at(&self) -> Option<Instant> {

@@ -442,7 +442,7 @@ pub fn count_missing_files(host: &Host, blocks: &BTreeSet<Hash>) -> Result<usize
     Ok(held.into_iter().filter(|held| !held).count())
 }
 
-/// Whether a host has an intent of data that is being written. Only with the in-memory tables.
+/// Whether a host has an intent of data that is being written.
 pub fn has_write_in_progress(host: &Host) -> bool {
     let writing = host.peek(|rows| {
         let mut cursor = rows.cursor(Table::Intent, &[], None)?;

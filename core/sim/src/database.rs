@@ -14,6 +14,7 @@ use mews_core::daemon::{
     start::{self, JournalState},
     startup::StartupError,
 };
+use mews_core::id::Hash;
 use mews_core::store::{
     BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Outcome, ROWS_LOST, ReplacedVersions,
     SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
@@ -123,6 +124,33 @@ impl DatabaseDisk {
         let result = db.read(read);
         db.close();
         result.map_err(|error| error.to_string())
+    }
+
+    /// Reads the rows of a database that no process has open, as if no page were bad.
+    ///
+    /// # Errors
+    /// The database does not open, or `read` fails.
+    pub fn read_at_rest<R>(
+        &self,
+        delays: DeletionDelays,
+        read: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
+    ) -> Result<R, String> {
+        let result = match self.engine {
+            Engine::Map => read(&self.lock_tables().store),
+            Engine::Redb => self.copy_without_damage().open(delays)?.read(read),
+        };
+        result.map_err(|error| error.to_string())
+    }
+
+    /// The blocks that the next start would write from the journal. Empty if that start would fail.
+    pub fn list_journal_blocks(&self, delays: DeletionDelays) -> Vec<Hash> {
+        if self.engine == Engine::Map {
+            return Vec::new();
+        }
+        let copy = self.copy_without_damage();
+        let replayed = copy.open_without_journal(delays).and_then(|db| copy.replay_journal(&db));
+        let blocks = replayed.map_or_else(|_| Vec::new(), |(_, blocks)| blocks);
+        blocks.iter().map(Payload::hash).collect()
     }
 
     /// Reads the in-memory tables, also while no process has them open. `None` with redb.

@@ -8,7 +8,9 @@ use std::{
 
 use mews_core::{
     block::{
+        BlockEncoding,
         disk::{DirEntry, Disk, DiskError, Space},
+        encoding::{BLOCK_MAX, decode_block},
         mem::MemDisk,
     },
     daemon::owner::DataDirOwner,
@@ -45,6 +47,8 @@ pub struct SimDisk {
     dir_faults: Mutex<BTreeMap<String, DirFault>>,
     /// The files with a bad sector.
     unreadable: Mutex<BTreeSet<String>>,
+    /// The blocks of which a sound file was unlinked, until the checker takes them.
+    unlinked: Mutex<Vec<Hash>>,
 }
 
 impl SimDisk {
@@ -56,6 +60,7 @@ impl SimDisk {
             fault,
             dir_faults: Mutex::default(),
             unreadable: Mutex::default(),
+            unlinked: Mutex::default(),
         }
     }
 
@@ -84,6 +89,25 @@ impl SimDisk {
             }
         }
         Ok(())
+    }
+
+    /// The blocks of which the node has unlinked a sound file since the last call.
+    pub fn take_unlinked_blocks(&self) -> Vec<Hash> {
+        std::mem::take(&mut self.lock_unlinked())
+    }
+
+    fn lock_unlinked(&self) -> MutexGuard<'_, Vec<Hash>> {
+        self.unlinked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The block whose sound bytes this file has, also under the name of a file that is set aside.
+    fn identify_sound_block(&self, path: &str) -> Option<Hash> {
+        let bytes = self.mem.read(path).ok().filter(|_| !self.is_unreadable(path))?;
+        let name = path.split_once("/blocks/")?.1.rsplit('/').next()?;
+        let block = Hash::from_hex(name.split('.').next()?)?;
+        let form = if name.contains(".zst") { BlockEncoding::Zstd } else { BlockEncoding::Plain };
+        decode_block(block, form, bytes.into(), BLOCK_MAX).ok()?;
+        Some(block)
     }
 
     pub fn set_dir_fault(&self, dir: &str, fault: Option<DirFault>) {
@@ -230,7 +254,10 @@ impl Disk for SimDisk {
 
     fn unlink(&self, path: &str) -> Result<(), DiskError> {
         self.check_dir(path)?;
-        self.mem.unlink(path)
+        let block = self.identify_sound_block(path);
+        self.mem.unlink(path)?;
+        self.lock_unlinked().extend(block);
+        Ok(())
     }
 
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError> {

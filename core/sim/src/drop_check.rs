@@ -1,12 +1,16 @@
-//! Checks that data is dropped only on proof that nothing refers to it. After each commit that drops data, no write
-//! quorum may have a row that refers to it.
+//! Checks each deletion when it happens, because a later overwrite would hide the loss from the clients.
+//!
+//! * After a commit that drops data, no write quorum may have a row that refers to that data.
+//! * After the unlink of a block's last sound file, the same holds for all data that lists the block and is not dropped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
-    id::{Position, VersionId},
+    id::{Hash, Position, VersionId},
     store::{Batch, Op, Outcome, Snapshot, StoreError, Table},
     table::{
+        Decode,
+        block::BlockListRow,
         decode, key,
         object::{Content, ObjectRow},
         upload::{IntentRow, ManifestRow},
@@ -30,44 +34,100 @@ impl DataKey {
     }
 }
 
-/// The drops that have passed the check.
-///
-/// If all holders of a newer row are lost, an old row elsewhere may name data that was rightly dropped. The nodes that
-/// then copy the drop decide nothing, so they are not checked again.
-#[derive(Default)]
-pub struct ProvenDrops {
-    before_loss: BTreeSet<DataKey>,
-    since_loss: BTreeSet<DataKey>,
+/// Something that a host has deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    Data(DataKey),
+    /// A sound file of this block.
+    File(Hash),
 }
 
-impl ProvenDrops {
-    /// The cluster has reported a loss of data.
+/// The checker's record of the data in a cluster.
+///
+/// If all holders of a newer row are lost or on another side of a fork, an old row may name data that was rightly
+/// dropped. The nodes that then copy the drop decide nothing, so they are not checked again.
+#[derive(Default)]
+pub struct DropCheck {
+    /// The data that has ever listed each block. With it, most unlinks need no read of a database.
+    listers: BTreeMap<Hash, BTreeSet<DataKey>>,
+    dropped_before_loss: BTreeSet<DataKey>,
+    dropped_since_loss: BTreeSet<DataKey>,
+}
+
+impl DropCheck {
+    /// The cluster has reported a loss of data, or is forked.
     pub fn note_loss(&mut self) {
-        self.before_loss.append(&mut self.since_loss);
+        self.dropped_before_loss.append(&mut self.dropped_since_loss);
     }
 
-    pub fn check_drop(&mut self, hosts: &[Host], at: usize, data: DataKey) -> Result<(), String> {
-        if self.before_loss.contains(&data) {
+    /// Notes the block lists in a group of committed batches. Returns the data that the group has dropped.
+    pub fn note_commit(
+        &mut self,
+        batches: &[Batch],
+        outcomes: &[Result<Outcome, StoreError>],
+    ) -> Vec<Removal> {
+        let applied = batches
+            .iter()
+            .zip(outcomes)
+            .filter(|(_, outcome)| matches!(outcome, Ok(Outcome::Applied(_))));
+        let mut dropped = Vec::new();
+        for op in applied.flat_map(|(batch, _)| &batch.ops) {
+            if let Some((block, data)) = find_listed_block(op) {
+                self.listers.entry(block).or_default().insert(data);
+            }
+            dropped.extend(find_dropped(op).map(Removal::Data));
+        }
+        dropped.dedup();
+        dropped
+    }
+
+    /// Call directly after the event in which host `at` has made the removal.
+    pub fn check_removal(
+        &mut self,
+        hosts: &[Host],
+        at: usize,
+        removal: Removal,
+    ) -> Result<(), String> {
+        match removal {
+            Removal::Data(data) => self.check_drop(hosts, at, data),
+            Removal::File(block) => self.check_unlink(hosts, at, block),
+        }
+    }
+
+    fn check_drop(&mut self, hosts: &[Host], at: usize, data: DataKey) -> Result<(), String> {
+        if self.dropped_before_loss.contains(&data) {
             return Ok(());
         }
-        if let Some(objection) = find_unsafe_drop(hosts, at, data) {
-            return Err(objection);
+        if let Some(referrer) = find_quorum_referrer(hosts, at, data) {
+            return Err(format!("host {at} drops data {:?}, and {referrer} names it", data.id));
         }
-        self.since_loss.insert(data);
+        self.dropped_since_loss.insert(data);
         Ok(())
+    }
+
+    fn check_unlink(&self, hosts: &[Host], at: usize, block: Hash) -> Result<(), String> {
+        let listers = self.listers.get(&block).into_iter().flatten();
+        let live: Vec<DataKey> = listers.copied().filter(|data| !self.is_dropped(*data)).collect();
+        if live.is_empty() || hosts.iter().any(|host| host.keeps_block(block)) {
+            return Ok(());
+        }
+        match live.into_iter().find_map(|data| find_quorum_referrer(hosts, at, data)) {
+            Some(referrer) => Err(format!(
+                "host {at} deletes the last file of block {block:?}, and {referrer} needs it"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn is_dropped(&self, data: DataKey) -> bool {
+        self.dropped_before_loss.contains(&data) || self.dropped_since_loss.contains(&data)
     }
 }
 
-/// The data dropped by a group of committed batches.
-pub fn list_dropped(batches: &[Batch], outcomes: &[Result<Outcome, StoreError>]) -> Vec<DataKey> {
-    let applied = batches
-        .iter()
-        .zip(outcomes)
-        .filter(|(_, outcome)| matches!(outcome, Ok(Outcome::Applied(_))));
-    let mut dropped: Vec<DataKey> =
-        applied.flat_map(|(batch, _)| &batch.ops).filter_map(find_dropped).collect();
-    dropped.dedup();
-    dropped
+fn find_listed_block(op: &Op) -> Option<(Hash, DataKey)> {
+    let Op::Merge { table: Table::BlockList, key, value, .. } = op else { return None };
+    let line: BlockListRow = decode(Table::BlockList, value).ok()?;
+    Some((line.block, DataKey::decode(key)?))
 }
 
 fn find_dropped(op: &Op) -> Option<DataKey> {
@@ -88,53 +148,61 @@ fn find_dropped(op: &Op) -> Option<DataKey> {
     }
 }
 
-/// The error in dropping this data on a host, if any. During a layout change, only the replicas that reads use count,
-/// because the others may have old rows.
-fn find_unsafe_drop(hosts: &[Host], at: usize, data_key: DataKey) -> Option<String> {
+/// Describes an object that refers to this data on a write quorum, if there is one. The layout of host `at` names the
+/// replicas, so each side of a fork is judged by its own rows. During a layout change, only the replicas that reads use
+/// count, because the others may have old rows.
+fn find_quorum_referrer(hosts: &[Host], at: usize, data: DataKey) -> Option<String> {
     let view = hosts[at].view()?;
-    let replicas = view.ring.replicas(data_key.position);
+    let replicas = view.ring.replicas(data.position);
     let holders = hosts.iter().filter(|host| replicas.nodes.contains(&host.node));
     let naming: Vec<(usize, String)> = holders
-        .filter_map(|host| Some((host.number, host.peek(|rows| find_referrer(rows, data_key))??)))
+        .filter_map(|host| Some((host.number, host.peek(|rows| find_referrer(rows, data))??)))
         .collect();
     let (_, key) = naming.first()?;
-    (naming.len() >= replicas.write_quorum()).then(|| {
-        let hosts: Vec<usize> = naming.iter().map(|(host, _)| *host).collect();
-        format!("host {at} drops data {:?}, and {key} on hosts {hosts:?} names it", data_key.id)
-    })
+    if naming.len() < replicas.write_quorum() {
+        return None;
+    }
+    let hosts: Vec<usize> = naming.iter().map(|(host, _)| *host).collect();
+    Some(format!("{key} on hosts {hosts:?}"))
 }
 
 /// The key of an object that refers to this data, if any.
-fn find_referrer(rows: &dyn Snapshot, data_key: DataKey) -> Result<Option<String>, StoreError> {
-    let prefix = data_key.position.0.to_be_bytes();
-    let until = key::after_prefix(&prefix);
-    let mut cursor = rows.cursor(Table::Object, &prefix, until.as_deref())?;
-    while cursor.advance()? {
-        let named = match decode::<ObjectRow>(Table::Object, cursor.value())?.content {
-            Content::Blocks(_, data) => data.data == data_key.id,
+fn find_referrer(rows: &dyn Snapshot, data: DataKey) -> Result<Option<String>, StoreError> {
+    let prefix = data.position.0.to_be_bytes();
+    for (row_key, row) in read_sound_rows::<ObjectRow>(rows, Table::Object, &prefix)? {
+        let is_named = match row.content {
+            Content::Blocks(_, list) => list.data == data.id,
             Content::Parts(_, parts) => {
-                parts.upload == data_key.id || has_part(rows, data_key, parts.upload)?
+                parts.upload == data.id || has_part(rows, data, parts.upload)?
             }
             Content::Deleted | Content::Marker | Content::Inline(_) => false,
         };
-        if named {
-            return Ok(Some(
-                String::from_utf8_lossy(key::parse_object_key(cursor.key())).into_owned(),
-            ));
+        if is_named {
+            return Ok(Some(String::from_utf8_lossy(key::parse_object_key(&row_key)).into_owned()));
         }
     }
     Ok(None)
 }
 
-fn has_part(rows: &dyn Snapshot, data_key: DataKey, upload: VersionId) -> Result<bool, StoreError> {
-    let prefix = key::intent(data_key.position, upload);
-    let until = key::after_prefix(&prefix);
-    let mut cursor = rows.cursor(Table::Manifest, &prefix, until.as_deref())?;
+fn has_part(rows: &dyn Snapshot, data: DataKey, upload: VersionId) -> Result<bool, StoreError> {
+    let prefix = key::intent(data.position, upload);
+    let pages = read_sound_rows::<ManifestRow>(rows, Table::Manifest, &prefix)?;
+    Ok(pages.iter().flat_map(|(_, page)| &page.parts).any(|part| part.part.data == data.id))
+}
+
+/// The rows with this prefix. A damaged row is left out, so that it does not hide the other rows of its host.
+fn read_sound_rows<T: Decode>(
+    rows: &dyn Snapshot,
+    table: Table,
+    prefix: &[u8],
+) -> Result<Vec<(Vec<u8>, T)>, StoreError> {
+    let until = key::after_prefix(prefix);
+    let mut cursor = rows.cursor(table, prefix, until.as_deref())?;
+    let mut found = Vec::new();
     while cursor.advance()? {
-        let page = decode::<ManifestRow>(Table::Manifest, cursor.value())?;
-        if page.parts.iter().any(|part| part.part.data == data_key.id) {
-            return Ok(true);
+        if !cursor.value().is_damaged() {
+            found.push((cursor.key().to_vec(), decode(table, cursor.value())?));
         }
     }
-    Ok(false)
+    Ok(found)
 }

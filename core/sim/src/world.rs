@@ -8,7 +8,7 @@ use std::{
 use mews_core::time::{Instant, Timestamp};
 
 use crate::{
-    drop_check::{DataKey, ProvenDrops},
+    drop_check::{DropCheck, Removal},
     host::{self, ClientEvent},
     net::{self, NetOutput},
     rng::Rng,
@@ -143,9 +143,9 @@ pub struct World {
     pub(crate) alerts: Vec<mews_core::alert::Delivery>,
     /// The hosts whose alerts do not arrive.
     pub(crate) offline_hosts: Vec<usize>,
-    /// Data dropped since the last check, each with its host.
-    pub(crate) dropped_data: Vec<(usize, DataKey)>,
-    pub(crate) proven_drops: ProvenDrops,
+    /// The deletions since the last check, each with its host.
+    pub(crate) removals: Vec<(usize, Removal)>,
+    pub(crate) drop_check: DropCheck,
     /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know what the other has
     /// replaced.
     pub(crate) is_split_brain: bool,
@@ -174,8 +174,8 @@ impl World {
             webhook_events: BTreeSet::new(),
             alerts: Vec::new(),
             offline_hosts: Vec::new(),
-            dropped_data: Vec::new(),
-            proven_drops: ProvenDrops::default(),
+            removals: Vec::new(),
+            drop_check: DropCheck::default(),
             is_split_brain: false,
             has_exact_timing: false,
             thief: None,

@@ -337,6 +337,15 @@ impl Host {
         self.read_sound_file(block).is_some()
     }
 
+    /// Whether the host has a sound file of this block, or will write one from its journal at its next start.
+    pub(crate) fn keeps_block(&self, block: Hash) -> bool {
+        let is_in_journal = || {
+            let journaled = self.database_disk.list_journal_blocks(self.deletion_delays());
+            journaled.contains(&block)
+        };
+        self.has_sound_file(block) || (!self.is_up() && is_in_journal())
+    }
+
     /// The verified, uncompressed bytes of a block.
     pub(crate) fn read_sound_file(&self, block: Hash) -> Option<Bytes> {
         let dirs: Vec<String> = self.list_data_dirs().into_iter().map(|dir| dir.path).collect();

@@ -253,12 +253,15 @@ impl Host {
         self.process.as_ref().map(|process| (&process.db, &process.files))
     }
 
-    /// Reads the rows on the disk, also while the host is off. `None` if they do not read, or with redb.
+    /// Reads the rows on the disk, also while the host is off. Bad pages count as sound. `None` if the rows do not read.
     pub(crate) fn peek<R>(
         &self,
         look: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
     ) -> Option<R> {
-        self.database_disk.peek(look)?.ok()
+        if self.is_up() {
+            return self.inspect(look).ok();
+        }
+        self.database_disk.read_at_rest(self.deletion_delays(), look).ok()
     }
 
     pub fn disk(&self) -> Arc<SimDisk> {

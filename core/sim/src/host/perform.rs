@@ -24,7 +24,7 @@ use mews_core::{
 use super::{CommitWaiter, Host, HostEvent, downloads};
 use crate::{
     database::{Database, Engine},
-    drop_check, effect_trace,
+    effect_trace,
     fault::PlantedFault,
     fault_injection, undo_faults,
     world::World,
@@ -360,8 +360,8 @@ impl Host {
             self.exit(world, &error.to_string());
         }
         if let Ok(outcomes) = &committed {
-            let dropped = drop_check::list_dropped(group.batches(), outcomes);
-            world.dropped_data.extend(dropped.into_iter().map(|listed| (self.number, listed)));
+            let dropped = world.drop_check.note_commit(group.batches(), outcomes);
+            world.removals.extend(dropped.into_iter().map(|removal| (self.number, removal)));
         }
         let are_replicated: Vec<bool> = group.batches().iter().map(Batch::is_replicated).collect();
         for (at, waiter) in group.take_waiters().into_iter().enumerate() {

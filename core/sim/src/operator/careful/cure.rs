@@ -516,7 +516,7 @@ impl CarefulOperator<'_> {
 
     fn announce_losses(&mut self) {
         self.knows_of_loss = true;
-        self.operator.stress.cluster.world.proven_drops.note_loss();
+        self.operator.stress.cluster.world.drop_check.note_loss();
         if self.operator.stress.plan.options.fault != Some(PlantedFault::SilentLoss) {
             self.operator.ledger.announce_losses();
         }
