@@ -206,3 +206,6 @@ fn read_sound_rows<T: Decode>(
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests;
