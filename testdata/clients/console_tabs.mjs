@@ -227,23 +227,59 @@ await runScenario("signing out stops the upload of another tab", async () => {
   await expectSignedOut(uploader);
 });
 
-await runScenario("consoles under different paths have separate sign-ins", async () => {
+/** Starts a reverse proxy, and returns its origin. `route` gives a request's path at the Admin API, or null for a foreign page. */
+async function startProxy(route) {
   const proxy = createServer((request, response) => {
-    const url = ADMIN + request.url.replace(/^\/\w+\//, "");
-    const forwarded = sendRequest(url, { method: request.method, headers: request.headers }, (answer) => {
+    const path = route(request.url);
+    if (path === null) return response.writeHead(200, { "content-type": "text/html" }).end("<title>foreign</title>");
+    const forwarded = sendRequest(new URL(path, ADMIN), { method: request.method, headers: request.headers }, (answer) => {
       response.writeHead(answer.statusCode, answer.headers);
       answer.pipe(response);
     });
     request.pipe(forwarded);
   });
   await once(proxy.listen(0, "127.0.0.1").unref(), "listening");
-  const formatUrl = (prefix) => `http://127.0.0.1:${proxy.address().port}/${prefix}/console/`;
+  return `http://127.0.0.1:${proxy.address().port}`;
+}
+
+for (const [place, prefix, route] of [
+  ["under a prefix", "/mews", (path) => (path.startsWith("/mews/") ? path.slice("/mews".length) : null)],
+  ["beside another application", "", (path) => (/^\/(console|v2)\//.test(path) ? path : null)],
+]) {
+  await runScenario(`a console ${place} neither offers nor accepts a session, but signs out all tabs`, async () => {
+    const origin = await startProxy(route);
+    const url = `${origin}${prefix}/console/`;
+    const holder = await signIn(await openTab(url));
+    const foreign = await openTab(`${origin}/page.html`);
+    await foreign.evaluate(([name, secret]) => {
+      const channel = new BroadcastChannel(name);
+      channel.postMessage({ type: "request" });
+      setInterval(() => channel.postMessage({ type: "offer", id: "foreign", secret }), 50);
+    }, [`mews-session${prefix}`, await readToken(holder)]);
+    const second = await openTab(url);
+    await expectSignedOut(second);
+    deepEqual(await listMessages(holder), []);
+    await findSignOut(await signIn(second)).click();
+    await waitForLogin(holder);
+  });
+}
+
+await runScenario("a console with a proxy's whole origin shares its session", async () => {
+  const origin = await startProxy((path) => path);
+  const holder = await signIn(await openTab(`${origin}/`));
+  equal(await readToken(await openSignedInTab(`${origin}/console/index.html`)), await readToken(holder));
+});
+
+await runScenario("consoles under different paths have separate sign-ins", async () => {
+  const origin = await startProxy((path) => path.replace(/^\/\w+\//, "/"));
+  const formatUrl = (prefix) => `${origin}/${prefix}/console/`;
   const home = await signIn(await openTab(formatUrl("home")));
   const office = await openTab(formatUrl("office"));
   await expectSignedOut(office);
   await findSignOut(await signIn(office)).click();
   await waitForLogin(office);
-  await openSignedInTab(formatUrl("home"));
+  await home.reload();
+  await findSignOut(home).waitFor();
   await home.goto(formatUrl("office"));
   await waitForLogin(home);
 });

@@ -11,8 +11,19 @@ function addListener(type, handle, signal) {
   channel.addEventListener("message", ({ data }) => data?.type === type && handle(data), { signal });
 }
 
+/**
+ * The channel reaches every page of the origin. Behind a proxy, that may include uploaded objects and other applications,
+ * which could take a session or plant one. The console has the whole origin if the Admin API also answers its root.
+ */
+async function hasOwnOrigin() {
+  if (CONSOLE_PATH) return false;
+  const root = await fetch("/", { method: "HEAD", cache: "no-store" }).catch(() => null);
+  return Boolean(root?.ok) && root.url === new URL("/console/", location).href;
+}
+
 /** Asks the other tabs for a session token. Calls `onOffer` for each answer, until `signal` aborts. */
-export function requestSession(onOffer, signal) {
+export async function requestSession(onOffer, signal) {
+  if (!(await hasOwnOrigin())) return;
   addListener("offer", onOffer, signal);
   channel.postMessage({ type: "request" });
 }
@@ -30,7 +41,9 @@ async function isShareable(secret) {
 
 async function offerSession() {
   const session = token.getSession();
-  if (!session || !(await isShareable(session.secret))) return;
+  if (!session) return;
+  const permissions = await Promise.all([hasOwnOrigin(), isShareable(session.secret)]);
+  if (permissions.includes(false)) return;
   // The user may have signed out during the check.
   if (token.get() === session.secret) channel.postMessage({ type: "offer", ...session });
 }
