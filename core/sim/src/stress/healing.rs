@@ -135,7 +135,11 @@ impl Stress {
                 let problems = status.list_problems().into_iter();
                 let texts: Vec<String> =
                     problems.map(|it| format!("{}: {} {}", it.code, it.seen, it.advice)).collect();
-                return Ok(Some(format!("host {} is not healthy: {texts:?}", host.number)));
+                let steps = status.lineage.waiting_for();
+                return Ok(Some(format!(
+                    "host {} is not healthy: {texts:?}; its layouts wait for {steps:?}",
+                    host.number
+                )));
             }
         }
         Ok(None)

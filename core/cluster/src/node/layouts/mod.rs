@@ -12,6 +12,8 @@ pub mod commands;
 mod fork;
 pub mod growth;
 pub mod spare;
+#[cfg(test)]
+mod tests;
 pub(super) mod upgrade;
 
 use std::{
@@ -368,6 +370,8 @@ impl Layouts {
             epoch.layout = epoch.layout.min(before);
             epoch.read = epoch.read.min(before);
         }
+        // Only a save begins an epoch with the newest version again, even if this node's layout has won.
+        self.dirty = true;
     }
 
     /// Records the end of a sync, after which the database is complete for `version`. At its start, all nodes had
