@@ -202,6 +202,24 @@ fn a_repeated_deletion_is_reported_once() {
     assert_eq!(deliver_events(&mut cluster), ["k"]);
 }
 
+/// With notifications, a deletion reads first, and writes nothing for an object that is deleted.
+#[test]
+fn deleting_many_completes_a_deletion_that_only_one_replica_has() {
+    let mut cluster = cluster_with_webhook();
+    put_object(&mut cluster, 0, "k", "x");
+    cluster.set_network(|call| {
+        if call.effect.starts_with("Commit") { Delivery::Unreachable } else { Delivery::Answered }
+    });
+    assert_eq!(cluster.send(0, Req::new("DELETE", "/bucket/k")).status, 503);
+    cluster.set_down(&[]);
+    let document = "<Delete><Object><Key>k</Key></Object></Delete>";
+    let reply = cluster.send(0, Req::new("POST", "/bucket?delete").body(document).with_md5());
+    assert_eq!((reply.status, reply.element("Error")), (200, None));
+    cluster.set_down(&[0]);
+    assert_eq!(cluster.send(1, Req::get("/bucket")).elements("Key"), [""; 0]);
+    assert_eq!(get_object(&mut cluster, 1, "k"), Err("404 NoSuchKey".to_owned()));
+}
+
 #[test]
 fn new_holders_take_over_the_events() {
     let before = build_layout(1, 6, |_| vec![0, 1, 2]);

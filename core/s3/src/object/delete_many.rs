@@ -10,7 +10,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    flow::Window,
+    flow::{self, Window},
     quorum::{self, LatestWrite},
     task::{Cx, Reason},
 };
@@ -18,7 +18,7 @@ use mews_domain::{
     data::{Target, Version},
     object::{
         ObjectError,
-        row::{self, WriteAttempt},
+        row::{self, StoredObject, WriteAttempt},
     },
     policy::STEPS_MAX,
     version::promote_newest_version,
@@ -561,11 +561,33 @@ async fn find_existing<'a>(
         let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
         if row.content.meta().is_some() {
             live.push(target);
-        } else if !quorum::has_single_replica(cx.view(), position) && !row.is_final_tombstone() {
-            // An earlier try may have reached too few replicas.
-            deleted.push((target.1, row));
+        } else if !quorum::has_single_replica(cx.view(), position) {
+            deleted.push(target);
         }
     }
-    event::report_changes(cx, position, deleted).await?;
+    live.extend(Box::pin(confirm_deletions(cx, position, deleted)).await?);
+    Ok(live)
+}
+
+/// Brings the tombstones of these objects and their events to a write quorum, because an earlier
+/// deletion may have reached too few replicas. Returns the objects that exist after all.
+async fn confirm_deletions<'a>(
+    cx: &Cx,
+    position: Position,
+    deleted: Vec<KeyedTarget<'a>>,
+) -> Result<Vec<KeyedTarget<'a>>, S3Error> {
+    let reads = deleted.iter().map(|(_, target)| row::read_from_write_quorum(cx, target));
+    let rows = flow::try_join_bounded(reads.collect()).await?;
+    let mut live = Vec::new();
+    let mut changes = Vec::new();
+    for (target, stored) in deleted.into_iter().zip(rows) {
+        let Some(StoredObject { row, .. }) = stored else { continue };
+        if row.content.meta().is_some() {
+            live.push(target);
+        } else if !row.is_final_tombstone() {
+            changes.push((target.1, row));
+        }
+    }
+    event::report_changes(cx, position, changes).await?;
     Ok(live)
 }
