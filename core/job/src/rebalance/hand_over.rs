@@ -303,15 +303,20 @@ impl HandOver<'_> {
         let has = self.send_rows(table, &full_rows, &answers).await;
         let all_answered =
             sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
-        let mut forgotten = Vec::new();
-        let mut doubtful = Vec::new();
-        for (at, ((row_key, _), row)) in rows.iter().zip(&full_rows).enumerate() {
+        let describe_holders = |at: usize| {
             let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
-            let holders = HolderFacts {
+            HolderFacts {
                 has_quorum: has_write_quorum(sets, |node| has.contains(&(*node, at))),
                 all_answered,
                 all_lack_key: answers.values().all(is_missing),
-            };
+                void_cause: None,
+            }
+        };
+        let mut facts: Vec<_> = (0..full_rows.len()).map(describe_holders).collect();
+        self.mark_void(table, sets, &full_rows, &mut facts).await;
+        let mut forgotten = Vec::new();
+        let mut doubtful = Vec::new();
+        for (((row_key, _), row), holders) in rows.iter().zip(&full_rows).zip(facts) {
             let verdict = match row {
                 Some(row) => {
                     let if_missing = self.judge_row(self.choose_judge(row), row, &answers);
@@ -517,7 +522,7 @@ impl HandOver<'_> {
 
     /// The answers of the members of these sets. Members that do not answer are omitted, and so are those whose clocks the
     /// view lacks: without them, old rows might look young.
-    async fn read_from_all<'s, T>(
+    pub(super) async fn read_from_all<'s, T>(
         &self,
         sets: impl IntoIterator<Item = &'s Replicas<'s>>,
         read: &Read,
@@ -548,7 +553,7 @@ fn key_range(table: Table, positions: PartitionBounds) -> RowRange {
 
 /// Whether a write quorum of each set has it. In every consistency mode, this means the quorum that overlaps with that
 /// of reads.
-fn has_write_quorum(sets: &[Replicas<'_>], has: impl Fn(&NodeId) -> bool) -> bool {
+pub(super) fn has_write_quorum(sets: &[Replicas<'_>], has: impl Fn(&NodeId) -> bool) -> bool {
     sets.iter().all(|set| {
         let holders = set.nodes.iter().filter(|node| has(node)).count();
         holders + set.sync_quorum() > set.nodes.len()

@@ -6,3 +6,4 @@ mod named_data;
 pub mod offload;
 mod open_uploads;
 mod pending_row;
+mod void_rows;

@@ -24,6 +24,18 @@ pub(super) struct HolderFacts {
     pub all_answered: bool,
     /// No holder that has answered had any row at the key.
     pub all_lack_key: bool,
+    /// Why a write quorum discards the row on arrival. Only for a row that would wait otherwise.
+    pub void_cause: Option<VoidCause>,
+}
+
+/// Why a holder stores no more rows under the ID of an upload or of data. A drop overrides a
+/// completion, as in the merge of their intents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum VoidCause {
+    /// The row is a part, and the manifest has replaced the parts of its upload.
+    Completed,
+    /// The data is dropped there. An object of this node may still need the row.
+    Dropped,
 }
 
 /// What becomes of a row on the node that hands it over.
@@ -117,6 +129,12 @@ impl PendingRow {
         key::position_of(&self.key)
     }
 
+    /// Whether the row is too old to be sent to the holders that lack it, and one holder has it.
+    pub(super) fn awaits_anti_entropy(&self, holders: HolderFacts) -> bool {
+        let is_on_too_few = holders.all_answered && !holders.has_quorum && !holders.all_lack_key;
+        is_on_too_few && self.is_complete && self.may_be_deleted
+    }
+
     /// `if_missing` is the verdict of the judge, which counts only for a row that the holders can neither have nor get.
     pub(super) fn judge(
         &self,
@@ -128,8 +146,16 @@ impl PendingRow {
             return RowVerdict::Delivered;
         }
         let can_be_sent = self.is_complete && !(self.may_be_deleted && holders.all_lack_key);
-        if can_be_sent || !holders.all_answered {
+        if !holders.all_answered {
             return RowVerdict::Wait;
+        }
+        if can_be_sent {
+            return match (holders.void_cause, if_missing) {
+                (None, _) => RowVerdict::Wait,
+                (Some(VoidCause::Completed), _) => RowVerdict::Obsolete,
+                (Some(VoidCause::Dropped), Verdict::Deleted) => RowVerdict::Obsolete,
+                (Some(VoidCause::Dropped), Verdict::InDoubt) => RowVerdict::FollowOwner,
+            };
         }
         if digest::is_tombstone(table, &self.value).unwrap_or(false) {
             // The tombstone deletes nothing that the holders have.
@@ -204,10 +230,17 @@ mod tests {
         let young =
             PendingRow { may_be_deleted: false, ..build_old_row(Content::Inline(Meta::default())) };
         let tombstone = build_old_row(Content::Deleted);
-        let nowhere = HolderFacts { has_quorum: false, all_answered: true, all_lack_key: true };
+        let nowhere = HolderFacts {
+            has_quorum: false,
+            all_answered: true,
+            all_lack_key: true,
+            void_cause: None,
+        };
         let on_one = HolderFacts { all_lack_key: false, ..nowhere };
         let unknown = HolderFacts { all_answered: false, ..nowhere };
         let on_quorum = HolderFacts { has_quorum: true, ..unknown };
+        let completed = HolderFacts { void_cause: Some(VoidCause::Completed), ..on_one };
+        let dropped = HolderFacts { void_cause: Some(VoidCause::Dropped), ..on_one };
         for (row, table, holders, if_missing, verdict) in [
             (&old, Table::Object, on_quorum, Verdict::InDoubt, RowVerdict::Delivered),
             (&old, Table::Object, unknown, Verdict::Deleted, RowVerdict::Wait),
@@ -218,6 +251,9 @@ mod tests {
             (&old, Table::Object, nowhere, Verdict::InDoubt, RowVerdict::Hold),
             (&old, Table::BlockList, nowhere, Verdict::Deleted, RowVerdict::Obsolete),
             (&old, Table::BlockList, nowhere, Verdict::InDoubt, RowVerdict::FollowOwner),
+            (&old, Table::Part, completed, Verdict::InDoubt, RowVerdict::Obsolete),
+            (&old, Table::BlockList, dropped, Verdict::Deleted, RowVerdict::Obsolete),
+            (&old, Table::BlockList, dropped, Verdict::InDoubt, RowVerdict::FollowOwner),
         ] {
             assert_eq!(row.judge(table, holders, if_missing), verdict, "{table:?}, {holders:?}");
         }

@@ -49,6 +49,7 @@ mod uploads;
 mod usage;
 mod versions;
 mod veto;
+mod void_rows;
 mod wrong_counts;
 
 use std::{

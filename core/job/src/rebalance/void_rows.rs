@@ -1,0 +1,58 @@
+//! Finds the rows that their holders discard on arrival, so that a hand-over does not wait for them.
+//!
+//! An old row that one holder has usually reaches the others by anti-entropy. But a holder stores
+//! no part of an upload that has ended, and no row of data that it has dropped. Such a row never
+//! reaches a write quorum, and the last holder's cleanup may be an hour away.
+
+use mews_base::id::NodeId;
+use mews_cluster::view::Replicas;
+use mews_store::{
+    Read, Stored, Table,
+    table::{self, key, upload::IntentRow},
+};
+
+use super::{
+    hand_over::{HandOver, has_write_quorum},
+    pending_row::{HolderFacts, PendingRow, VoidCause},
+};
+
+impl HandOver<'_> {
+    /// Sets [`HolderFacts::void_cause`] for the rows that would wait for anti-entropy in vain.
+    pub(super) async fn mark_void(
+        &self,
+        table: Table,
+        sets: &[Replicas<'_>],
+        rows: &[Option<PendingRow>],
+        facts: &mut [HolderFacts],
+    ) {
+        if !matches!(table, Table::Part | Table::Manifest | Table::BlockList) {
+            return;
+        }
+        let waiting = rows.iter().zip(facts).filter_map(|(row, holders)| {
+            let row = row.as_ref().filter(|row| row.awaits_anti_entropy(*holders))?;
+            Some(((Table::Intent, key::intent_of(&row.key)?.to_vec()), holders))
+        });
+        let (keys, facts): (Vec<_>, Vec<_>) = waiting.unzip();
+        if keys.is_empty() {
+            return;
+        }
+        let question = Read::Get(keys);
+        let intents = self.read_from_all(sets, &question, |it| Some(it.into_values())).await;
+        for (at, holders) in facts.into_iter().enumerate() {
+            let find_cause =
+                |node: &NodeId| find_void_cause(table, intents.get(node)?.get(at)?.as_ref()?);
+            if has_write_quorum(sets, |node| find_cause(node).is_some()) {
+                holders.void_cause = intents.keys().filter_map(find_cause).max();
+            }
+        }
+    }
+}
+
+/// A damaged intent proves nothing.
+fn find_void_cause(table: Table, intent: &Stored) -> Option<VoidCause> {
+    match table::decode(Table::Intent, intent).ok()? {
+        IntentRow::Done if table == Table::Part => Some(VoidCause::Completed),
+        IntentRow::Dropped => Some(VoidCause::Dropped),
+        IntentRow::Done | IntentRow::Writing { .. } | IntentRow::Abandoned => None,
+    }
+}
