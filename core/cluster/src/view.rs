@@ -171,10 +171,14 @@ impl View {
         Self { ring, ..self.clone() }
     }
 
+    /// Whether reads ask one replica, although writes have a quorum.
+    pub fn has_stale_reads(&self) -> bool {
+        self.ring.mode == Consistency::Degraded
+    }
+
     /// Whether this is a view [for stale reads](Self::for_stale_reads) in a consistent cluster.
     pub fn is_for_stale_reads(&self) -> bool {
-        self.ring.mode == Consistency::Degraded
-            && self.config.consistency == Consistency::Consistent
+        self.has_stale_reads() && self.config.consistency == Consistency::Consistent
     }
 
     /// Whether this is the own node, or a connected one.

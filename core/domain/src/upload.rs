@@ -9,7 +9,7 @@ use mews_base::{
 };
 use mews_cluster::{effect::PeerError, flow, quorum, task::Cx, view::View};
 use mews_store::{
-    Batch, Guard, ListEntry, ListQuery, ListStart, Op, Outcome, Read, Stored, Table,
+    Answer, Batch, Guard, ListEntry, ListQuery, ListStart, Op, Outcome, Read, Stored, Table,
     table::{
         self,
         access::BucketRow,
@@ -28,6 +28,9 @@ const UPLOADS_PER_READ: usize = 100;
 
 /// 1,000 part rows are about 150 KiB.
 const PARTS_PER_READ: usize = 1000;
+
+/// The number of a part, its decoded row and its encoded row.
+pub type NumberedPart = (u16, PartRow, Stored);
 
 /// An upload by its ID, whether or not it exists.
 #[derive(Clone, Debug)]
@@ -57,37 +60,50 @@ impl Upload {
         Op::merge(self.row_key(), row)
     }
 
-    /// A missing upload counts as aborted.
+    /// For requests that write. A missing upload counts as aborted.
     pub async fn read_row(&self, cx: &Cx) -> Result<UploadRow, PeerError> {
         let read = Read::Get(vec![(Table::Upload, self.row_key())]);
-        let answer = quorum::read(cx, self.target.position, read).await?;
-        match answer.into_values().pop().flatten() {
-            Some(value) => table::decode(Table::Upload, &value).map_err(PeerError::Store),
-            None => Ok(UploadRow::Closed { etag: None }),
-        }
+        decode_upload(quorum::read(&cx.for_fresh_reads(), self.target.position, read).await?)
+    }
+
+    /// Like [`Self::read_row`], but needs no more replicas than other reads if these have the row.
+    pub async fn read_row_for_listing(&self, cx: &Cx) -> Result<UploadRow, PeerError> {
+        let read = Read::Get(vec![(Table::Upload, self.row_key())]);
+        let position = self.target.position;
+        decode_upload(quorum::read_referenced(cx, position, read, Answer::has_all_values).await?)
     }
 
     pub fn part_ref(&self, number: u16) -> RowRef {
         RowRef { table: Table::Part, key: key::part(self.target.position, self.id, number) }
     }
 
-    /// Reads at most `limit` parts from number `first` on, as (number, decoded row, encoded row).
+    /// Reads at most `limit` parts from number `first` on, for requests that write.
     pub async fn read_parts(
         &self,
         cx: &Cx,
         first: u16,
         limit: usize,
-    ) -> Result<Vec<(u16, PartRow, Stored)>, PeerError> {
+    ) -> Result<Vec<NumberedPart>, PeerError> {
+        let read = self.build_parts_read(first, limit);
+        decode_parts(quorum::read(&cx.for_fresh_reads(), self.target.position, read).await?)
+    }
+
+    /// Like [`Self::read_parts`], but needs no more replicas than other reads. It prefers a quorum,
+    /// because some clients complete an upload with the parts that it lists.
+    pub async fn list_parts(
+        &self,
+        cx: &Cx,
+        first: u16,
+        limit: usize,
+    ) -> Result<Vec<NumberedPart>, PeerError> {
+        let read = self.build_parts_read(first, limit);
+        decode_parts(quorum::read_fresh_if_possible(cx, self.target.position, read).await?)
+    }
+
+    fn build_parts_read(&self, first: u16, limit: usize) -> Read {
         let from = self.part_ref(first).key;
         let until = Some(self.part_ref(u16::MAX).key);
-        let read = Read::Scan { table: Table::Part, from, until, limit };
-        let answer = quorum::read(cx, self.target.position, read).await?;
-        let decoded = answer.into_rows().into_iter().map(|(row_key, value)| {
-            let number = key::part_number(&row_key).expect("the key lies between two part keys");
-            let row = table::decode(Table::Part, &value).map_err(PeerError::Store)?;
-            Ok((number, row, value))
-        });
-        decoded.collect()
+        Read::Scan { table: Table::Part, from, until, limit }
     }
 
     /// Visits the number and the row of each part.
@@ -98,7 +114,7 @@ impl Upload {
     ) -> Result<(), PeerError> {
         let mut first = 0;
         loop {
-            let page = self.read_parts(cx, first, PARTS_PER_READ).await?;
+            let page = self.list_parts(cx, first, PARTS_PER_READ).await?;
             page.iter().for_each(|(number, part, _)| visit(*number, part));
             match page.last() {
                 Some((last, ..)) if page.len() == PARTS_PER_READ => first = last + 1,
@@ -136,6 +152,22 @@ impl Upload {
         let outcome = quorum::write(cx, self.target.position, batch).await?;
         Ok(matches!(outcome, Outcome::Applied(_)))
     }
+}
+
+fn decode_upload(answer: Answer) -> Result<UploadRow, PeerError> {
+    match answer.into_values().pop().flatten() {
+        Some(value) => table::decode(Table::Upload, &value).map_err(PeerError::Store),
+        None => Ok(UploadRow::Closed { etag: None }),
+    }
+}
+
+fn decode_parts(answer: Answer) -> Result<Vec<NumberedPart>, PeerError> {
+    let decoded = answer.into_rows().into_iter().map(|(row_key, value)| {
+        let number = key::part_number(&row_key).expect("the key lies between two part keys");
+        let row = table::decode(Table::Part, &value).map_err(PeerError::Store)?;
+        Ok((number, row, value))
+    });
+    decoded.collect()
 }
 
 /// A page of the open uploads of a bucket, and where the next one begins.

@@ -24,7 +24,7 @@ use crate::{
     },
     call::{Response, S3Call},
     copy,
-    error::S3Error,
+    error::{Code, S3Error},
     list::{self, versions},
     multipart::{abort, complete, create, list_parts, list_uploads, upload_part},
     object::{
@@ -135,7 +135,11 @@ pub(crate) async fn run_operation(cx: &Cx, call: &S3Call) -> Result<Response, S3
     let mut call = Cow::Borrowed(call);
     loop {
         wait_for_key(cx, &mut call, key).await?;
-        let outcome = dispatch_operation(cx, &call).await;
+        let mut outcome = dispatch_operation(cx, &call).await;
+        if may_have_read_stale_row(cx, &call, &outcome) {
+            call.to_mut().object = None;
+            outcome = Box::pin(dispatch_operation(&cx.for_fresh_reads(), &call)).await;
+        }
         if passes_freeze_check(cx, &mut call, key).await? {
             return outcome;
         }
@@ -143,6 +147,14 @@ pub(crate) async fn run_operation(cx: &Cx, call: &S3Call) -> Result<Response, S3
             return Err(in_transit_error());
         }
     }
+}
+
+/// Whether the error may come from a stale row whose manifest is dropped. Downloads and copies
+/// [read the row again](object::get::choose_reader) themselves.
+fn may_have_read_stale_row(cx: &Cx, call: &S3Call, outcome: &Result<Response, S3Error>) -> bool {
+    matches!(call.request.op, Operation::HeadObject | Operation::GetObjectAttributes)
+        && cx.view().has_stale_reads()
+        && outcome.as_ref().is_err_and(|error| error.code == Code::InternalError)
 }
 
 async fn run_listing(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {

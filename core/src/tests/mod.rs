@@ -34,6 +34,7 @@ mod reshard;
 mod round_trips;
 mod schedules;
 mod slow_lines;
+mod stale_reads;
 mod superseded;
 mod tagging;
 mod unauthenticated;

@@ -293,6 +293,11 @@ impl Answer {
         }
     }
 
+    /// Whether this answers a [`Read::Get`] with a row for each key.
+    pub fn has_all_values(&self) -> bool {
+        matches!(self, Self::Values(values) if values.iter().all(Option::is_some))
+    }
+
     /// The answer to a [`Read::Get`]. Panics on any other, as do the methods below: it would be a bug.
     pub fn into_values(self) -> Vec<Option<Stored>> {
         let Self::Values(values) = self else { self.panic_wrong_answer("a Get") };

@@ -5,6 +5,7 @@
 //! the quorums of a node with an older layout and of one with a newer layout always overlap.
 
 mod ballot;
+mod beyond_one;
 mod blocks;
 mod claim;
 mod confirmed_rows;
@@ -26,6 +27,7 @@ mod usage;
 mod write;
 
 pub use ballot::{NameChange, ROUND_BACKOFF, change_alias, finish_alias_change, release_alias};
+pub use beyond_one::{read_fresh_if_possible, read_referenced};
 pub use blocks::{
     load_rtt, queue_block_repair, release_refused_block, store_block, store_rtt, write_references,
 };

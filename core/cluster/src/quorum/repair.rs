@@ -358,7 +358,8 @@ pub async fn build_object_ops(
     let row: ObjectRow = table::decode(Table::Object, &found.row).map_err(PeerError::Store)?;
     let mut ops = Vec::new();
     if let Some(read) = build_parts_read(position, row_key, &row) {
-        ops = answer_to_ops(read.clone(), super::read(cx, position, read).await?);
+        let answer = super::read(&cx.for_fresh_reads(), position, read.clone()).await?;
+        ops = answer_to_ops(read, answer);
     }
     ops.extend(object_ops(position, row_key, found, &row));
     Ok(ops)

@@ -47,6 +47,14 @@ impl Replicas<'_> {
         }
     }
 
+    /// The number of replicas that must lack a row to prove that no write of it was acknowledged.
+    pub fn absence_quorum(&self) -> usize {
+        match self.mode {
+            Consistency::Consistent | Consistency::Degraded => self.sync_quorum(),
+            Consistency::Dangerous => self.nodes.len(),
+        }
+    }
+
     pub fn write_quorum(&self) -> usize {
         self.mode.quorums(self.nodes.len(), self.original_len).write
     }

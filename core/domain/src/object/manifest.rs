@@ -60,7 +60,8 @@ impl Manifest {
         page: u16,
     ) -> Result<Vec<ManifestPart>, PeerError> {
         let read = Read::Get(vec![(Table::Manifest, self.parts.page_key(position, page))]);
-        let rows = decode_pages(quorum::read(cx, position, read).await?)?;
+        let answer = quorum::read_referenced(cx, position, read, Answer::has_all_values).await?;
+        let rows = decode_pages(answer)?;
         let is_ours = |row: &ManifestRow| {
             self.parts.completion.is_none() || row.completion == self.parts.completion
         };

@@ -181,7 +181,8 @@ impl WriteOutcome {
 
 /// The stamp of the current version, tombstones included; 0 if there is none.
 pub async fn read_stamp(cx: &Cx, target: &Target) -> Result<Stamp, ObjectError> {
-    let seen = read(cx, target, false).await?.map_or(Stamp(0), |stored| stored.row.stamp());
+    let current = read(&cx.for_fresh_reads(), target, false).await?;
+    let seen = current.map_or(Stamp(0), |stored| stored.row.stamp());
     Ok(seen.max(target.read_unsynced_stamp(cx).await?))
 }
 

@@ -242,7 +242,7 @@ impl BlockSlices {
     /// Reads a page of the current run. If that leaves room, it reads rows of the following parts in parallel.
     fn read_rows<'a>(&'a mut self, cx: &'a Cx) -> BoxFuture<'a, Result<(), PeerError>> {
         Box::pin(async move {
-            let Self { position, until, page_size, .. } = *self;
+            let Self { position, from, until, page_size, .. } = *self;
             let guesses = self.guess_later_rows();
             let keys = guesses.iter().map(|(at, offset)| {
                 (Table::BlockList, key::block_list(position, self.runs[*at].data, *offset))
@@ -256,7 +256,7 @@ impl BlockSlices {
                 let answer = quorum::read(cx, position, Read::Get(keys)).await;
                 answer.map(Answer::into_values).unwrap_or_default()
             };
-            let page = self.runs[0].read_page(cx, position, until, page_size);
+            let page = self.runs[0].read_page(cx, position, from..until, page_size);
             let (page, values) = flow::join(page, later).await;
             page?;
             for ((at, offset), value) in guesses.into_iter().zip(values) {
@@ -338,20 +338,28 @@ impl BlockListCursor {
         (self.next_offset..end).step_by(self.block_max.max(1) as usize)
     }
 
-    /// Reads up to `limit` rows before the object's offset `until`.
+    /// Reads up to `limit` rows for this range of the object. The page ends before a missing row,
+    /// which the next page seeks on further replicas.
     async fn read_page(
         &mut self,
         cx: &Cx,
         position: Position,
-        until: u64,
+        range: Range<u64>,
         limit: usize,
     ) -> Result<(), PeerError> {
-        let until = Some(key::block_list(position, self.data, until.saturating_sub(self.start)));
+        let wanted = range.start.saturating_sub(self.start);
+        let end = range.end.saturating_sub(self.start);
+        let until = Some(key::block_list(position, self.data, end));
         let from = key::block_list(position, self.data, self.next_offset);
         let read = Read::Scan { table: Table::BlockList, from, until, limit };
-        for (row_key, value) in quorum::read(cx, position, read).await?.into_rows() {
+        let is_complete = |answer: &Answer| lists_offset(answer, wanted, limit);
+        let rows = quorum::read_referenced(cx, position, read, is_complete).await?.into_rows();
+        for (row_key, value) in rows {
             let offset = key::parse_block_list_offset(&row_key)
                 .ok_or_else(|| damaged_error(Table::BlockList, "a key without an offset"))?;
+            if self.next_offset > wanted && offset > self.next_offset {
+                break;
+            }
             let row: BlockListRow =
                 table::decode(Table::BlockList, &value).map_err(PeerError::Store)?;
             self.push_row(offset, row);
@@ -392,6 +400,20 @@ impl BlockListCursor {
             salt,
             is_reload: false,
         }))
+    }
+}
+
+/// Whether a page of a block list has the block with this offset of the data, or is full before it.
+fn lists_offset(page: &Answer, wanted: u64, limit: usize) -> bool {
+    let Answer::Rows(rows) = page else { return false };
+    let mut ranges = rows.iter().filter_map(|(row_key, value)| {
+        let offset = key::parse_block_list_offset(row_key)?;
+        let row: BlockListRow = table::decode(Table::BlockList, value).ok()?;
+        Some(offset..offset + u64::from(row.len))
+    });
+    match ranges.find(|range| range.end > wanted) {
+        Some(range) => range.contains(&wanted),
+        None => rows.len() == limit,
     }
 }
 

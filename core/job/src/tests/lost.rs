@@ -49,6 +49,21 @@ fn a_version_is_lost_only_if_no_reachable_node_has_its_blocks() {
 }
 
 #[test]
+fn without_a_quorum_a_list_is_lost_only_if_no_reachable_node_has_it() {
+    let mut cluster = Cluster::replicated(5);
+    send_expecting_success(&mut cluster, Req::put("/bucket/key", vec![7; 9000]));
+    let keys = cluster.hosts[0].store.rows(Table::BlockList).map(|(key, _)| key.to_vec());
+    let ops = keys.map(|key| Op::Forget { table: Table::BlockList, key }).collect();
+    cluster.hosts[0].apply_ops(ops);
+    let lost = vec![("\"bucket/key\"".to_owned(), Loss::List)];
+    for (down, expected) in [(&[2, 3, 4][..], vec![]), (&[1, 2, 3, 4], lost)] {
+        cluster.set_down(down);
+        let (names, page) = list_lost(&mut cluster, 0);
+        assert_eq!((names, page.lacks_quorum, page.error), (expected, true, None));
+    }
+}
+
+#[test]
 #[ignore = "left to .ci/run"]
 fn objects_without_a_block_list_are_listed_once_over_several_pages() {
     let mut cluster = Cluster::replicated(1);

@@ -64,7 +64,8 @@ pub(crate) async fn copy_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Er
     let mut early = EarlyAnswer::default();
     for _ in 0..ATTEMPTS_MAX {
         let read_at = cx.now().wall;
-        let stored = source::read_object(cx, call, &from).await?;
+        let reader = &get::choose_reader(cx, failed_version);
+        let stored = source::read_object(reader, call, &from).await?;
         if options.tags.is_none() {
             source::check_tags(cx, call, &from, &stored)?;
         }

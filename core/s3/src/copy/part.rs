@@ -31,7 +31,7 @@ use crate::{
         upload_part::{self, PartContext},
     },
     object::{
-        get::{ATTEMPTS_MAX, needs_reread},
+        get::{ATTEMPTS_MAX, choose_reader, needs_reread},
         preconditions::Validators,
     },
     quota,
@@ -49,7 +49,7 @@ pub(crate) async fn upload_part_copy(cx: &Cx, call: &S3Call) -> Result<Response,
     let mut failed_version = None;
     let mut early = EarlyAnswer::default();
     for _ in 0..ATTEMPTS_MAX {
-        let stored = source::read_object(cx, call, &from).await?;
+        let stored = source::read_object(&choose_reader(cx, failed_version), call, &from).await?;
         let version = stored.row.version;
         let part = (&upload, number);
         let result = try_copy(cx, call, part, &from.target, &stored, context, &mut early).await;

@@ -196,7 +196,7 @@ async fn write_unless_completed(
         return row::write(cx, target, write, None).await;
     }
     let unsynced = target.read_unsynced_stamp(cx).await?;
-    let current = row::read(cx, target, false).await?.map(|stored| stored.row);
+    let current = row::read(&cx.for_fresh_reads(), target, false).await?.map(|stored| stored.row);
     let is_from_upload =
         current.as_ref().is_some_and(|row| row.content.data_id() == Some(upload.id));
     if is_from_upload && !upload.read_row(cx).await?.is_open() {

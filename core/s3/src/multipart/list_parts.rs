@@ -76,7 +76,7 @@ pub(crate) async fn list_parts(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
         .map_or(PAGE_MAX, |max| u16::try_from(max).unwrap_or(PAGE_MAX).min(PAGE_MAX));
     let marker = parse_count(call, "part-number-marker")?.unwrap_or(0);
     let UploadRow::Open(UploadOptions { headers, checksum, initiator, sse, .. }) =
-        upload.read_row(cx).await?
+        upload.read_row_for_listing(cx).await?
     else {
         return Err(no_such_upload());
     };
@@ -93,7 +93,7 @@ pub(crate) async fn list_parts(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
     let first = first.filter(|first| *first <= PARTS_MAX && max > 0);
     let mut rows = match first {
         // One more than asked for tells whether there are more.
-        Some(first) => upload.read_parts(cx, first, usize::from(max) + 1).await?,
+        Some(first) => upload.list_parts(cx, first, usize::from(max) + 1).await?,
         None => Vec::new(),
     };
     let truncated = rows.len() > usize::from(max);

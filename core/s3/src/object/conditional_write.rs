@@ -182,6 +182,7 @@ impl WriteCondition {
 
     /// Fails early if the condition does not hold now, before the client sends a long body.
     pub(crate) async fn precheck(&self, cx: &Cx, target: &Target) -> Result<(), S3Error> {
+        let cx = &cx.for_fresh_reads();
         let current = row::read(cx, target, false).await?.map(|stored| stored.row);
         // An earlier try of this request may have succeeded. Only the body tells.
         if self.list_earlier_tries(current.as_ref()).next().is_some() {

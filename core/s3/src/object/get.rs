@@ -45,7 +45,10 @@ pub(crate) async fn get_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
     for _ in 0..ATTEMPTS_MAX {
         let stored = match call.object.as_ref().filter(|_| failed_version.is_none()) {
             Some(object) => object.stored.clone(),
-            None => read_authorized_with_tags(cx, call, &target, true, None).await?,
+            None => {
+                let reader = &choose_reader(cx, failed_version);
+                read_authorized_with_tags(reader, call, &target, true, None).await?
+            }
         };
         let version = stored.row.version;
         let result = build_response(cx, call, &target, stored, true).await;
@@ -68,6 +71,12 @@ pub(crate) fn needs_reread(
 ) -> bool {
     matches!(result, Err(error) if error.code == Code::InternalError)
         && failed.replace(version) != Some(version)
+}
+
+/// The context for the next read of an object's row. One replica would repeat a stale row, whose
+/// data may be dropped, and the error would pass for damage.
+pub(crate) fn choose_reader(cx: &Cx, failed: Option<VersionId>) -> Cx {
+    if failed.is_some() { cx.for_fresh_reads() } else { cx.clone() }
 }
 
 pub(crate) async fn head_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
