@@ -45,6 +45,8 @@ pub struct BucketClients {
     contents: BTreeMap<[u8; 32], u64>,
     /// All nodes have all writes.
     is_converged: bool,
+    /// Reads may miss writes until the nodes have converged, because the mode is `degraded`.
+    pub has_stale_reads: bool,
 }
 
 impl BucketClients {
@@ -58,6 +60,7 @@ impl BucketClients {
             pending: BTreeMap::new(),
             contents: BTreeMap::new(),
             is_converged: false,
+            has_stale_reads: false,
         }
     }
 
@@ -239,8 +242,10 @@ impl BucketClients {
         };
         let ended = self.tick();
         let recorded = self.timelines.get_mut(name).expect("it was asked");
+        let may_be_stale = self.has_stale_reads && learned.is_some();
         let step = learned.unwrap_or_else(|| recorded[*index].step.clone());
-        let acknowledged = self.is_converged || !may_see_older_bucket(&step, recorded);
+        let acknowledged =
+            self.is_converged || !(may_be_stale || may_see_older_bucket(&step, recorded));
         recorded[*index] =
             NameOperation { step, began: recorded[*index].began, ended: Some(ended), acknowledged };
         Ok(())

@@ -144,7 +144,8 @@ impl Stress {
             && plan.options.level >= mews_core::level::Feature::Relays.level();
         let mut clients = Clients::new(plan.workload.clone(), rng.child());
         let block = plan.workload.block_size;
-        let bucket_clients = BucketClients::new(Rng::new(seed ^ 0x666f_756e), 3 * block);
+        let mut bucket_clients = BucketClients::new(Rng::new(seed ^ 0x666f_756e), 3 * block);
+        bucket_clients.has_stale_reads = plan.is_degraded();
         // A read asks half of an even number of copies. The other half may lack what these agree on.
         clients.timeline.reads_may_flicker = plan.replication.is_multiple_of(2);
         clients.timeline.degraded = plan.is_degraded();

@@ -280,15 +280,6 @@ impl Clients {
             (ClientRequest::Complete(..), 200) | (ClientRequest::Abort(..), 204) => {
                 drop(self.uploads.remove(client))
             }
-            (
-                ClientRequest::UploadPart(..)
-                | ClientRequest::PartCopy(..)
-                | ClientRequest::Complete(..)
-                | ClientRequest::Abort(..),
-                404,
-            ) if self.timeline.degraded => {
-                drop(self.uploads.remove(client));
-            }
             _ => return unexpected(),
         }
         Ok(())

@@ -103,6 +103,24 @@ impl Stress {
         if has_failed {
             self.wait_for_access_key()?;
         }
+        if self.plan.is_degraded() {
+            self.wait_for_stale_hosts()?;
+        }
+        Ok(())
+    }
+
+    /// Waits until each member accepts the key for the bucket. In the mode `degraded`, a host asks
+    /// no majority before it refuses a client.
+    fn wait_for_stale_hosts(&mut self) -> Result<(), String> {
+        let end = self.cluster.world.now.after(SYNC_TIME);
+        for host in self.members.clone() {
+            while self.call(host, &ClientRequest::List(1, None))?.head.status != 200 {
+                if self.cluster.world.now >= end {
+                    return Err(format!("host {host} does not get the key and the bucket"));
+                }
+                self.run_until(self.cluster.world.now.after(Duration::from_secs(5)))?;
+            }
+        }
         Ok(())
     }
 

@@ -36,6 +36,7 @@ test_scenarios! {
     completed_twice,
     damaged_row_on_a_slow_disk,
     damaged_row_repair_timed_out,
+    degraded_reads,
     deleted_before_a_long_cut,
     deleted_under_a_fast_clock,
     deleted_while_a_clock_stood_still,
