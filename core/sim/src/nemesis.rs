@@ -21,6 +21,8 @@ const WAKE_NEXT_FAULT: u64 = NEMESIS_WAKE;
 const WAKE_HEAL_NET: u64 = 2 * NEMESIS_WAKE;
 const WAKE_BOOT: u64 = 3 * NEMESIS_WAKE;
 const WAKE_FAST_DISK: u64 = 4 * NEMESIS_WAKE;
+/// A host asks for its own crash.
+pub(crate) const WAKE_CRASH: u64 = 16 * NEMESIS_WAKE;
 
 /// The pause after which the supervisor starts a process that has ended by itself.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -41,6 +43,10 @@ impl Stress {
         match number - number % NEMESIS_WAKE {
             WAKE_BOOT if !self.cluster.hosts[host].is_up() => self.boot(host)?,
             WAKE_FAST_DISK => self.cluster.hosts[host].set_slowdown(1),
+            WAKE_CRASH if !self.faults_stopped && self.may_crash(host) => {
+                let how = self.rng.pick(&[Crash::Kill, Crash::Power]);
+                self.crash_and_reboot(host, how);
+            }
             WAKE_END_OUTAGE => self.end_outage(host)?,
             WAKE_CHECK_COPY => self.watch_copied_dir(host)?,
             WAKE_HEAL_NET => self.cluster.net.heal(&mut self.cluster.world),
@@ -128,11 +134,14 @@ impl Stress {
         self.cluster.hosts.iter().filter(|host| !host.is_up()).count()
     }
 
+    fn may_crash(&self, host: usize) -> bool {
+        self.count_down_hosts() < self.plan.down_hosts_max && self.cluster.hosts[host].is_up()
+    }
+
     /// Ends the process of a random host. Returns the host, if one may go down.
     fn crash_random_host(&mut self, how: Crash) -> Option<usize> {
         let host = self.random_host();
-        if self.count_down_hosts() >= self.plan.down_hosts_max || !self.cluster.hosts[host].is_up()
-        {
+        if !self.may_crash(host) {
             return None;
         }
         self.crash_and_reboot(host, how);

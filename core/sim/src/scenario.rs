@@ -292,6 +292,8 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "disk_faults" => plan.enable_disk_faults(seed, &DiskFaultChoice::parse(value)?),
         "daily_snapshots" if value == "yes" => plan.enable_holds(),
         "daily_snapshots" if value == "random" => plan.enable_holds_at_random(seed),
+        "delayed_commits" => plan.options.delays_commits = value == "yes",
+        "crashes_after_jobs" => plan.options.crashes_after_jobs = value == "yes",
         "snapshot_hold_ms" => plan.options.config.tuning.snapshot_hold = millis()?,
         "reshard" if value == "yes" => plan.enable_resharding(seed),
         "reshard" if value == "no" => plan.options.config.resharding = None,

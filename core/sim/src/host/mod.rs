@@ -21,6 +21,7 @@ mod run;
 mod salvage;
 mod snapshots;
 mod start;
+mod timing_faults;
 mod trust;
 
 use std::{

@@ -22,6 +22,10 @@ pub struct HostOptions {
     pub checks_holds: bool,
     /// Whether downloads must often give their memory back.
     pub shrinks_downloads: bool,
+    /// Whether a commit sometimes waits for seconds, while other commits and jobs overtake it.
+    pub delays_commits: bool,
+    /// Whether the process sometimes crashes just after a job's commit. Only while the random faults of a cluster go on.
+    pub crashes_after_jobs: bool,
     /// The lines of one file of the history. Without this number, the host keeps no history.
     pub history_lines: Option<usize>,
     /// Whether it is a single-node cluster.
@@ -57,6 +61,8 @@ impl Default for HostOptions {
             has_failing_disks: false,
             checks_holds: false,
             shrinks_downloads: false,
+            delays_commits: false,
+            crashes_after_jobs: false,
             history_lines: None,
             is_single_node: true,
             level: Level::CURRENT,

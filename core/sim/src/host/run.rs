@@ -117,6 +117,7 @@ impl Host {
                     let is_read = self.find_task(task).is_some_and(|running| running.is_read);
                     fault_injection::corrupt_outcome(fault, is_read, &mut completion);
                 }
+                self.draw_crash(world, task, &completion);
                 let what = &completion;
                 let digest = effect_trace::hash_completion(&completion);
                 world.trace.record_lazily(
@@ -342,9 +343,12 @@ impl Host {
                 let origin = self.find_task(task).map(|running| running.task.origin());
                 let origin = origin.expect("it gave the effect");
                 let held = self.hold_filter.is_some_and(|held| held(&effect, self.node));
+                let delay = self.draw_commit_delay(world, &effect);
                 self.process().pending_effects.insert((task, id), (effect, origin));
                 if held {
                     self.process().held_effects.push((task, id));
+                } else if let Some(delay) = delay {
+                    self.schedule(world, delay, HostEvent::Perform(task, id));
                 } else {
                     self.schedule_soon(world, HostEvent::Perform(task, id));
                 }
