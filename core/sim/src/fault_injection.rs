@@ -26,7 +26,7 @@ use mews_core::{
 };
 use redb::{Database, ReadableTable, TableDefinition};
 
-use crate::{disk_image::DiskImage, fault::PlantedFault};
+use crate::{disk_image::DiskImage, fault::PlantedFault, guard_faults};
 
 /// Changes a batch before its commit, as required by the fault.
 pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
@@ -121,6 +121,10 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
 | PlantedFault::RedatedDeletion
 | PlantedFault::FloodedSnapshot
 | PlantedFault::StubbornTrash
+        | PlantedFault::HiddenTwinVersion
+        | PlantedFault::HiddenUsedPart
+        | PlantedFault::HiddenCompletion
+        | PlantedFault::DeniedBlock
         | PlantedFault::AlwaysHealthy => {}
     }
 }
@@ -136,6 +140,9 @@ fn hide_foreign_rows(op: &mut Op) {
 
 /// The forged completion of an effect of the named task, on any node, if the fault requires one.
 pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Option<Completion> {
+    if let Some(forged) = guard_faults::forge_answer(fault, task, effect) {
+        return Some(forged);
+    }
     if let (PlantedFault::BlindBlockCopy, "request", Effect::At(_, PeerEffect::Holds(blocks))) =
         (fault, task, effect)
     {

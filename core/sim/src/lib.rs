@@ -23,6 +23,7 @@ mod effect_trace;
 mod export;
 pub mod fault;
 pub mod fault_injection;
+mod guard_faults;
 pub mod host;
 mod level_check;
 pub mod linearizability;

@@ -11,6 +11,7 @@ use crate::{
     host::{Crash, Host},
     stress::{
         NEMESIS_WAKE, Stress,
+        aimed::WAKE_AIMED,
         failing_disks::{WAKE_CHECK_COPY, WAKE_END_OUTAGE},
     },
     swarm::Disruption,
@@ -47,6 +48,7 @@ impl Stress {
                 let how = self.rng.pick(&[Crash::Kill, Crash::Power]);
                 self.crash_and_reboot(host, how);
             }
+            WAKE_AIMED => self.handle_aimed_wake(number % NEMESIS_WAKE),
             WAKE_END_OUTAGE => self.end_outage(host)?,
             WAKE_CHECK_COPY => self.watch_copied_dir(host)?,
             WAKE_HEAL_NET => self.cluster.net.heal(&mut self.cluster.world),

@@ -292,6 +292,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "disk_faults" => plan.enable_disk_faults(seed, &DiskFaultChoice::parse(value)?),
         "daily_snapshots" if value == "yes" => plan.enable_holds(),
         "daily_snapshots" if value == "random" => plan.enable_holds_at_random(seed),
+        "aims" => plan.enable_aims(value)?,
         "delayed_commits" => plan.options.delays_commits = value == "yes",
         "crashes_after_jobs" => plan.options.crashes_after_jobs = value == "yes",
         "snapshot_hold_ms" => plan.options.config.tuning.snapshot_hold = millis()?,

@@ -1,6 +1,7 @@
 //! A run of a whole cluster. First, clients work while faults happen (safety). Then all faults are healed, and the
 //! cluster has to converge within a bound (liveness). Finally, all data is checked for consistency.
 
+pub(crate) mod aimed;
 mod bad_starts;
 mod calls;
 mod claims;
@@ -76,6 +77,7 @@ pub struct Stress {
     pub(crate) plan: RunPlan,
     pub(crate) rng: Rng,
     disks: FailingDisks,
+    aimed: aimed::AimedClients,
     client: SigningClient,
     /// The host of each request in flight.
     pub(crate) request_hosts: BTreeMap<u64, usize>,
@@ -157,6 +159,7 @@ impl Stress {
         Self {
             cluster,
             disks,
+            aimed: aimed::AimedClients::new(seed),
             clients,
             bucket_clients,
             client: SigningClient::new(&access_key(), rng.seed()),
@@ -179,9 +182,12 @@ impl Stress {
 
     fn run_all_phases(&mut self) -> Result<(), String> {
         self.create_cluster()?;
+        self.start_aimed_clients()?;
         self.run_with_faults()?;
+        self.stop_aimed_clients()?;
         self.count_reshards();
         self.heal_faults()?;
+        self.abort_aimed_uploads()?;
         self.check_offers();
         self.wait_for_health()?;
         self.wipe_unconfirmed_hosts(CONVERGE_TIMEOUT)?;
@@ -197,6 +203,7 @@ impl Stress {
         self.wait_for_level()?;
         self.read_all()?;
         self.read_listed_versions()?;
+        self.read_aimed_objects()?;
         self.check_events()?;
         self.run_disasters()?;
         self.end_holds_at_random()?;

@@ -21,6 +21,7 @@ use crate::{
     operator::{Move, careful::BadDay},
     rng::Rng,
     scripts::ScriptFn,
+    stress::aimed::Aim,
 };
 
 #[derive(Clone, Debug)]
@@ -75,6 +76,8 @@ pub struct RunPlan {
     pub moves: Vec<Move>,
     /// If set, a [careful operator](crate::operator::careful) has this day, in place of the clients and faults.
     pub bad_day: Option<BadDay>,
+    /// The kinds of rounds of the [aimed clients](crate::stress::aimed), which work beside the others.
+    pub(crate) aims: Vec<Aim>,
     /// Replaces the clients and faults.
     pub(crate) script: Option<ScriptFn>,
 }
@@ -467,6 +470,7 @@ impl RunPlan {
             frees_unclaimed: true,
             moves: Vec::new(),
             bad_day: None,
+            aims: Vec::new(),
             script: None,
         }
     }

@@ -32,6 +32,13 @@ const fn in_disaster(
     FaultCase { fault, setting: FaultSetting::Disaster(by, lines) }
 }
 
+const fn in_aimed(
+    fault: PlantedFault,
+    lines: &'static [(&'static str, &'static str)],
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Aimed(lines) }
+}
+
 const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
     FaultCase { fault, setting: FaultSetting::Scripted(script) }
 }
@@ -73,7 +80,7 @@ const fn in_undo_menu(fault: PlantedFault, property: &'static str) -> FaultCase 
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 91] = [
+pub const ALL: [FaultCase; 96] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -198,6 +205,7 @@ pub const ALL: [FaultCase; 91] = [
         &[("replication", "1"), ("hosts", "1"), ("small_only", "no")],
     ),
     in_script(PlantedFault::BlindIntentDrop, scripts::proofs::RESTORED_INTENT),
+    in_aimed(PlantedFault::BlindIntentDrop, RESTORED_WRITES),
     in_script(PlantedFault::LocalProofsOnly, scripts::proofs::REPLACED_ON_ONE_REPLICA),
     in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
     in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
@@ -290,6 +298,19 @@ pub const ALL: [FaultCase; 91] = [
     in_undo_menu(PlantedFault::SilentRotation, UNDO_HAS_A_START),
     in_undo(PlantedFault::FloodedSnapshot, UNDO_KEEPS_WRITES),
     in_undo(PlantedFault::StubbornTrash, BOUNDS_TRASH),
+    in_aimed(PlantedFault::HiddenTwinVersion, &[("aims", "twin-versions")]),
+    in_aimed(PlantedFault::HiddenUsedPart, &[("aims", "resent-parts")]),
+    in_aimed(PlantedFault::HiddenCompletion, &[("aims", "aborts")]),
+    in_aimed(PlantedFault::DeniedBlock, &[("aims", "purges")]),
+];
+
+/// A database is restored, with the open intents of writes that have succeeded since.
+const RESTORED_WRITES: &[(&str, &str)] = &[
+    ("aims", "writes, backups"),
+    ("faults", "put-back"),
+    ("fault_every_ms", "30000"),
+    ("tombstone_delay_ms", "20000"),
+    ("pause_ms", "6000"),
 ];
 
 /// Clients overwrite objects while the hosts make daily snapshots.

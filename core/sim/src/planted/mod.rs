@@ -9,6 +9,8 @@
 //! | no acknowledged object lost, nothing broken | `Stress::read_all` | fencing |
 //! | no resurrection | `KeyTimeline::find_violations` | early-forget |
 //! | replicas equal, byte for byte | `convergence::check_convergence` | sync |
+//! | no data is dropped while a write quorum names it | `drop_check` | twin-version, used-part, hidden-completion, old-intents |
+//! | a purge deletes nothing while a node has the block | `stress::aimed` | denied-block |
 //! | references equal to blocks | `check_references`, `check_local_state` | references, fetch |
 //! | counters equal to a recount | `check_counters` | counters |
 //! | each acknowledged write has an event | `Stress::check_events` | deliveries |
@@ -181,6 +183,8 @@ enum FaultSetting {
     Cluster(&'static [(&'static str, &'static str)]),
     /// A cluster without other faults before this disaster.
     Disaster(Disaster, &'static [(&'static str, &'static str)]),
+    /// A cluster with late commits, in which aimed clients do most of the work.
+    Aimed(&'static [(&'static str, &'static str)]),
     /// A cluster in which a script forces the necessary coincidence.
     Scripted(Script),
     /// Disks fail in this way, and the check of this property must catch the fault.
@@ -198,6 +202,7 @@ impl FaultCase {
             FaultSetting::SingleNode | FaultSetting::FailingDisks { is_alone: true, .. } => "alone",
             FaultSetting::Cluster(_)
             | FaultSetting::Disaster(..)
+            | FaultSetting::Aimed(_)
             | FaultSetting::Scripted(_)
             | FaultSetting::BadDay { .. }
             | FaultSetting::Undo { .. }
@@ -262,6 +267,10 @@ impl FaultCase {
             FaultSetting::Undo { script, .. } => {
                 run_cluster(&PlanOverrides::default().with("undo", script), seed, fault)
             }
+            FaultSetting::Aimed(lines) => {
+                let quiet = with_lines(with_lines(small_cluster(), NO_FAULTS), AIMED_RUN);
+                run_cluster(&with_lines(quiet, lines), seed, fault)
+            }
             FaultSetting::Disaster(by, lines) => {
                 let quiet = with_lines(small_cluster(), NO_FAULTS).with("disasters", by.name());
                 run_cluster(&with_lines(quiet, lines), seed, fault)
@@ -277,6 +286,17 @@ const NO_FAULTS: &[(&str, &str)] = &[
     ("reset_every", "0"),
     ("late_every", "0"),
     ("night", "no"),
+];
+
+/// The two ordinary clients only set the duration: about a minute.
+const AIMED_RUN: &[(&str, &str)] = &[
+    ("clients", "2"),
+    ("pause_ms", "4000"),
+    ("small_only", "no"),
+    ("slow_every", "0"),
+    ("zones", "3"),
+    ("far_us", "50000"),
+    ("delayed_commits", "yes"),
 ];
 
 fn with_lines(fixed: PlanOverrides, lines: &[(&str, &str)]) -> PlanOverrides {

@@ -159,6 +159,7 @@ impl Stress {
         self.request_hosts.remove(&request);
         self.excuse_unreachable_rows(request);
         let response = response.map(|response| self.excuse_damaged_quorum(response));
+        self.handle_aimed_response(request, response.as_ref());
         if let Some((client, result)) = self.bucket_clients.handle_response(request, &response) {
             self.clients
                 .errors
