@@ -109,6 +109,8 @@ pub enum Feature {
     ConditionalVotes,
     /// Loads of some pieces of a block, with their proof.
     PartialReads,
+    /// Promotions of versions that go through the register of conditional writes.
+    AgreedPromotions,
 }
 
 impl Feature {
@@ -157,6 +159,7 @@ impl Feature {
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
             Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
+            Self::AgreedPromotions => Level(10),
         }
     }
 }

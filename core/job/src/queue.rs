@@ -20,8 +20,8 @@ use mews_cluster::{
 };
 use mews_domain::{
     clock::{ClockState, assess_clock},
+    object::promotion,
     pager::{PAGE_ROWS, Pager},
-    version,
 };
 use mews_store::{
     Op, StoreError, Table,
@@ -408,7 +408,7 @@ async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, Cle
             }
         }
         QueueItem::Promote { key } => {
-            version::promote_with_full_scan(cx, parse_position(Table::Object, key)?, key).await?;
+            promotion::promote_with_full_scan(cx, parse_position(Table::Object, key)?, key).await?;
         }
         QueueItem::DropData { .. } | QueueItem::DropUpload { .. } => {
             panic!("the data of replaced rows is dropped by the group")

@@ -138,11 +138,31 @@ pub(super) fn queue_promotion(
     applier.enqueue(applier.at.after(PROMOTION_DELAY), &QueueItem::Promote { key })
 }
 
-/// Whether a version that arrives late is newer than what a promotion has made current. This happens to a conditional write
-/// whose base is deleted by its ID before the row is written.
+/// Whether a version that arrives late is newer than what a promotion has made current. This happens to a long copy, to
+/// a slow write, and to a conditional write whose base a promotion without a claim has replaced.
 pub(super) fn is_hidden_by_promotion(late: &ObjectRow, current: &ObjectRow) -> bool {
     let is_newer = current.is_restored() && late.version_rank() > current.version_rank();
     late.content != Content::Deleted && (is_newer || current.is_final_tombstone())
+}
+
+/// Queues a promotion if the version of a new object row is deleted already. The tombstone has queued none, because another
+/// version was current then. Only a row that went through the register, or a promotion, can follow the row of its version.
+pub(super) fn replace_deleted_arrival(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+    row: &ObjectRow,
+) -> Result<(), StoreError> {
+    if row.cas_order.is_none() {
+        return Ok(());
+    }
+    let Some((version_key, version)) = row.to_version_row(row_key, false) else { return Ok(()) };
+    let is_deleted = |kept: ObjectRow| {
+        kept.version != version.version && kept.write_order() > version.write_order()
+    };
+    if row_matches(&*applier.writer, &version_key, is_deleted)? {
+        queue_promotion(applier, &version_key)?;
+    }
+    Ok(())
 }
 
 /// Queues a promotion if the null version is left after all. The node that has deleted the last other version may not

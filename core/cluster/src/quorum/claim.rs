@@ -73,6 +73,8 @@ pub enum ProposalOutcome {
     GuardFailed {
         guard: usize,
     },
+    /// Some replicas may have accepted it, and the database of another one is full.
+    NoSpace,
     /// Some replicas may have accepted it.
     Uncertain,
 }
@@ -181,6 +183,9 @@ pub async fn propose_row(
     let answers = collect_grants(cx, &sets, batch, Step::Proposal).await;
     if answers.is_majority(&sets) {
         return ProposalOutcome::Accepted;
+    }
+    if answers.promised.is_none() && answers.failure == Some(PeerError::MetadataFull) {
+        return ProposalOutcome::NoSpace;
     }
     if !answers.granted.is_empty() || answers.failure.is_some() {
         return ProposalOutcome::Uncertain;

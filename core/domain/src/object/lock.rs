@@ -105,7 +105,7 @@ pub async fn apply_change(
             ProposalOutcome::GuardFailed { guard } => {
                 return Err(row::guard_error(cx, target, Guard::at(&conditions, guard)?).await);
             }
-            ProposalOutcome::Uncertain => {}
+            ProposalOutcome::NoSpace | ProposalOutcome::Uncertain => {}
         }
     }
     Err(ObjectError::Contended)

@@ -11,6 +11,7 @@ pub mod lock;
 pub mod lock_time;
 pub mod manifest;
 mod promised;
+pub mod promotion;
 pub mod reencrypt;
 pub mod references;
 pub mod register;

@@ -8,9 +8,9 @@ use crate::{
     object::{
         ObjectError,
         block_writer::StoredBody,
+        promotion::{may_need_promotion, promote_with_full_scan},
         row::{ObjectWrite, WriteAttempt, WriteOutcome, commit_once},
     },
-    version::promote_with_full_scan,
 };
 
 /// The ID may be old by now. Versions with later IDs are concurrent, and stay the later ones.
@@ -25,7 +25,9 @@ pub(super) async fn write_promised(
     let deadline = attempt.version.stamp().wall().after(cx.view().config.tombstone_delay);
     let guards = write.guards.iter().cloned().chain([Guard::Before { deadline }]).collect();
     let outcome = commit_once(cx, target, attempt, guards, &write, body).await?;
-    if let WriteOutcome::Done(..) = outcome {
+    if let WriteOutcome::Done(..) = outcome
+        && may_need_promotion(cx, target).await?
+    {
         // If the later versions were deleted meanwhile, an older one has taken their place in the object row.
         promote_with_full_scan(cx, target.position, &target.row_key).await?;
     }

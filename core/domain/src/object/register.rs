@@ -1,4 +1,4 @@
-//! An object row as a register on which several replicas agree, for conditional writes and for jobs that delete data.
+//! An object row as a register on which several replicas agree, for conditional writes, promotions and jobs that delete data.
 //!
 //! A writer claims the key, proposes a row, and writes it once a majority has accepted it (CASPaxos).
 
@@ -25,7 +25,7 @@ use mews_store::{
 
 use crate::{
     data::{Target, intent_op},
-    object::{ObjectError, row},
+    object::{ObjectError, promotion, row},
     version::{self, object_row_ops},
 };
 
@@ -147,16 +147,28 @@ impl RowRegister<'_> {
     pub async fn complete_proposal(
         &self,
         ballot: VersionId,
-        mut proposal: Proposal,
+        proposal: Proposal,
     ) -> Result<bool, ObjectError> {
-        proposal.row = proposal.row.with_ballot(ballot, self.oldest_place_time(ballot));
-        // Its data needs no guard: jobs drop it only if no replica has the proposal (`complete_proposals`).
-        let accepted =
-            self.propose(ballot, &proposal, Vec::new()).await == ProposalOutcome::Accepted;
-        if accepted {
+        let Some(proposal) = self.repeat_proposal(ballot, proposal).await else { return Ok(false) };
+        if proposal.row.promoted.is_some() {
+            Box::pin(promotion::finish_promotion(self.cx, self.target, proposal)).await?;
+        } else {
             self.write_proposal(proposal).await?;
         }
-        Ok(accepted)
+        Ok(true)
+    }
+
+    /// Repeats a proposal under a later ballot. `None` unless a majority accepts it.
+    pub(super) async fn repeat_proposal(
+        &self,
+        ballot: VersionId,
+        mut proposal: Proposal,
+    ) -> Option<Proposal> {
+        proposal.row = proposal.row.with_ballot(ballot, self.oldest_place_time(ballot));
+        // Its data needs no guard: jobs drop it only if no replica has the proposal (`complete_proposals`). The data of a
+        // promotion is dropped only after the deletion of its version, and such a promotion is not written.
+        let outcome = self.propose(ballot, &proposal, Vec::new()).await;
+        (outcome == ProposalOutcome::Accepted).then_some(proposal)
     }
 
     /// Writes an accepted proposal. Whether a later row has replaced it by then does not matter.

@@ -6,9 +6,8 @@ use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, flow, quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
-    object::{lock, lock_time::LockTime},
+    object::{lock, lock_time::LockTime, promotion},
     pager::{Pager, page_limit},
-    version,
 };
 use mews_store::{
     Batch, Guard, Op, Outcome, Stored, Table,
@@ -329,7 +328,7 @@ async fn delete_version(
         replace_if_unchanged(cx, position, Table::Object, row_key, value, tombstone).await?
     };
     if let Some(current) = version_of {
-        version::promote_newest_version(cx, position, &current).await?;
+        promotion::promote_newest_version(cx, position, &current).await?;
     }
     Ok(is_deleted)
 }

@@ -14,7 +14,7 @@ use mews_cluster::{
 use mews_domain::{
     data::{Target, Version},
     lifecycle::{ItemKind, TOMBSTONE_BACKDATING},
-    object::lock,
+    object::{lock, promotion},
     request_log::record_change,
     version::{self, object_row_ops},
 };
@@ -137,7 +137,7 @@ impl Remover<'_> {
                 self.write_guarded(position, [deletion].into_iter().chain(event).collect()).await,
             )?
         };
-        version::promote_newest_version(cx, position, &row_key).await?;
+        promotion::promote_newest_version(cx, position, &row_key).await?;
         Ok(removed)
     }
 

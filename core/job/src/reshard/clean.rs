@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mews_base::id::Position;
 use mews_cluster::effect::PeerError;
-use mews_domain::{index::ListKind, pager::PAGE_ROWS, version};
+use mews_domain::{index::ListKind, object::promotion, pager::PAGE_ROWS};
 use mews_store::{
     Op, Table,
     table::{
@@ -86,7 +86,7 @@ impl BucketMove<'_> {
         }
         // A plain tombstone would become a delete marker here.
         for row_key in versioned {
-            version::promote_newest_version(cx, position, &row_key).await?;
+            promotion::promote_newest_version(cx, position, &row_key).await?;
         }
         Ok(found)
     }

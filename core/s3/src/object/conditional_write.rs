@@ -462,6 +462,7 @@ impl ConsensusWrite<'_> {
             ProposalOutcome::Accepted
             | ProposalOutcome::Refused(_)
             | ProposalOutcome::GuardFailed { .. }
+            | ProposalOutcome::NoSpace
             | ProposalOutcome::Uncertain => {
                 self.last_proposal = Some(proposal.row.clone());
                 self.may_be_accepted = true;

@@ -6,8 +6,10 @@ use mews_base::id::VersionId;
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
-    object::row::{self, ObjectWrite, StoredObject, WriteOutcome},
-    version::promote_newest_version,
+    object::{
+        promotion::promote_newest_version,
+        row::{self, ObjectWrite, StoredObject, WriteOutcome},
+    },
 };
 use mews_store::table::object::{AttrValues, Content, VersionSlot};
 

@@ -18,10 +18,10 @@ use mews_domain::{
     data::{Target, Version},
     object::{
         ObjectError,
+        promotion::promote_newest_version,
         row::{self, StoredObject, WriteAttempt},
     },
     policy::STEPS_MAX,
-    version::promote_newest_version,
 };
 use mews_store::{
     Batch, Outcome, Read, Table,

@@ -20,7 +20,8 @@ use crate::{
     trash::{self, hook::Payload},
     versions::{
         is_current, is_hidden_by_promotion, is_kept_under_id, is_payload_shared, needs_promotion,
-        promote_remaining_null, queue_promotion, version_row_of_loser, version_row_of_replaced,
+        promote_remaining_null, queue_promotion, replace_deleted_arrival, version_row_of_loser,
+        version_row_of_replaced,
     },
     weight::weigh_object,
 };
@@ -98,6 +99,7 @@ pub(crate) fn on_object_merged(
                 queue_promotion(applier, row_key)?;
             }
         }
+        replace_deleted_arrival(applier, row_key, after)?;
         count_object(applier, row_key, before.as_ref(), Some(after))?;
         if let Some(before) = before.as_ref().filter(|_| !key::is_version(row_key)) {
             kept::keep_object(applier.writer, (position, row_key), before, after)?;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     lock::Lock,
-    object::{Content, ObjectRow, WriteOrder},
+    object::{Content, ObjectRow, VersionSlot, WriteOrder},
 };
 
 /// How many earlier conditional writes a row remembers. Each takes up to 70 bytes.
@@ -68,6 +68,22 @@ pub struct Vote {
 impl Vote {
     pub(super) fn rank(self) -> WriteOrder {
         WriteOrder::conditional(self.after, self.ballot)
+    }
+}
+
+/// The fields that give the row of a version its place. A promoted null version returns to that place when it is replaced.
+/// At the later place of the promotion, it would win against its own deletion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionPlace {
+    #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
+    pub(super) copy_source: Option<VersionId>,
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub(super) cas_order: Option<CasOrder>,
+}
+
+impl VersionPlace {
+    pub(super) fn of(row: &ObjectRow) -> Self {
+        Self { copy_source: row.copy_source, cas_order: row.cas_order }
     }
 }
 
@@ -224,6 +240,23 @@ impl ObjectRow {
     /// The ballot that the next proposal for the key must exceed.
     pub fn latest_ballot(&self) -> Option<VersionId> {
         self.ballot().max(self.vote.map(|vote| vote.ballot))
+    }
+
+    /// The object row that makes the version in the row `kept` current, directly after `base`.
+    pub fn promotion(
+        kept: Self,
+        base: Option<&Self>,
+        ballot: VersionId,
+        oldest: Timestamp,
+    ) -> Self {
+        let promoted = Some(Box::new(VersionPlace::of(&kept)));
+        let Self { version, content, attrs, slot, lock, written_at, date, .. } = kept;
+        let content = if content == Content::Marker { Content::Deleted } else { content };
+        // The null version has another place than its own row, and must not replace that one.
+        let lock = lock.filter(|_| slot == Some(VersionSlot::Id));
+        let lock = lock.map(|lock| Lock { ballot: None, ..lock });
+        let row = Self::conditional(version, content, base, ballot, oldest);
+        Self { attrs, slot, lock, written_at, date, promoted, ..row }
     }
 
     /// The tombstone that replaces `base`, the last version of an object in a bucket with versioning, after its deletion

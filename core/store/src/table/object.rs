@@ -12,7 +12,7 @@ use serde::{
     de::{IgnoredAny, MapAccess, Visitor},
 };
 
-pub use super::conditional::{CasOrder, PastWrite, Vote};
+pub use super::conditional::{CasOrder, PastWrite, VersionPlace, Vote};
 use super::{access::Lww, key, lock::Lock, public::Acl, upload::ManifestRow};
 use crate::{Encoded, StoreError, Table};
 
@@ -54,6 +54,9 @@ pub struct ObjectRow {
     /// Only in a conditional write: the conditional writes that have led to it without a gap, the latest first.
     #[serde(rename = "h", default, skip_serializing_if = "Vec::is_empty")]
     pub predecessors: Vec<PastWrite>,
+    /// Only in an object row that a promotion has written. See [`ObjectRow::promotion`].
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub promoted: Option<Box<VersionPlace>>,
 }
 
 /// The kind of version row that keeps a version.
@@ -181,6 +184,7 @@ impl ObjectRow {
             date: None,
             vote: None,
             predecessors: Vec::new(),
+            promoted: None,
         }
     }
 
@@ -201,6 +205,7 @@ impl ObjectRow {
             date: None,
             vote: None,
             predecessors: Vec::new(),
+            promoted: None,
         }
     }
 
@@ -220,11 +225,14 @@ impl ObjectRow {
         let protected = |lock: Lock| Lock { ballot: lock.ballot.or(Some(self.version)), ..lock };
         let lock = self.lock.map(protected);
         let kept = Self { content, slot: Some(slot), lock, ..self.clone() };
-        let kept = Self { vote: None, predecessors: Vec::new(), ..kept };
-        // The place of a version with an id only matters in the object row.
-        let kept =
-            if id.is_some() { Self { copy_source: None, cas_order: None, ..kept } } else { kept };
-        Some((key::version(row_key, id), kept))
+        let kept = Self { vote: None, predecessors: Vec::new(), promoted: None, ..kept };
+        let VersionPlace { copy_source, cas_order } = match (slot, &self.promoted) {
+            // The place of a version with an id only matters in the object row.
+            (VersionSlot::Id, _) => VersionPlace::default(),
+            (VersionSlot::Null, Some(place)) => **place,
+            (VersionSlot::Null, None) => VersionPlace::of(self),
+        };
+        Some((key::version(row_key, id), Self { copy_source, cas_order, ..kept }))
     }
 
     /// Whether the rows differ in their attributes, locks and votes at most.
@@ -241,6 +249,7 @@ impl ObjectRow {
             date: _,
             vote: _,
             predecessors: _,
+            promoted: _,
         } = self;
         (version, content, copy_source, cas_order)
             == (&other.version, &other.content, &other.copy_source, &other.cas_order)
@@ -281,6 +290,7 @@ impl ObjectRow {
             date: _,
             vote: _,
             predecessors: _,
+            promoted: _,
         } = self;
         let locked = lock.and_then(|lock| lock.ballot).map_or(Stamp(0), VersionId::stamp);
         self.stamp().max(attrs.changed_at()).max(locked)
