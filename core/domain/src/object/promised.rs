@@ -8,7 +8,6 @@ use crate::{
     object::{
         ObjectError,
         block_writer::StoredBody,
-        promotion::{may_need_promotion, promote_with_full_scan},
         row::{ObjectWrite, WriteAttempt, WriteOutcome, commit_once},
     },
 };
@@ -24,12 +23,5 @@ pub(super) async fn write_promised(
     // After that, the tombstone of a later delete marker may be collected.
     let deadline = attempt.version.stamp().wall().after(cx.view().config.tombstone_delay);
     let guards = write.guards.iter().cloned().chain([Guard::Before { deadline }]).collect();
-    let outcome = commit_once(cx, target, attempt, guards, &write, body).await?;
-    if let WriteOutcome::Done(..) = outcome
-        && may_need_promotion(cx, target).await?
-    {
-        // If the later versions were deleted meanwhile, an older one has taken their place in the object row.
-        promote_with_full_scan(cx, target.position, &target.row_key).await?;
-    }
-    Ok(outcome)
+    commit_once(cx, target, attempt, guards, &write, body).await
 }

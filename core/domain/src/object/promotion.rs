@@ -73,10 +73,16 @@ pub async fn promote_with_full_scan(
     promote_newest(cx, position, row_key, SearchScope::AllRows).await
 }
 
-/// Whether a promotion may have something to do. Unlike the promotion, this check needs only the quorums of the
-/// consistency mode.
-pub(super) async fn may_need_promotion(cx: &Cx, target: &Target) -> Result<bool, PeerError> {
-    Ok(!CurrentRow::read(cx, target).await?.is_ordinary_write())
+/// For a writer whose version may have lost against a concurrent one. If that one is deleted by now, an older version may
+/// have replaced it in the object row. Unless it has, this needs only the quorums of the consistency mode.
+///
+/// # Errors
+/// As [`promote_newest_version`]'s.
+pub async fn promote_late_version(cx: &Cx, target: &Target) -> Result<(), PeerError> {
+    if Box::pin(CurrentRow::read(cx, target)).await?.is_ordinary_write() {
+        return Ok(());
+    }
+    promote_with_full_scan(cx, target.position, &target.row_key).await
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -28,6 +28,7 @@ use super::{
     ObjectError,
     block_writer::{self, StoredBody},
     promised::write_promised,
+    promotion::promote_late_version,
 };
 use crate::{
     bucket::seal,
@@ -380,10 +381,19 @@ pub(super) async fn commit_once(
         }
         Content::Deleted | Content::Marker | Content::Inline(_) => {}
     }
-    match commit_attempt(cx, target, attempt, guards, write, body).await? {
-        Ok(_) => Ok(attempt.outcome()),
-        Err(guard) => refusal_outcome(&write.guards, guard),
+    let outcome = match commit_attempt(cx, target, attempt, guards, write, body).await? {
+        Ok(outcome) => outcome,
+        Err(guard) => return refusal_outcome(&write.guards, guard),
+    };
+    if target.slot.is_some() && (write.promised.is_some() || is_superseded(&outcome)) {
+        promote_late_version(cx, target).await?;
     }
+    Ok(attempt.outcome())
+}
+
+/// Whether some replica had a later row than one of the batch.
+pub fn is_superseded(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Applied(Applied { superseded_by: Some(_), .. }))
 }
 
 /// Among several replicas, writes a row without data in other rows until it is the latest, but stops once a reader may

@@ -18,7 +18,7 @@ use mews_domain::{
     data::{Target, Version},
     object::{
         ObjectError,
-        promotion::promote_newest_version,
+        promotion::{promote_late_version, promote_newest_version},
         row::{self, StoredObject, WriteAttempt},
     },
     policy::STEPS_MAX,
@@ -533,8 +533,13 @@ async fn delete_once<'a>(
     let attempts = stamps.into_iter().map(|seen| WriteAttempt::next(cx, None, seen));
     let attempts: Vec<_> = live.iter().copied().zip(attempts).collect();
     let outcome = quorum::write(cx, position, build_deletions(cx, &attempts)).await?;
-    if let (Outcome::Refused { .. }, Some((_, target))) = (outcome, live.first()) {
+    if let (Outcome::Refused { .. }, Some((_, target))) = (&outcome, live.first()) {
         return Err(row::outdated_rules_error(cx, target).await.into());
+    }
+    if row::is_superseded(&outcome) {
+        let versioned = live.iter().filter(|(_, target)| target.slot.is_some());
+        let promotions = versioned.map(|(_, target)| promote_late_version(cx, target));
+        flow::try_join_bounded(promotions.collect()).await?;
     }
     Ok(attempts.into_iter().map(|((row_key, _), attempt)| (row_key, attempt.version)).collect())
 }
