@@ -409,6 +409,11 @@ impl Session {
         open.map(|(id, pending)| (*id, pending.call.clone())).collect()
     }
 
+    /// Whether the task still waits for this call. An answer to another call may have cancelled it.
+    pub fn is_awaiting(&self, id: EffectId) -> bool {
+        self.calls.contains_key(&id)
+    }
+
     /// Whether the task has ended; calls may still be in flight.
     pub fn is_done(&self) -> bool {
         self.running.task.is_done()

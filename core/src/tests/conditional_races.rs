@@ -27,16 +27,16 @@ fn put_if_present(body: &'static str) -> Req {
     Req::put("/bucket/k", body).header("if-match", "*")
 }
 
-fn is_row_write(call: &PeerCall) -> bool {
+pub(super) fn is_row_write(call: &PeerCall) -> bool {
     call.effect.starts_with("Commit") && call.effect.contains("object")
 }
 
-fn is_proposal(call: &PeerCall) -> bool {
+pub(super) fn is_proposal(call: &PeerCall) -> bool {
     call.effect.contains("propos")
 }
 
 /// Runs a request until it has sent such a call.
-fn begin_until(
+pub(super) fn begin_until(
     cluster: &mut Cluster,
     at: usize,
     request: Req,
@@ -49,7 +49,7 @@ fn begin_until(
     session
 }
 
-fn run_to_outcome(cluster: &mut Cluster, mut session: Session) -> String {
+pub(super) fn run_to_outcome(cluster: &mut Cluster, mut session: Session) -> String {
     session.run(cluster);
     session.running.reply.outcome()
 }

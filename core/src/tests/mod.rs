@@ -27,6 +27,7 @@ mod lock;
 mod lock_clock;
 mod multipart;
 mod outages;
+mod promotions;
 mod proposals;
 mod ranges;
 mod read_repair;

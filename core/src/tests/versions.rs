@@ -26,13 +26,17 @@ fn set_versioning(cluster: &mut Cluster, status: &str) {
     assert_eq!(cluster.send(0, Req::put("/bucket?versioning", document)).outcome(), "200");
 }
 
-fn put_version(cluster: &mut Cluster, at: usize, body: impl Into<bytes::Bytes>) -> String {
+pub(super) fn put_version(
+    cluster: &mut Cluster,
+    at: usize,
+    body: impl Into<bytes::Bytes>,
+) -> String {
     let reply = cluster.send(at, Req::put("/bucket/k", body));
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     reply.header("x-amz-version-id").expect("an id").to_owned()
 }
 
-fn delete_version(id: &str) -> Req {
+pub(super) fn delete_version(id: &str) -> Req {
     Req::new("DELETE", &format!("/bucket/k?versionId={id}"))
 }
 

@@ -25,7 +25,7 @@ pub struct Feature {
     verify: fn(&BucketClient<'_>),
 }
 
-const FEATURES: [Feature; 17] = [
+const FEATURES: [Feature; 18] = [
     // First, because its snapshot empties the journal. A stored sample should have the other writes in its journal.
     Feature { name: "undo", level: Level(6), store: store_undone, verify: verify_undone },
     Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
@@ -59,6 +59,7 @@ const FEATURES: [Feature; 17] = [
     Feature { name: "backups", level: Level(4), store: store_report, verify: verify_report },
     Feature { name: "absence", level: Level(6), store: store_absence, verify: verify_absence },
     Feature { name: "retries", level: Level(9), store: store_retries, verify: verify_retries },
+    Feature { name: "promoted", level: Level(10), store: store_promoted, verify: verify_promoted },
 ];
 
 /// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for the Admin API.
@@ -287,6 +288,20 @@ fn verify_versions(bucket: &BucketClient<'_>) {
     for (id, size) in ids[1..].iter().zip([10, 10_000, SIZES[2]]) {
         bucket.check_body(&format!("k?versionId={id}"), &make_content(size));
     }
+}
+
+/// Makes the null version current again.
+fn store_promoted(bucket: &BucketClient<'_>) {
+    bucket.put("k", make_content(SIZES[2]));
+    enable_versioning(bucket);
+    bucket.put("k", make_content(10));
+    let ids = find_texts(&bucket.get_text("?versions="), "VersionId");
+    bucket.expect(204, "DELETE", &format!("k?versionId={}", ids[0]), &[], b"");
+}
+
+fn verify_promoted(bucket: &BucketClient<'_>) {
+    bucket.check_body("k", &make_content(SIZES[2]));
+    assert_eq!(find_texts(&bucket.get_text("?versions="), "VersionId"), ["null"]);
 }
 
 fn store_lock(bucket: &BucketClient<'_>) {
