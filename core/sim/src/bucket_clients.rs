@@ -134,6 +134,7 @@ impl BucketClients {
             }
             other @ (ClientRequest::Put(..)
             | ClientRequest::PutIfAbsent(..)
+            | ClientRequest::PutIfMatch(..)
             | ClientRequest::PutTagged(..)
             | ClientRequest::PutTags(..)
             | ClientRequest::DeleteTags(_)

@@ -91,6 +91,8 @@ pub enum ClientRequest {
     Put(String, TestContent),
     /// PutObject with `If-None-Match: *`.
     PutIfAbsent(String, TestContent),
+    /// PutObject with `If-Match`: key, content, and the content that it replaces.
+    PutIfMatch(String, TestContent, TestContent),
     /// PutObject with a tag: the number of its content.
     PutTagged(String, TestContent),
     /// PutObjectTagging with this number.
@@ -233,6 +235,10 @@ fn build_headers(number: u64, s3_op: &ClientRequest, body: &[u8]) -> Vec<(&'stat
         ClientRequest::PutIfAbsent(..) => {
             vec![(ORIGIN_HEADER, number.to_string()), ("if-none-match", "*".to_owned())]
         }
+        ClientRequest::PutIfMatch(.., base) => {
+            let etag = hex::encode(digest::md5(&base.bytes()));
+            vec![(ORIGIN_HEADER, number.to_string()), ("if-match", etag)]
+        }
         ClientRequest::Increment(0) => vec![("if-none-match", "*".to_owned())],
         ClientRequest::Increment(number) => {
             vec![("if-match", hex::encode(digest::md5(&counter::encode_value(*number))))]
@@ -293,6 +299,7 @@ fn build_request(bucket: &str, s3_op: &ClientRequest) -> (&'static str, String, 
     match s3_op {
         ClientRequest::Put(key, content)
         | ClientRequest::PutIfAbsent(key, content)
+        | ClientRequest::PutIfMatch(key, content, _)
         | ClientRequest::PutTagged(key, content) => ("PUT", at(key), content.bytes()),
         ClientRequest::PutTags(key, number) => {
             let tag = format!("<Tag><Key>n</Key><Value>{number}</Value></Tag>");

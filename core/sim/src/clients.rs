@@ -2,6 +2,7 @@
 
 mod answers;
 mod choice;
+mod stack_answers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +10,7 @@ use crate::{
     client::{ClientRequest, ContentSlice, TestContent, total_len},
     counter::CounterModel,
     rng::Rng,
+    stacks::{self, StackModel},
     timeline::{KeyStep, KeyTimeline, Tick, WriteId},
     versions::VersionModel,
 };
@@ -40,6 +42,8 @@ pub struct Workload {
     pub versions: bool,
     /// Whether clients enable and suspend versioning as they go, so that there are null versions among the others.
     pub null_versions: bool,
+    /// Whether clients also delete current versions by ID, on [keys of their own](stacks).
+    pub deletes_current_versions: bool,
     /// Whether versions have legal holds.
     pub legal_holds: bool,
     /// Whether clients increment a counter by conditional writes.
@@ -85,6 +89,8 @@ pub struct PendingRequest {
     has_duplicate: bool,
     /// A request that enables or suspends versioning was in flight at the same time.
     meets_new_rules: bool,
+    /// It is a read after the end of the faults, when the jobs have done their work.
+    is_final: bool,
     /// A crash or a disconnect may abort its response.
     pub may_break: bool,
     /// The store may be temporarily unable to serve it.
@@ -111,6 +117,9 @@ pub struct Clients {
     pending: BTreeMap<u64, PendingRequest>,
     uploads: BTreeMap<u64, OpenUpload>,
     versions: VersionModel,
+    stacks: StackModel,
+    /// Whether hosts may run a release whose promotions make no claim. Then only the final state of a stack is checked.
+    pub(crate) has_earlier_release: bool,
     pub(crate) counter: CounterModel,
     /// The bytes that each request has uploaded.
     sent_bytes: BTreeMap<u64, Vec<ContentSlice>>,
@@ -126,6 +135,7 @@ impl Clients {
     pub fn new(workload: Workload, rng: Rng) -> Self {
         let mut timeline = KeyTimeline::default();
         timeline.tags.has_versions = workload.versions;
+        let stacks = StackModel::new(workload.null_versions || !workload.versions);
         Self {
             workload,
             rng,
@@ -133,6 +143,8 @@ impl Clients {
             pending: BTreeMap::new(),
             uploads: BTreeMap::new(),
             versions: VersionModel::default(),
+            stacks,
+            has_earlier_release: false,
             counter: CounterModel::default(),
             sent_bytes: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
@@ -221,7 +233,7 @@ impl Clients {
             if self.workload.versions { self.versions.list_final_reads() } else { Vec::new() };
         let counter = self.workload.uses_counter.then_some(ClientRequest::ReadCounter);
         let all = keys().map(ClientRequest::Get).chain(tags).chain([list]);
-        all.chain(versions).chain(counter).collect()
+        all.chain(versions).chain(counter).chain(self.stacks.list_final_reads()).collect()
     }
 
     pub fn record_request(
@@ -232,7 +244,9 @@ impl Clients {
         may_get_503: bool,
     ) {
         let began = self.timeline.tick();
+        let stack_key = stacks::find_key(&s3_op);
         let writes = match &s3_op {
+            _ if stack_key.is_some() => Vec::new(),
             ClientRequest::Put(key, content) | ClientRequest::PutTagged(key, content) => {
                 self.sent_bytes.insert(request, vec![ContentSlice::whole(*content)]);
                 vec![(key, KeyStep::Put(request, content.len))]
@@ -274,6 +288,7 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             | ClientRequest::Increment(_)
             | ClientRequest::ReadCounter
             | ClientRequest::ListVersions
+            | ClientRequest::PutIfMatch(..)
             // Not used by these clients.
             | ClientRequest::PutConcatenated(..)
             | ClientRequest::EnableVersioning
@@ -289,7 +304,13 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
         };
         let writes =
             writes.into_iter().map(|(key, step)| self.timeline.begin_write(key, step)).collect();
-        self.timeline.tags.record_request(request, &s3_op, began);
+        if let Some(key) = stack_key {
+            let content = stacks::find_content(&s3_op);
+            self.sent_bytes.extend(content.map(|it| (request, vec![ContentSlice::whole(it)])));
+            self.stacks.record_request(request, key, &s3_op, began);
+        } else {
+            self.timeline.tags.record_request(request, &s3_op, began);
+        }
         let counter_min = self.counter.lower_bound();
         let duplicate =
             self.pending.values_mut().find(|other| other.client == client && other.s3_op == s3_op);
@@ -302,6 +323,7 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             writes,
             has_duplicate,
             meets_new_rules: false,
+            is_final: false,
             may_break: false,
             may_get_503,
             placeholders: BTreeSet::new(),
@@ -329,5 +351,6 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
     /// Adds all violations of linearizability to the errors.
     pub fn check_timeline(&mut self) {
         self.errors.extend(self.timeline.find_violations());
+        self.errors.extend(self.stacks.find_violations());
     }
 }

@@ -42,6 +42,7 @@ pub mod scale;
 pub mod scenario;
 mod scripts;
 pub mod sim;
+pub mod stacks;
 pub mod stress;
 pub mod swarm;
 pub mod tags;

@@ -186,6 +186,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             plan.workload.null_versions = false;
             plan.workload.legal_holds &= plan.workload.versions;
         }
+        "deletes_current_versions" => plan.workload.deletes_current_versions = value == "yes",
         "counts" => plan.workload.uses_counter = value == "yes",
         "holds" => plan.workload.legal_holds = value == "yes",
         "null_versions" if value == "yes" => plan.toggle_versioning(),

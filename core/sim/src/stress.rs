@@ -151,6 +151,7 @@ impl Stress {
         // A read asks half of an even number of copies. The other half may lack what these agree on.
         clients.timeline.reads_may_flicker = plan.replication.is_multiple_of(2);
         clients.timeline.degraded = plan.is_degraded();
+        clients.has_earlier_release = plan.faults.contains(&crate::swarm::Disruption::Upgrade);
         let mut zones = plan.zones.clone();
         zones.extend((0..plan.spare_hosts).map(|spare| spare % 3));
         let mut cluster = Cluster::new(seed, &zones, plan.network.clone(), &plan.options);

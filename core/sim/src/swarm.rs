@@ -419,6 +419,7 @@ impl RunPlan {
             tags: has_tags(seed),
             versions: keeps_versions(seed),
             null_versions: false,
+            deletes_current_versions: false,
             uses_counter: uses_counter(seed),
             legal_holds: has_holds(seed),
             events: emits_events(seed),

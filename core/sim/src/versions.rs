@@ -58,7 +58,7 @@ impl VersionModel {
     }
 
     /// A request for a random version: mostly a read, sometimes the deletion of a version that is surely not the current
-    /// one.
+    /// one. The [stacks](crate::stacks) cover the deletion of current versions.
     pub fn choose_request(
         &mut self,
         rng: &mut Rng,

@@ -81,6 +81,7 @@ impl SingleNodeScenario {
             tags: false,
             versions: false,
             null_versions: false,
+            deletes_current_versions: false,
             legal_holds: false,
             lifecycle: false,
             duplicate_every: 0,

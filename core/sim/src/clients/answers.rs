@@ -15,6 +15,7 @@ use crate::{
     },
     counter,
     host::HttpResponse,
+    stacks,
     timeline::{KeyStep, ListingEntry, SeenWrites, Tick},
 };
 
@@ -41,6 +42,7 @@ impl Clients {
             let contended = matches!(
                 pending.s3_op,
                 ClientRequest::PutIfAbsent(..)
+                    | ClientRequest::PutIfMatch(..)
                     | ClientRequest::Increment(_)
                     | ClientRequest::SetLegalHold(..)
             ) || (self.workload.legal_holds
@@ -111,6 +113,7 @@ impl Clients {
             writes,
             has_duplicate: false,
             meets_new_rules: false,
+            is_final: true,
             may_break,
             may_get_503,
             placeholders: BTreeSet::new(),
@@ -129,6 +132,9 @@ impl Clients {
         response: &HttpResponse,
     ) -> Result<(), String> {
         let PendingRequest { client, s3_op, began, counter_min, .. } = pending;
+        if let Some(key) = stacks::find_key(s3_op) {
+            return self.check_stack_response(request, key, pending, response);
+        }
         let status = response.head.status;
         let unexpected = || {
             let text = String::from_utf8_lossy(&response.body);
@@ -308,6 +314,7 @@ impl Clients {
         match s3_op {
             ClientRequest::Put(..)
             | ClientRequest::PutIfAbsent(..)
+            | ClientRequest::PutIfMatch(..)
             | ClientRequest::PutTagged(..)
             | ClientRequest::Copy(..)
             | ClientRequest::Complete(..) => true,
@@ -348,7 +355,7 @@ impl Clients {
     }
 
     /// The writes that an answer shows. Its headers name them, and its body must be theirs.
-    fn identify_writes(
+    pub(super) fn identify_writes(
         &self,
         pending: &PendingRequest,
         response: &HttpResponse,
@@ -411,8 +418,9 @@ impl Clients {
                 self.timeline.record_read(key, pending.began, KeyStep::List(entry));
             }
         }
+        let other_models = [counter::KEY, EXPIRING_PREFIX, stacks::PREFIX];
         let mut listed =
-            listed.keys().filter(|key| **key != counter::KEY && !key.starts_with(EXPIRING_PREFIX));
+            listed.keys().filter(|key| !other_models.iter().any(|it| key.starts_with(it)));
         let unknown = listed.find(|key| !keys.contains(&(**key).to_owned()));
         unknown.map_or(Ok(()), |key| Err(format!("{key} is listed, and nobody wrote it")))
     }

@@ -16,6 +16,9 @@ impl Clients {
                 ClientRequest::EnableVersioning
             };
         }
+        if self.workload.deletes_current_versions && self.rng.one_in(2) {
+            return self.choose_stack_request();
+        }
         if self.workload.uses_counter && self.rng.one_in(3) {
             return self.counter.choose_request(client, &mut self.rng);
         }

@@ -38,6 +38,7 @@ test_scenarios! {
     damaged_row_repair_timed_out,
     degraded_reads,
     deleted_before_a_long_cut,
+    deleted_current_versions,
     deleted_under_a_fast_clock,
     deleted_while_a_clock_stood_still,
     dialled_by_a_process_that_is_gone,
