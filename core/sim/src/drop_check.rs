@@ -178,7 +178,8 @@ fn find_referrer(rows: &dyn Snapshot, data: DataKey) -> Result<Option<String>, S
             Content::Deleted | Content::Marker | Content::Inline(_) => false,
         };
         if is_named {
-            return Ok(Some(String::from_utf8_lossy(key::parse_object_key(&row_key)).into_owned()));
+            let name = key::parse_shard_and_key(Table::Object, &row_key).map(|(_, name)| name);
+            return Ok(Some(name.unwrap_or(row_key).escape_ascii().to_string()));
         }
     }
     Ok(None)
