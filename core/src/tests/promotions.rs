@@ -14,15 +14,21 @@ use super::{
     versions::{delete_version, enable_versioning, list_versions, put_version},
 };
 use crate::{
+    domain::version::object_row_ops,
     effect::PeerError,
+    id::VersionId,
     job::{Job, JobOutcome},
     level::Level,
     store::{Op, Table, claim::WRITE_DURATION_MAX},
-    table::{self, object::ObjectRow},
+    table::{
+        self, key,
+        object::{Content, ObjectRow},
+    },
     testing::{
         CommitFault, Req,
         cluster::{Cluster, Delivery, Session},
     },
+    time::Stamp,
 };
 
 const NO_KEY: &str = "404 NoSuchKey";
@@ -277,6 +283,62 @@ fn replicas_replace_a_promoted_version_whose_deleter_has_crashed() {
     assert_eq!(read_current(&mut cluster), Ok(test_bytes(LONG)));
     run_queues(&mut cluster);
     assert_eq!(read_current(&mut cluster), Ok(b"oldest".to_vec()));
+}
+
+/// The key and the value of the object row on replica 0.
+fn find_object_row(cluster: &Cluster) -> (Vec<u8>, ObjectRow) {
+    let mut rows = cluster.hosts[0].store.rows(Table::Object);
+    let (row_key, value) = rows.find(|(row_key, _)| !key::is_version(row_key)).unwrap();
+    (row_key.to_vec(), table::decode(Table::Object, value).unwrap())
+}
+
+/// Delivers the write of a job that has read `source` earlier, as a lifecycle rule or a re-encryption makes it.
+fn write_self_copy(cluster: &mut Cluster, source: &ObjectRow, payload: Option<&'static str>) {
+    let (row_key, _) = find_object_row(cluster);
+    let version = VersionId::new(Stamp(source.stamp().0 + 1), [1; 8]);
+    let content = if payload.is_some() { source.content.clone() } else { Content::Deleted };
+    let copy = ObjectRow::self_copy(source, version, content);
+    for host in &mut cluster.hosts[..3] {
+        host.apply_ops(object_row_ops(&row_key, &copy, payload.map(Into::into)).collect());
+    }
+}
+
+#[test]
+fn void_promotion_above_the_marker_of_a_lifecycle_rule_blocks_no_conditional_write() {
+    let (mut cluster, [middle, newest]) = Stack::Objects.build();
+    let (_, expired) = find_object_row(&cluster);
+    let mut deletion = begin_until(&mut cluster, 3, delete_version(&newest), is_proposal);
+    while !deletion.pending_calls().iter().any(|(_, call)| is_row_write(call)) {
+        assert!(deletion.step(&mut cluster));
+    }
+    drop(deletion);
+    write_self_copy(&mut cluster, &expired, None);
+    assert_eq!(cluster.send(4, delete_version(&middle)).outcome(), "204");
+    assert_eq!(cluster.send(4, put_if("if-none-match", "new")).outcome(), "200");
+    assert_eq!(read_current(&mut cluster), Ok(b"new".to_vec()));
+}
+
+#[test]
+fn queue_rescues_a_late_version_behind_the_promotion_of_a_conditional_writes_base() {
+    let mut cluster = versioned_cluster();
+    put_version(&mut cluster, 0, "base");
+    let reply = cluster.send(0, put_if("if-match", "new"));
+    let (_, source) = find_object_row(&cluster);
+    let id = reply.header("x-amz-version-id").unwrap();
+    assert_eq!(cluster.send(4, delete_version(id)).outcome(), "204");
+    write_self_copy(&mut cluster, &source, Some("new"));
+    run_queues(&mut cluster);
+    assert_eq!(read_current(&mut cluster), Ok(b"new".to_vec()));
+}
+
+#[test]
+fn promotion_of_a_single_replica_has_no_field_that_a_downgrade_would_ignore() {
+    let mut cluster = cluster_with_replicas(1);
+    enable_versioning(&mut cluster);
+    put_version(&mut cluster, 0, "older");
+    let newest = put_version(&mut cluster, 0, "newest");
+    assert_eq!(cluster.send(0, delete_version(&newest)).outcome(), "204");
+    assert_eq!(find_object_row(&cluster).1.promoted, None);
 }
 
 #[test]

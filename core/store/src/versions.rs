@@ -141,7 +141,7 @@ pub(super) fn queue_promotion(
 /// Whether a version that arrives late is newer than what a promotion has made current. This happens to a long copy, to
 /// a slow write, and to a conditional write whose base a promotion without a claim has replaced.
 pub(super) fn is_hidden_by_promotion(late: &ObjectRow, current: &ObjectRow) -> bool {
-    let is_newer = current.is_restored() && late.version_rank() > current.version_rank();
+    let is_newer = current.is_promoted() && late.version_rank() > current.version_rank();
     late.content != Content::Deleted && (is_newer || current.is_final_tombstone())
 }
 

@@ -89,6 +89,8 @@ pub async fn promote_late_version(cx: &Cx, target: &Target) -> Result<(), PeerEr
 enum SearchScope {
     FromCurrent,
     AllRows,
+    /// All rows, even if the object row is an ordinary write. A copy onto itself ranks below a proposal on the same base.
+    AfterVoidProposal,
 }
 
 fn promote_newest<'a>(
@@ -133,7 +135,7 @@ impl CurrentRow {
 
     /// An ordinary write is newer than all versions. That saves the search, which is slow if many were deleted.
     fn is_ordinary_write(&self) -> bool {
-        !self.is_gone && !self.is_absent() && !self.row.as_ref().is_some_and(ObjectRow::is_restored)
+        !self.is_gone && !self.is_absent() && !self.row.as_ref().is_some_and(ObjectRow::is_promoted)
     }
 
     /// Whether the row must change, given the newest version.
@@ -183,7 +185,7 @@ impl Promoter<'_> {
         for _ in 0..RETRIES_MAX {
             // Each round begins with reads, so a caller whose work a rival has done disturbs nobody with a claim.
             let current = CurrentRow::read(cx, target).await?;
-            if current.is_ordinary_write() {
+            if current.is_ordinary_write() && self.scope != SearchScope::AfterVoidProposal {
                 return Ok(());
             }
             let place = current.row.as_ref().map(ObjectRow::write_order);
@@ -322,7 +324,7 @@ pub(super) async fn finish_promotion(
     if write_unless_void(cx, target, proposal).await? {
         return Ok(());
     }
-    promote_with_full_scan(cx, target.position, &target.row_key).await
+    promote_newest(cx, target.position, &target.row_key, SearchScope::AfterVoidProposal).await
 }
 
 /// Returns whether it has written the accepted promotion.
@@ -346,6 +348,8 @@ async fn write_unclaimed(
     plan: Plan,
 ) -> Result<(), PeerError> {
     let (row, payload) = build_row(cx, plan.current.row.as_ref(), ballot, plan.successor);
+    // An earlier release may read this row, beside this node or after its downgrade.
+    let row = ObjectRow { promoted: None, ..row };
     let mut guards = Vec::new();
     if quorum::has_single_replica(cx.view(), target.position) && !row.is_final_tombstone() {
         guards
@@ -365,11 +369,7 @@ fn build_row(
     let Some((kept, payload)) = successor else {
         return (ObjectRow::final_tombstone(base, ballot, oldest), None);
     };
-    let mut row = ObjectRow::promotion(kept, base, ballot, oldest);
-    if !cx.view().supports(Feature::AgreedPromotions) {
-        row.promoted = None;
-    }
-    (row, payload)
+    (ObjectRow::promotion(kept, base, ballot, oldest), payload)
 }
 
 /// A promotion creates no version, so it ignores the bucket's seal. If a guard refuses the row, the next round finds out why.

@@ -279,6 +279,12 @@ impl ObjectRow {
         self.cas_order.is_some_and(|order| self.version < order.after)
     }
 
+    /// Whether a promotion is known to have written this row. [`Self::is_restored`] misses one whose version began a chain of
+    /// conditional writes.
+    pub fn is_promoted(&self) -> bool {
+        self.promoted.is_some() || self.is_restored()
+    }
+
     /// Records the request of a conditional write that a single replica has checked. No other write comes in between.
     #[must_use]
     pub fn with_local_request_id(self, request: Option<u64>) -> Self {
