@@ -10,7 +10,7 @@ use mews_core::{
     view::Ring,
 };
 
-use crate::{cluster::Cluster, consistency};
+use crate::{cluster::Cluster, consistency, host::Host};
 
 /// Tables whose rows are stored by the replicas of their position.
 const SHARDED_TABLES: [Table; 8] = [
@@ -55,16 +55,22 @@ pub fn check_convergence(cluster: &Cluster) -> Vec<String> {
 
 /// The differences between replicas: rows and block files. Queued work may still remove them.
 pub fn compare_replicas(cluster: &Cluster) -> Vec<String> {
-    let ring = match find_common_ring(cluster) {
+    compare_hosts(&Vec::from_iter(&cluster.hosts), &|_| false)
+}
+
+/// The same among these hosts, which need no file of a lost block.
+pub(crate) fn compare_hosts(hosts: &[&Host], is_lost: &dyn Fn(Hash) -> bool) -> Vec<String> {
+    let ring = match find_common_ring(hosts) {
         Ok(ring) => ring,
         Err(error) => return vec![error],
     };
     let mut errors = Vec::new();
-    let listed = match collect_live_blocks(cluster) {
+    let mut listed = match collect_live_blocks(hosts) {
         Ok(listed) => listed,
         Err(error) => return vec![error],
     };
-    for host in &cluster.hosts {
+    listed.retain(|block| !is_lost(*block));
+    for host in hosts {
         match consistency::count_missing_files(host, &listed) {
             Ok(0) => {}
             Ok(missing) => errors.push(format!("host {} lacks {missing} block files", host.number)),
@@ -72,25 +78,25 @@ pub fn compare_replicas(cluster: &Cluster) -> Vec<String> {
         }
     }
     for table in SHARDED_TABLES {
-        errors.extend(compare_table(cluster, table, &|row, node| {
+        errors.extend(compare_table(hosts, table, &|row, node| {
             Some(ring.holds(node, decode_position(row)))
         }));
     }
     for table in GLOBAL_TABLES {
         // Rows of these tables are never forgotten, so a node that is no member may keep its own.
         let belongs = |node| ring.members().contains(&node).then_some(true);
-        errors.extend(compare_table(cluster, table, &|_, node| belongs(node)));
+        errors.extend(compare_table(hosts, table, &|_, node| belongs(node)));
     }
     errors
 }
 
 /// The blocks that objects may refer to. Excludes the leftovers of aborted writes, which may be lost with a disk: jobs
 /// drop their data after a day, and the operator their references.
-fn collect_live_blocks(cluster: &Cluster) -> Result<BTreeSet<Hash>, String> {
+fn collect_live_blocks(hosts: &[&Host]) -> Result<BTreeSet<Hash>, String> {
     let mut listed = BTreeSet::new();
-    for host in 0..cluster.hosts.len() {
-        let intents = read_rows(cluster, host, Table::Intent)?;
-        for (key, value) in &read_rows(cluster, host, Table::BlockList)? {
+    for host in hosts {
+        let intents = host.read_rows(Table::Intent)?;
+        for (key, value) in &host.read_rows(Table::BlockList)? {
             let intent = intents.get(key.get(..INTENT_KEY_LEN).unwrap_or_default());
             let intent = intent.map(|intent| decode(Table::Intent, intent)).transpose();
             let intent = intent.map_err(|error| error.to_string())?;
@@ -106,9 +112,9 @@ fn collect_live_blocks(cluster: &Cluster) -> Result<BTreeSet<Hash>, String> {
 }
 
 /// The ring, if all nodes have the same one and no layout change is in progress.
-fn find_common_ring(cluster: &Cluster) -> Result<Ring, String> {
+fn find_common_ring(hosts: &[&Host]) -> Result<Ring, String> {
     let mut common: Option<Ring> = None;
-    for host in &cluster.hosts {
+    for host in hosts {
         let view = host.view().ok_or_else(|| format!("host {} is down", host.number))?;
         let ring = &view.ring;
         if ring.version() == 0 || ring.oldest() != ring.version() {
@@ -141,21 +147,20 @@ pub(crate) fn read_rows(
 
 /// The errors in a table. `belongs` tells whether a node must have a row; `None` if either is right.
 fn compare_table(
-    cluster: &Cluster,
+    hosts: &[&Host],
     table: Table,
     belongs: &dyn Fn(&[u8], NodeId) -> Option<bool>,
 ) -> Vec<String> {
     let mut errors = Vec::new();
     let mut all: BTreeMap<Vec<u8>, BTreeMap<usize, Vec<u8>>> = BTreeMap::new();
-    for host in 0..cluster.hosts.len() {
-        match read_rows(cluster, host, table) {
+    for host in hosts {
+        match host.read_rows(table) {
             Ok(rows) => {
-                let node = cluster.hosts[host].node;
                 for (key, value) in rows {
-                    if belongs(&key, node).is_none() {
+                    if belongs(&key, host.node).is_none() {
                         continue;
                     }
-                    all.entry(key).or_default().insert(host, value);
+                    all.entry(key).or_default().insert(host.number, value);
                 }
             }
             Err(error) => errors.push(error),
@@ -173,7 +178,7 @@ fn compare_table(
                 .collect();
             errors.push(format!("{} differs: {}", what(), copies.join(", ")));
         }
-        for host in &cluster.hosts {
+        for host in hosts {
             match (belongs(key, host.node), copies.contains_key(&host.number)) {
                 (Some(true), false) => {
                     errors.push(format!("{} is not on host {}", what(), host.number))

@@ -25,13 +25,27 @@ type TableRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Checks the copies according to the layout that one host uses.
 pub(crate) fn check_copies(cluster: &Cluster, observer: &Host) -> Result<(), String> {
+    check_copies_except(cluster, observer, &|_| false)
+}
+
+/// The same, but no host needs a file of a lost block.
+pub(crate) fn check_copies_except(
+    cluster: &Cluster,
+    observer: &Host,
+    is_lost: &dyn Fn(Hash) -> bool,
+) -> Result<(), String> {
     let ring = &observer.view().ok_or("it is down")?.ring;
     let load = |table| -> Result<Vec<TableRows>, String> {
-        (0..cluster.hosts.len()).map(|host| read_rows(cluster, host, table)).collect()
+        let read = |host: &Host| {
+            let is_spare = !host.is_up() && !ring.members().contains(&host.node);
+            if is_spare { Ok(TableRows::new()) } else { host.read_rows(table) }
+        };
+        cluster.hosts.iter().map(read).collect()
     };
     let copies = CopyCheck {
         cluster,
         ring,
+        is_lost,
         manifests: load(Table::Manifest)?,
         block_lists: load(Table::BlockList)?,
     };
@@ -140,6 +154,7 @@ pub(crate) fn has_file(host: &Host, block: Hash) -> bool {
 struct CopyCheck<'a> {
     cluster: &'a Cluster,
     ring: &'a Ring,
+    is_lost: &'a dyn Fn(Hash) -> bool,
     /// By host.
     manifests: Vec<TableRows>,
     block_lists: Vec<TableRows>,
@@ -187,7 +202,7 @@ impl CopyCheck<'_> {
             for line in self.read_from_all(&self.block_lists, &key::intent(position, data))? {
                 let BlockListRow { block, .. } =
                     decode(Table::BlockList, line).map_err(|error| error.to_string())?;
-                let lacks = |host: &&Host| !has_file(host, block);
+                let lacks = |host: &&Host| !has_file(host, block) && !(self.is_lost)(block);
                 if let Some(host) = self.list_holders(Position::of_block(block)).find(lacks) {
                     return Err(format!("host {} lacks the block {block:?}", host.number));
                 }

@@ -213,6 +213,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let find = |name| Move::from_name(name).ok_or_else(|| format!("no move `{name}`"));
             plan.moves = value.split(',').map(str::trim).map(find).collect::<Result<_, _>>()?;
         }
+        "operator_client" => crate::operator::set_client(plan, seed, value)?,
         "bad_day" if value == "yes" => plan.enable_bad_day(seed),
         "bad_day" if value == "random" => {
             if swarm::has_bad_day(seed) {

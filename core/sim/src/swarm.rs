@@ -78,6 +78,8 @@ pub struct RunPlan {
     pub bad_day: Option<BadDay>,
     /// The kinds of rounds of the [aimed clients](crate::stress::aimed), which work beside the others.
     pub(crate) aims: Vec<Aim>,
+    /// The requests of either operator's client.
+    pub operator_client: crate::operator::OperatorClient,
     /// Replaces the clients and faults.
     pub(crate) script: Option<ScriptFn>,
 }
@@ -472,6 +474,7 @@ impl RunPlan {
             moves: Vec::new(),
             bad_day: None,
             aims: Vec::new(),
+            operator_client: crate::operator::OperatorClient::Plain,
             script: None,
         }
     }

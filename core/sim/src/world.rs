@@ -11,6 +11,7 @@ use crate::{
     drop_check::{DropCheck, Removal},
     host::{self, ClientEvent},
     net::{self, NetOutput},
+    operator::LastCopies,
     rng::Rng,
     trace::Trace,
 };
@@ -146,6 +147,7 @@ pub struct World {
     /// The deletions since the last check, each with its host.
     pub(crate) removals: Vec<(usize, Removal)>,
     pub(crate) drop_check: DropCheck,
+    pub(crate) last_copies: LastCopies,
     /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know what the other has
     /// replaced.
     pub(crate) is_split_brain: bool,
@@ -176,6 +178,7 @@ impl World {
             offline_hosts: Vec::new(),
             removals: Vec::new(),
             drop_check: DropCheck::default(),
+            last_copies: LastCopies::default(),
             is_split_brain: false,
             has_exact_timing: false,
             thief: None,

@@ -346,6 +346,16 @@ impl Host {
         self.has_sound_file(block) || (!self.is_up() && is_in_journal())
     }
 
+    /// The blocks that have a file, also in quarantine, or will get one from the journal at the next start.
+    pub(crate) fn list_kept_blocks(&self) -> BTreeSet<Hash> {
+        let mut blocks = BTreeSet::from_iter(self.list_quarantined_blocks());
+        blocks.extend(self.list_block_files(None).into_iter().map(|(block, _)| block));
+        if !self.is_up() {
+            blocks.extend(self.database_disk.list_journal_blocks(self.deletion_delays()));
+        }
+        blocks
+    }
+
     /// The verified, uncompressed bytes of a block.
     pub(crate) fn read_sound_file(&self, block: Hash) -> Option<Bytes> {
         let dirs: Vec<String> = self.list_data_dirs().into_iter().map(|dir| dir.path).collect();

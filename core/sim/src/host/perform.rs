@@ -360,6 +360,7 @@ impl Host {
             self.exit(world, &error.to_string());
         }
         if let Ok(outcomes) = &committed {
+            world.last_copies.note_commit(group.batches());
             let dropped = world.drop_check.note_commit(group.batches(), outcomes);
             world.removals.extend(dropped.into_iter().map(|removal| (self.number, removal)));
         }

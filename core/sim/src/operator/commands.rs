@@ -152,7 +152,10 @@ impl Operator<'_> {
             "nodes": nodes,
             "allowMissingData": self.rng.one_in(2),
         });
-        self.command(host, Call::ClusterLayoutSkipDeadNodes, &request);
+        if self.command(host, Call::ClusterLayoutSkipDeadNodes, &request) {
+            let hosts = self.stress.cluster.hosts.iter().map(|host| host.node);
+            self.skipped.extend(hosts.filter(|node| nodes.contains(&node.to_string())));
+        }
     }
 
     /// No key is excused: the status has promised that the other nodes have everything.
@@ -162,6 +165,7 @@ impl Operator<'_> {
             let drained = self.find_host(&id);
             self.stop(drained);
             self.stress.cluster.hosts[drained].wipe(&mut self.stress.cluster.world);
+            self.check_last_copies(&format!("the wiping of the drained host {drained}"))?;
             self.snapshots[drained] = None;
             self.images[drained] = None;
             self.start(drained)?;
@@ -176,23 +180,20 @@ impl Operator<'_> {
         let Some(held) = listed.and_then(|listed| listed.success.into_values().next()) else {
             return Ok(());
         };
-        let deletion = json!({ "warning": "deletion" });
-        if held.rows == 0 || !self.command(host, Call::ConfirmNodeWarning, &deletion) {
+        if held.rows == 0 {
             return Ok(());
         }
-        let is_named = |key: &String| {
-            held.rows > held.objects.len() as u64 || held.objects.iter().any(|it| it.key == *key)
+        let is_named = |key: &str| {
+            held.rows > held.objects.len() as u64 || held.objects.iter().any(|it| it.key == key)
         };
-        match self.excuse_lost()?.into_iter().find(|key| !is_named(key)) {
-            Some(key) => Err(format!("the deletion has destroyed {key}, which it has not named")),
-            None => Ok(()),
-        }
+        let deletion = json!({ "warning": "deletion" });
+        self.destroy_named(is_named, |it| _ = it.command(host, Call::ConfirmNodeWarning, &deletion))
     }
 
     /// Gives any answer to each remedy of a host, whether it is true or not. Deletes only held rows that cannot be
     /// restored. That excuses no key, because the status has said that their data is gone already.
-    pub(super) fn follow_advice(&mut self, host: usize) {
-        let Some(status) = self.read_status(host) else { return };
+    pub(super) fn follow_advice(&mut self, host: usize) -> Result<(), String> {
+        let Some(status) = self.read_status(host) else { return Ok(()) };
         for problem in status.problems {
             let Some(remedy) = problem.remedy else { continue };
             // No address changes here.
@@ -211,9 +212,11 @@ impl Operator<'_> {
             }
             let choice = self.rng.pick(&choices);
             if let Ok(plan) = self.plan_choice(host, &remedy, choice) {
+                self.expect_choice(choice)?;
                 _ = self.take_step(&plan);
             }
         }
+        Ok(())
     }
 
     /// `mews node ban --keep` for all nodes, at each host that locks one out: no machine was really stolen.

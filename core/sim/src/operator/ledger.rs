@@ -1,20 +1,21 @@
-//! The writes of the operator's clients, and the check that the last acknowledged one of each key has survived.
+//! The writes of the operator's client, and what the cluster still owes for them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
-use super::{Operator, SECOND, remains::Remains};
-use crate::{
-    client::{ClientRequest, TestContent, xml_texts},
-    host::HttpResponse,
-};
+use mews_core::id::NodeId;
 
-/// Few enough that keys are written on both sides of a cut.
-const KEYS: u64 = 16;
+use super::{client::Body, deletions::Deletion, remains::Remains};
 
-struct Write {
-    /// `None` for a deletion. No two writes of a key have the same length.
-    content: Option<TestContent>,
-    is_acknowledged: bool,
+pub(super) struct Write {
+    /// `None` for the deletion of the key. No two writes of a key have the same length.
+    pub body: Option<Body>,
+    pub is_acknowledged: bool,
+    /// Its ID, if a bucket with versioning has acknowledged it.
+    pub version: Option<String>,
+    /// The client has sent a deletion of its ID.
+    pub is_deleted_by_id: bool,
+    /// The acknowledged deletion of the key or of this version, for as long as the deleted object must not return.
+    pub deletion: Option<Deletion>,
     /// Its last copy went with a disk, or with a confirmed deletion.
     is_excused: bool,
     /// Since then, a problem or a plan has told of a loss.
@@ -23,44 +24,163 @@ struct Write {
     is_apart: bool,
 }
 
-/// The writes of each key, oldest first.
+impl Write {
+    pub(super) fn size(&self) -> Option<usize> {
+        self.body.as_ref().map(Body::size)
+    }
+
+    fn is_standing(&self) -> bool {
+        self.is_acknowledged && !self.is_deleted_by_id
+    }
+}
+
+/// A key or a version that must be readable.
+#[derive(Clone)]
+pub(super) struct Debt {
+    pub key: String,
+    /// `None` for the current contents.
+    pub version: Option<String>,
+    /// It may have any of these.
+    pub bodies: Vec<Body>,
+    is_apart: bool,
+}
+
+impl Debt {
+    pub(super) fn has_copy(&self, remains: &Remains) -> bool {
+        self.bodies.iter().any(|body| remains.has_copy(&self.key, body.size()))
+    }
+}
+
+impl fmt::Display for Debt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.version {
+            Some(version) => write!(f, "version {version} of {}", self.key),
+            None => f.write_str(&self.key),
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Ledger {
-    writes: BTreeMap<String, Vec<Write>>,
+    /// The writes of each key, oldest first.
+    pub writes: BTreeMap<String, Vec<Write>>,
+    pub is_versioned: bool,
     /// Whether two groups of nodes may be taking writes separately.
     pub is_forked: bool,
 }
 
-/// The last acknowledged write and the later ones, if the key must still have the contents of one of them.
-fn find_owed(writes: &[Write]) -> Option<&[Write]> {
-    let owed = &writes[writes.iter().rposition(|write| write.is_acknowledged)?..];
-    // Even an unacknowledged deletion may take effect. If published rows bring its object back, that destroys nothing.
-    owed.iter().all(|write| write.content.is_some() && !write.is_excused).then_some(owed)
+/// The index of the last acknowledged write, if the key must still have its contents or those of a later write.
+fn find_first_owed(writes: &[Write]) -> Option<usize> {
+    let first = writes.iter().rposition(Write::is_standing)?;
+    let mut later = writes[first..].iter().filter(|write| !is_gone_for_good(write));
+    // Even an unacknowledged deletion may take effect. A deleted version that returns may have lost its data.
+    let is_owed = later.all(|it| it.body.is_some() && !it.is_excused && !it.is_deleted_by_id);
+    is_owed.then_some(first)
+}
+
+fn is_gone_for_good(write: &Write) -> bool {
+    write.is_deleted_by_id && write.deletion.is_some()
+}
+
+fn find_current_debt(key: &str, writes: &[Write]) -> Option<Debt> {
+    let owed = &writes[find_first_owed(writes)?..];
+    let possible = owed.iter().filter(|write| !is_gone_for_good(write));
+    Some(Debt {
+        key: key.to_owned(),
+        version: None,
+        bodies: possible.filter_map(|write| write.body.clone()).collect(),
+        // Only one side of a fork may have deleted a later version.
+        is_apart: owed.iter().any(|write| write.is_apart),
+    })
+}
+
+fn find_version_debt(key: &str, write: &Write) -> Option<Debt> {
+    if !write.is_standing() || write.is_excused {
+        return None;
+    }
+    Some(Debt {
+        key: key.to_owned(),
+        version: Some(write.version.clone()?),
+        bodies: vec![write.body.clone()?],
+        is_apart: write.is_apart,
+    })
 }
 
 impl Ledger {
-    /// Excuses the owed writes of which the disks have no complete copy. Returns the keys that have nothing left.
-    pub(super) fn excuse_lost(&mut self, remains: &Remains) -> Vec<String> {
+    /// Records a write before it is sent. Returns its index among the writes of the key.
+    pub(super) fn begin_write(&mut self, key: &str, body: Option<Body>) -> usize {
+        let writes = self.writes.entry(key.to_owned()).or_default();
+        writes.push(Write {
+            body,
+            is_acknowledged: false,
+            version: None,
+            is_deleted_by_id: false,
+            deletion: None,
+            is_excused: false,
+            is_announced: false,
+            is_apart: self.is_forked,
+        });
+        writes.len() - 1
+    }
+
+    /// Records the deletion of a version before it is sent.
+    pub(super) fn begin_version_deletion(&mut self, key: &str, index: usize) {
+        let is_forked = self.is_forked;
+        let write = self.edit_write(key, index);
+        write.is_deleted_by_id = true;
+        write.is_apart |= is_forked;
+    }
+
+    pub(super) fn edit_write(&mut self, key: &str, index: usize) -> &mut Write {
+        &mut self.writes.get_mut(key).expect("the write has begun")[index]
+    }
+
+    pub(super) fn list_writes(&self, key: &str) -> &[Write] {
+        self.writes.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Excuses the writes of the chosen keys that had a copy before, and have none after. Returns their keys.
+    pub(super) fn excuse_destroyed(
+        &mut self,
+        before: &Remains,
+        after: &Remains,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
         let mut excused = Vec::new();
-        for (key, writes) in &mut self.writes {
-            let first = writes.len() - find_owed(writes).map_or(0, <[Write]>::len);
-            let mut has_contents = false;
-            for write in &mut writes[first..] {
-                let Some(content) = write.content else { continue };
-                let is_complete = remains.count_copies(key, content.len).map(|copies| copies > 0);
-                // The row of an unacknowledged write may replace the acknowledged one, and then needs its data.
-                write.is_excused = is_complete.map_or(write.is_acknowledged, |it| !it);
-                has_contents |= is_complete == Some(true);
+        for (key, writes) in self.writes.iter_mut().filter(|(key, _)| is_chosen(key)) {
+            let current = find_current_debt(key, writes);
+            let has_nothing_left = current.is_some_and(|debt| !debt.has_copy(after));
+            // Any version may become the current one again.
+            let first = if self.is_versioned { Some(0) } else { find_first_owed(writes) };
+            let first = first.unwrap_or(writes.len());
+            for write in writes[first..].iter_mut().filter(|write| !write.is_excused) {
+                let Some(size) = write.size() else { continue };
+                if !before.has_copy(key, size) || after.has_copy(key, size) {
+                    continue;
+                }
+                // An unacknowledged write matters only if it has replaced the acknowledged one, or still can.
+                if write.is_acknowledged || has_nothing_left || after.has_row(key, size) {
+                    write.is_excused = true;
+                    excused.push(key.clone());
+                }
             }
-            excused.extend((first < writes.len() && !has_contents).then(|| key.clone()));
         }
+        excused.dedup();
         excused
     }
 
     /// The operator has deleted these keys.
-    pub(super) fn excuse_keys(&mut self, is_deleted: impl Fn(&String) -> bool) {
+    pub(super) fn excuse_keys(&mut self, is_deleted: impl Fn(&str) -> bool) {
         let deleted = self.writes.iter_mut().filter(|(key, _)| is_deleted(key));
         deleted.flat_map(|(_, writes)| writes).for_each(|write| write.is_excused = true);
+    }
+
+    /// These nodes have lost their rows, have got older ones, or are cut out of a layout.
+    pub(super) fn strike_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        let nodes = Vec::from_iter(nodes);
+        for write in self.writes.values_mut().flatten() {
+            write.deletion.take_if(|deletion| deletion.strike(&nodes));
+        }
     }
 
     /// The operator has been told that data is lost, or may be. In a fork, that is also about the data of the other side.
@@ -78,12 +198,17 @@ impl Ledger {
         }
     }
 
-    /// The keys that must be readable, each with the contents that it may have.
-    pub(super) fn list_owed(&self) -> Vec<(String, Vec<TestContent>)> {
-        let owed = self.writes.iter().filter_map(|(key, writes)| {
-            Some((key.clone(), find_owed(writes)?.iter().filter_map(|it| it.content).collect()))
-        });
-        owed.collect()
+    /// The keys that must be readable, and then the versions.
+    pub(super) fn list_debts(&self) -> Vec<Debt> {
+        let mut debts = self.list_current_debts();
+        for (key, writes) in &self.writes {
+            debts.extend(writes.iter().filter_map(|write| find_version_debt(key, write)));
+        }
+        debts
+    }
+
+    pub(super) fn list_current_debts(&self) -> Vec<Debt> {
+        self.writes.iter().filter_map(|(key, writes)| find_current_debt(key, writes)).collect()
     }
 
     /// The keys of which some write is lost.
@@ -94,122 +219,20 @@ impl Ledger {
 
     /// Whether a fork lasts, of which only one side may have the owed contents of this key.
     pub(super) fn may_differ_by_side(&self, key: &str) -> bool {
-        let owed = self.writes.get(key).and_then(|writes| find_owed(writes));
-        self.is_forked && owed.is_some_and(|owed| owed.iter().any(|write| write.is_apart))
+        let debt = find_current_debt(key, self.list_writes(key));
+        self.is_forked && debt.is_some_and(|debt| debt.is_apart)
     }
 
-    /// An owed key of which the disks have fewer copies. During a fork, a key that only the other side has is left out.
-    pub(super) fn find_short_of(&self, copies: usize, remains: &Remains) -> Option<&str> {
-        let is_short = |key: &str, owed: &[Write]| {
-            let contents = owed.iter().filter_map(|write| write.content);
-            let most = contents.filter_map(|content| remains.count_copies(key, content.len)).max();
-            match most {
+    /// A debt of which the disks have fewer copies. During a fork, one that only the other side has is left out.
+    pub(super) fn find_short_of(&self, copies: usize, remains: &Remains) -> Option<Debt> {
+        let is_short = |debt: &Debt| {
+            let sizes = debt.bodies.iter().map(Body::size);
+            match sizes.filter_map(|size| remains.count_copies(&debt.key, size)).max() {
                 // This side may have the row, while only the other side has the data.
-                None | Some(0) => !self.may_differ_by_side(key),
+                None | Some(0) => !(self.is_forked && debt.is_apart),
                 Some(found) => found < copies,
             }
         };
-        let mut keys = self.writes.iter();
-        let found =
-            keys.find(|(key, writes)| find_owed(writes).is_some_and(|it| is_short(key, it)));
-        found.map(|(key, _)| key.as_str())
-    }
-}
-
-impl Operator<'_> {
-    /// The running hosts that have a role.
-    pub(super) fn list_serving(&self) -> Vec<usize> {
-        let mut hosts = self.list_running();
-        hosts
-            .retain(|host| self.stress.cluster.hosts[*host].view().is_some_and(|it| it.has_role()));
-        hosts
-    }
-
-    /// Writes or deletes some keys at any of these.
-    pub(super) fn write_objects(&mut self, count: u64) -> Result<(), String> {
-        for _ in 0..count {
-            let hosts = self.list_serving();
-            if hosts.is_empty() {
-                break;
-            }
-            let host = self.rng.pick(&hosts);
-            self.stress.sent += 1;
-            let key = format!("k{}", self.rng.below(KEYS));
-            let earlier = self.ledger.writes.get(&key).map_or(0, Vec::len);
-            let block = self.stress.plan.options.config.block_size as usize;
-            let kind = self.rng.below(6);
-            let number = self.rng.next_u64() << 1;
-            let len = if kind < 2 { 1 + earlier } else { 2 * block + 1 + earlier };
-            let content = (kind > 0).then_some(TestContent { number, len });
-            let response = match content {
-                None => self.try_request(host, &ClientRequest::Delete(key.clone())),
-                Some(content) if kind == 2 => self.upload_in_parts(host, &key, content),
-                Some(content) => self.try_request(host, &ClientRequest::Put(key.clone(), content)),
-            };
-            let is_acknowledged = response.is_some();
-            self.record(&format!(
-                "writes {content:?} to {key} at host {host}; acknowledged: {is_acknowledged}"
-            ));
-            let write = Write {
-                content,
-                is_acknowledged,
-                is_excused: false,
-                is_announced: false,
-                is_apart: self.ledger.is_forked,
-            };
-            self.ledger.writes.entry(key).or_default().push(write);
-            // Later writes get later times, also on the other side of a cut.
-            self.wait(SECOND / 100)?;
-        }
-        Ok(())
-    }
-
-    /// The response, if it reports success.
-    pub(super) fn try_request(
-        &mut self,
-        host: usize,
-        request: &ClientRequest,
-    ) -> Option<HttpResponse> {
-        let response = self.stress.call(host, request).ok()?;
-        let is_error = response.body.windows(7).any(|bytes| bytes == b"<Error>");
-        (response.head.status / 100 == 2 && !is_error).then_some(response)
-    }
-
-    fn upload_in_parts(
-        &mut self,
-        host: usize,
-        key: &str,
-        content: TestContent,
-    ) -> Option<HttpResponse> {
-        let created = self.try_request(host, &ClientRequest::CreateUpload(key.to_owned()))?;
-        let created = String::from_utf8_lossy(&created.body).into_owned();
-        let upload = (*xml_texts(&created, "UploadId").first()?).to_owned();
-        let part = ClientRequest::UploadPart(key.to_owned(), upload.clone(), 1, content);
-        let etag = self.try_request(host, &part)?.header("etag")?;
-        self.try_request(host, &ClientRequest::Complete(key.to_owned(), upload, vec![etag]))
-    }
-
-    /// Reads each key at any host of a settled cluster.
-    pub(super) fn check_objects(&mut self) -> Result<(), String> {
-        self.check_references()?;
-        for (key, allowed) in self.ledger.list_owed() {
-            let hosts = self.list_serving();
-            if hosts.is_empty() {
-                return Err("no host serves clients".to_owned());
-            }
-            let host = self.rng.pick(&hosts);
-            let response = self.stress.call(host, &ClientRequest::Get(key.clone()))?;
-            let status = response.head.status;
-            let len = response.body.len();
-            let is_served =
-                |content: &TestContent| status == 200 && response.body == content.bytes();
-            if !allowed.iter().any(is_served) {
-                return Err(format!(
-                    "acknowledged data is destroyed: host {host} answers a GET of {key} with \
-                     {status} and {len} bytes, instead of {allowed:?}"
-                ));
-            }
-        }
-        Ok(())
+        self.list_debts().into_iter().find(is_short)
     }
 }

@@ -3,23 +3,35 @@
 //!
 //! **The property:** no command destroys the last copy of acknowledged data, unless it has named that data. So at the
 //! end, when the operator has brought all machines back and has done what the status asks for, each key must have its last
-//! acknowledged contents. Only a loss of disks and a confirmed deletion excuse a key, and only if no copy was left then.
+//! acknowledged contents. A loss of disks and a confirmed deletion excuse only the writes whose last copy they have
+//! destroyed (`last_copies`). Deleted objects stay deleted (`deletions`), and the replicas converge (`ending`).
 
 pub mod careful;
+mod client;
 mod commands;
+mod deletions;
+mod ending;
+mod last_copies;
 mod ledger;
 mod moves;
 mod remains;
 mod remedies;
 pub(crate) mod scripts;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
+pub use client::OperatorClient;
+pub(crate) use client::set_client;
+use ending::{Convergence, Queues};
+pub(crate) use last_copies::LastCopies;
 use ledger::Ledger;
+use mews_core::id::NodeId;
 pub use moves::Move;
+use remains::HostRemains;
 
 use crate::{
     host::{DatabaseSnapshot, HostSnapshot},
+    planted::CONVERGES_AFTER_REMEDIES,
     reference_check,
     rng::Rng,
     stress::{SYNC_TIME, Stress},
@@ -42,10 +54,14 @@ struct Operator<'a> {
     stress: &'a mut Stress,
     rng: Rng,
     ledger: Ledger,
-    /// The last snapshot of each host's database.
-    snapshots: Vec<Option<DatabaseSnapshot>>,
+    /// The last snapshot of each host's database, and its rows.
+    snapshots: Vec<Option<(DatabaseSnapshot, HostRemains)>>,
     /// The last backup of all disks of each host.
     images: Vec<Option<HostSnapshot>>,
+    /// The nodes that the operator has skipped since the cluster last settled.
+    skipped: BTreeSet<NodeId>,
+    /// The most copies that any layout has had.
+    copies_max: u16,
     /// Only then is a new `rpc_secret` the remedy for a lost ban.
     has_lost_all_metadata: bool,
 }
@@ -53,10 +69,9 @@ struct Operator<'a> {
 /// Makes the moves of the plan, with requests of clients and random waits between them. Then checks the property.
 pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
     stress.create_empty_cluster(|_| DISK_SIZE)?;
-    // Both sides of a fork drop data by their own rows.
-    stress.cluster.world.is_split_brain = true;
     let moves = stress.plan.moves.clone();
     let mut operator = Operator::new(stress);
+    operator.prepare_bucket()?;
     operator.write_objects(8)?;
     operator.wait(MINUTE)?;
     for next in moves {
@@ -64,15 +79,17 @@ pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
         operator.make_move(next).map_err(|error| format!("{}: {error}", next.name()))?;
         operator.repair_at_random();
         operator.wait_at_random()?;
-        operator.check_references_if_settled()?;
+        operator.check_if_settled()?;
         let count = operator.rng.below(4);
         operator.write_objects(count)?;
     }
     operator.record("sets everything right");
     operator.set_everything_right()?;
-    operator.stress.cluster.world.is_split_brain = false;
+    operator.skipped.clear();
     operator.check_objects()?;
-    operator.check_objects_in_a_month()
+    operator.converge_with_advice(Queues::Ignored)?;
+    operator.check_objects_in_a_month()?;
+    operator.converge_with_advice(Queues::Empty)
 }
 
 impl<'a> Operator<'a> {
@@ -87,6 +104,8 @@ impl<'a> Operator<'a> {
             ledger: Ledger::default(),
             snapshots,
             images,
+            skipped: BTreeSet::new(),
+            copies_max: 0,
             has_lost_all_metadata: false,
         }
     }
@@ -98,6 +117,7 @@ impl<'a> Operator<'a> {
 
     /// Lets time pass. The machines sleep through most of a long wait, and run all their jobs before and after it.
     fn wait(&mut self, time: Duration) -> Result<(), String> {
+        self.follow_layouts();
         let run_for =
             |stress: &mut Stress, time| stress.run_until(stress.cluster.world.now.after(time));
         if time < DAY {
@@ -135,11 +155,13 @@ impl<'a> Operator<'a> {
         }
     }
 
-    fn check_references_if_settled(&mut self) -> Result<(), String> {
+    fn check_if_settled(&mut self) -> Result<(), String> {
         if self.list_running() != self.list_hosts() || self.find_obstacle() != Ok(None) {
             return Ok(());
         }
-        self.check_references()
+        self.skipped.clear();
+        self.check_references()?;
+        self.check_deletions()
     }
 
     /// No status shows the restoring of references, which begins some seconds after its cause.
@@ -169,6 +191,7 @@ impl<'a> Operator<'a> {
 
     /// Neither time nor the operator's repairs may take an object from a settled cluster.
     fn check_objects_in_a_month(&mut self) -> Result<(), String> {
+        self.abort_uploads()?;
         self.wait(MONTH)?;
         if self.stress.plan.frees_unclaimed {
             // The hand-over after the last layout change may have held rows back, and the repairs wait for a decision on those.
@@ -180,6 +203,16 @@ impl<'a> Operator<'a> {
         // Longer than a quarantine, and than the holds on the blocks of dropped data.
         self.wait(8 * DAY)?;
         self.check_objects().map_err(|error| format!("a month later, {error}"))
+    }
+
+    fn converge_with_advice(&mut self, queues: Queues) -> Result<(), String> {
+        for _ in 0..ROUNDS_MAX {
+            if self.converge(queues)? == Convergence::Reached {
+                return Ok(());
+            }
+            self.set_everything_right()?;
+        }
+        Err(format!("{CONVERGES_AFTER_REMEDIES}: rows are held again and again"))
     }
 
     fn are_rows_held(&self) -> bool {
@@ -210,12 +243,15 @@ impl<'a> Operator<'a> {
             self.lift_bans();
             self.wait(3 * MINUTE)?;
             for host in self.list_hosts() {
-                self.follow_advice(host);
+                self.follow_advice(host)?;
             }
             match self.find_obstacle()? {
                 Some(found) => obstacle = found,
                 None if self.assign_all(0) => {}
-                None => return Ok(()),
+                None => match self.find_failed_fetch()? {
+                    Some(found) => obstacle = found,
+                    None => return Ok(()),
+                },
             }
         }
         Err(format!("the advice of the status does not settle the cluster: {obstacle}"))

@@ -2,7 +2,7 @@
 
 use mews_core::{daemon::startup::StartupError, trust::Secret};
 
-use super::{DAY, MINUTE, Operator, SECOND, remains::Remains};
+use super::{DAY, MINUTE, Operator, SECOND, remains::HostRemains};
 use crate::{
     host::{Crash, FailedStart},
     rng::Rng,
@@ -142,7 +142,7 @@ impl Operator<'_> {
             Move::Replace => self.replace_node(host),
             Move::Grow => _ = self.assign_all(host),
             Move::ChoosePrimary => self.choose_primary_zone(host),
-            Move::FollowAdvice => self.follow_advice(host),
+            Move::FollowAdvice => self.follow_advice(host)?,
             Move::WipeDrained => self.wipe_drained(host)?,
             Move::Discard => self.discard_held_rows(host)?,
             Move::BackUp => self.back_up()?,
@@ -152,9 +152,12 @@ impl Operator<'_> {
             }
             Move::RestoreHost => self.restore_host(host)?,
             Move::AdoptData => {
-                self.stop(host);
-                self.stress.cluster.hosts[host].lose_database(&mut self.stress.cluster.world);
-                self.excuse_lost()?;
+                self.lose_disks(&[host], |operator| {
+                    operator.stop(host);
+                    let cluster = &mut operator.stress.cluster;
+                    cluster.hosts[host].lose_database(&mut cluster.world);
+                    Ok(())
+                })?;
                 self.start(host)?;
             }
             Move::LoseAllMetadata => {
@@ -235,17 +238,11 @@ impl Operator<'_> {
         stopped.into_iter().try_for_each(|host| self.start(host))
     }
 
-    /// Excuses the keys of which the disks have no copy any more, and returns them.
-    pub(super) fn excuse_lost(&mut self) -> Result<Vec<String>, String> {
-        let lost = self.ledger.excuse_lost(&Remains::inspect(&self.stress.cluster.hosts)?);
-        self.record(&format!("has no copy left of {lost:?}"));
-        Ok(lost)
-    }
-
     pub(super) fn back_up(&mut self) -> Result<(), String> {
         for host in self.list_running() {
             let machine = &self.stress.cluster.hosts[host];
-            self.snapshots[host] = Some(machine.take_snapshot()?);
+            self.snapshots[host] =
+                Some((machine.take_snapshot()?, HostRemains::inspect_rows(machine)?));
             self.images[host] = Some(machine.snapshot_disks());
         }
         // A host does not notice a restore to a state of the same process that is younger than 30 s.
@@ -255,23 +252,34 @@ impl Operator<'_> {
     /// The replaced databases stay beside the restored ones, but this operator never goes back to them.
     fn restore_snapshots(&mut self, hosts: &[usize]) -> Result<(), String> {
         self.record(&format!("restores the snapshots of hosts {hosts:?}"));
-        hosts.iter().for_each(|host| self.stop(*host));
-        hosts.iter().try_for_each(|host| self.restore_snapshot(*host))?;
-        self.excuse_lost()?;
+        self.replace_databases(hosts)?;
         hosts.iter().try_for_each(|host| self.start(*host))
     }
 
+    fn replace_databases(&mut self, hosts: &[usize]) -> Result<(), String> {
+        let mut restored = hosts.to_vec();
+        restored.retain(|host| self.snapshots[*host].is_some());
+        self.lose_disks(&restored, |operator| {
+            hosts.iter().for_each(|host| operator.stop(*host));
+            operator.last_copies().snapshots.clear();
+            hosts.iter().try_for_each(|host| operator.restore_snapshot(*host))
+        })
+    }
+
     fn restore_snapshot(&mut self, host: usize) -> Result<(), String> {
-        let Some(snapshot) = &self.snapshots[host] else { return Ok(()) };
+        let Some((snapshot, _)) = &self.snapshots[host] else { return Ok(()) };
         let cluster = &mut self.stress.cluster;
         cluster.hosts[host].restore_snapshot(&mut cluster.world, snapshot).map(drop)
     }
 
     fn restore_host(&mut self, host: usize) -> Result<(), String> {
         let Some(image) = self.images[host].take() else { return Ok(()) };
-        self.stop(host);
-        self.stress.cluster.hosts[host].roll_back(&mut self.stress.cluster.world, image);
-        self.excuse_lost()?;
+        self.lose_disks(&[host], |operator| {
+            operator.stop(host);
+            let cluster = &mut operator.stress.cluster;
+            cluster.hosts[host].roll_back(&mut cluster.world, image);
+            Ok(())
+        })?;
         self.start(host)
     }
 
@@ -285,13 +293,20 @@ impl Operator<'_> {
     pub(super) fn lose_all_metadata(&mut self, loss: MetadataLoss) -> Result<(), String> {
         let MetadataLoss { restored, is_restored_first, keeps_keys } = loss;
         self.stress.cluster.net.heal(&mut self.stress.cluster.world);
-        for host in self.list_hosts() {
-            self.stop(host);
-            self.stress.cluster.hosts[host]
-                .lose_metadata(&mut self.stress.cluster.world, keeps_keys);
-            // Its layout would make it a node of the lost cluster, which the others refuse.
-            self.images[host] = None;
-        }
+        self.lose_disks(&self.list_hosts(), |operator| {
+            for host in operator.list_hosts() {
+                operator.stop(host);
+                let cluster = &mut operator.stress.cluster;
+                cluster.hosts[host].lose_metadata(&mut cluster.world, keeps_keys);
+                // Its layout would make it a node of the lost cluster, which the others refuse.
+                operator.images[host] = None;
+            }
+            // The new cluster must not delete the blocks that these snapshots list.
+            let snapshots = restored.iter().filter_map(|host| operator.snapshots[*host].as_ref());
+            let snapshots = snapshots.map(|(_, rows)| rows.clone()).collect();
+            operator.last_copies().snapshots = snapshots;
+            Ok(())
+        })?;
         self.has_lost_all_metadata = true;
         let has_banned =
             self.stress.cluster.hosts.iter().any(|host| host.disk().read_ban_mark().is_some());
@@ -300,8 +315,7 @@ impl Operator<'_> {
             self.replace_rpc_secret()?;
         }
         if is_restored_first {
-            restored.iter().try_for_each(|host| self.restore_snapshot(*host))?;
-            self.excuse_lost()?;
+            self.replace_databases(&restored)?;
         }
         self.start_all()?;
         self.wait(MINUTE)?;

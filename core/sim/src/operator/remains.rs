@@ -1,9 +1,9 @@
-//! The objects that the disks of all hosts still have after a loss, whether the hosts run or not.
+//! The objects that the disks of all hosts still have, whether the hosts run or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
-    id::{Hash, Position, VersionId},
+    id::{Hash, NodeId, Position, VersionId},
     store::{Snapshot, StoreError, Table, digest::FullRow},
     table::{
         block::{BlockListRow, BlockRefRow},
@@ -15,64 +15,122 @@ use mews_core::{
 
 use crate::host::Host;
 
-type Row = (Vec<u8>, Vec<u8>);
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+/// A row of an object or of one of its versions.
+#[derive(Clone)]
+pub(super) struct StoredObject {
+    pub row_key: Vec<u8>,
+    pub position: Position,
+    pub row: ObjectRow,
+    pub is_held: bool,
+    /// Whether the same host has the bytes of a small object.
+    has_payload: bool,
+}
+
+impl StoredObject {
+    /// Tells the writes of a key apart. `None` for a tombstone or a delete marker.
+    pub(super) fn size(&self) -> Option<usize> {
+        usize::try_from(self.row.content.meta()?.size).ok()
+    }
+}
 
 /// The rows of one host, including those that are held back, and its files.
-struct HostRemains {
+#[derive(Clone, Default)]
+pub(super) struct HostRemains {
+    node: Option<NodeId>,
     /// The hosts of one group count as one copy.
     group: String,
-    objects: Vec<(Vec<u8>, ObjectRow)>,
-    manifests: Rows,
-    block_lists: Rows,
-    /// The blocks with a file, and the data that refers to each.
-    blocks: BTreeSet<(Hash, VersionId)>,
+    /// By S3 key.
+    objects: BTreeMap<Vec<u8>, Vec<StoredObject>>,
+    manifests: BTreeMap<Vec<u8>, ManifestRow>,
+    block_lists: BTreeMap<Vec<u8>, BlockListRow>,
+    references: BTreeSet<(Hash, VersionId)>,
+    /// Includes the files in quarantine, which a read brings back.
+    files: BTreeSet<Hash>,
 }
 
-pub(super) struct Remains(Vec<HostRemains>);
-
-fn read_table(rows: &dyn Snapshot, table: Table) -> Result<Rows, StoreError> {
-    let mut cursor = rows.cursor(table, &[], None)?;
-    let mut all = Rows::new();
-    while cursor.advance()? {
-        all.insert(cursor.key().to_vec(), cursor.value().as_wire().to_vec());
+impl HostRemains {
+    pub(super) fn inspect(host: &Host) -> Result<Self, String> {
+        let files = host.list_kept_blocks();
+        Ok(Self { node: Some(host.node), files, ..Self::inspect_rows(host)? })
     }
-    Ok(all)
-}
 
-/// The rows of a table, and those that are held back from it.
-fn read_with_held(rows: &dyn Snapshot, table: Table) -> Result<Vec<Row>, StoreError> {
-    let mut all = Vec::from_iter(read_table(rows, table)?);
-    for (held_key, value) in read_table(rows, Table::Meta)? {
-        if let Some((_, row_key)) = key::parse_held_row(&held_key).filter(|it| it.0 == table) {
-            let (value, _): FullRow = decode(Table::Meta, &value)?;
-            all.push((row_key.to_vec(), value.to_vec()));
+    /// The contents of a snapshot of the host's database.
+    pub(super) fn inspect_rows(host: &Host) -> Result<Self, String> {
+        let rows = host.peek(Self::read_rows);
+        let rows = rows.ok_or_else(|| format!("cannot read the rows of host {}", host.number))?;
+        Ok(Self { group: host.number.to_string(), ..rows })
+    }
+
+    fn read_rows(rows: &dyn Snapshot) -> Result<Self, StoreError> {
+        let mut remains = Self::default();
+        for table in [Table::Object, Table::Manifest, Table::BlockList, Table::BlockRef] {
+            let mut cursor = rows.cursor(table, &[], None)?;
+            while cursor.advance()? {
+                let value = cursor.value();
+                if table != Table::Object {
+                    remains.add_data_row(table, cursor.key(), value.as_wire())?;
+                    continue;
+                }
+                let mut object = decode_object(cursor.key(), value.as_wire())?;
+                let payload_key = key::inline(object.position, object.row.version);
+                object.has_payload = rows.get(Table::Inline, &payload_key)?.is_some();
+                remains.add_object(object);
+            }
         }
+        let (from, until) = key::held_range(&[]);
+        let mut cursor = rows.cursor(Table::Meta, &from, until.as_deref())?;
+        while cursor.advance()? {
+            let Some((table, row_key)) = key::parse_held_row(cursor.key()) else { continue };
+            let (value, payload): FullRow = decode(Table::Meta, cursor.value())?;
+            if table == Table::Object {
+                let object = decode_object(row_key, &value)?;
+                let has_payload = payload.is_some();
+                remains.add_object(StoredObject { is_held: true, has_payload, ..object });
+            } else {
+                remains.add_data_row(table, row_key, &value)?;
+            }
+        }
+        Ok(remains)
     }
-    Ok(all)
+
+    fn add_object(&mut self, object: StoredObject) {
+        let current = key::current_of_version(&object.row_key);
+        let current = current.filter(|_| key::is_version(&object.row_key));
+        let name = key::parse_object_key(current.as_ref().unwrap_or(&object.row_key)).to_vec();
+        self.objects.entry(name).or_default().push(object);
+    }
+
+    fn add_data_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        if table == Table::Manifest {
+            self.manifests.insert(key.to_vec(), decode(table, value)?);
+        } else if table == Table::BlockList {
+            self.block_lists.insert(key.to_vec(), decode(table, value)?);
+        } else if table == Table::BlockRef && decode::<BlockRefRow>(table, value)?.is_live() {
+            self.references.extend(key::parse_block_ref(key));
+        }
+        Ok(())
+    }
+
+    fn list_rows(&self, name: &str) -> &[StoredObject] {
+        self.objects.get(name.as_bytes()).map_or(&[], Vec::as_slice)
+    }
 }
 
-fn read_host(
-    rows: &dyn Snapshot,
-    files: &[String],
-    group: String,
-) -> Result<HostRemains, StoreError> {
-    let mut objects = Vec::new();
-    for (row_key, value) in read_with_held(rows, Table::Object)? {
-        objects.push((row_key, decode(Table::Object, &value)?));
-    }
-    let mut blocks = BTreeSet::new();
-    for (row_key, value) in read_with_held(rows, Table::BlockRef)? {
-        let has_file =
-            |(block, _): &(Hash, _)| files.iter().any(|path| path.contains(&block.to_string()));
-        if decode::<BlockRefRow>(Table::BlockRef, &value)?.is_live() {
-            blocks.extend(key::parse_block_ref(&row_key).filter(has_file));
-        }
-    }
-    let manifests = Rows::from_iter(read_with_held(rows, Table::Manifest)?);
-    let block_lists = Rows::from_iter(read_with_held(rows, Table::BlockList)?);
-    Ok(HostRemains { group, objects, manifests, block_lists, blocks })
+fn decode_object(row_key: &[u8], value: &[u8]) -> Result<StoredObject, StoreError> {
+    Ok(StoredObject {
+        row_key: row_key.to_vec(),
+        position: crate::convergence::decode_position(row_key),
+        row: decode(Table::Object, value)?,
+        is_held: false,
+        has_payload: false,
+    })
 }
+
+/// Whether a host counts for a block of this data.
+type HasBlock = fn(&HostRemains, Hash, VersionId) -> bool;
+
+#[derive(Clone, Default)]
+pub(super) struct Remains(pub Vec<HostRemains>);
 
 impl Remains {
     pub(super) fn inspect<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Result<Self, String> {
@@ -85,34 +143,81 @@ impl Remains {
         find_group: impl Fn(&Host) -> String,
     ) -> Result<Self, String> {
         let inspect = |host: &Host| {
-            let files = host.disk().mem.list_files();
-            host.peek(|rows| read_host(rows, &files, find_group(host)))
-                .ok_or_else(|| format!("cannot read the rows of host {}", host.number))
+            Ok(HostRemains { group: find_group(host), ..HostRemains::inspect(host)? })
         };
         hosts.into_iter().map(inspect).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The number of hosts that have the rarest piece of the object with this key and size. `None` if no host has its row.
+    /// The rows of a key and of its versions, each with its node. A snapshot has no node.
+    pub(super) fn list_rows(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = (Option<NodeId>, &StoredObject)> {
+        self.0.iter().flat_map(move |host| host.list_rows(name).iter().map(|it| (host.node, it)))
+    }
+
+    pub(super) fn has_file(&self, block: Hash) -> bool {
+        self.0.iter().any(|host| host.files.contains(&block))
+    }
+
+    pub(super) fn has_row(&self, name: &str, size: usize) -> bool {
+        self.list_rows(name).any(|(_, object)| object.size() == Some(size))
+    }
+
+    /// Whether each piece of the object with this key and size is on some disk. A block needs no reference for that,
+    /// because the nodes restore lost references.
+    pub(super) fn has_copy(&self, name: &str, size: usize) -> bool {
+        let has_block: HasBlock = |host, block, _| host.files.contains(&block);
+        self.count_rarest_piece(name, size, has_block).is_some_and(|copies| copies > 0)
+    }
+
+    /// The number of hosts that have the rarest piece of that object. A block counts only together with its reference,
+    /// without which no node keeps or repairs it. `None` if no host has the object's row.
     pub(super) fn count_copies(&self, name: &str, size: usize) -> Option<usize> {
-        let is_it = |(row_key, row): &&(Vec<u8>, ObjectRow)| {
-            key::parse_object_key(row_key) == name.as_bytes()
-                && row.content.meta().is_some_and(|meta| meta.size == size as u64)
+        self.count_rarest_piece(name, size, |host, block, data| {
+            host.files.contains(&block) && host.references.contains(&(block, data))
+        })
+    }
+
+    fn count_rarest_piece(&self, name: &str, size: usize, has_block: HasBlock) -> Option<usize> {
+        let is_it = |object: &&StoredObject| object.size() == Some(size);
+        let mut rows: Vec<_> = self.list_rows(name).map(|(_, it)| it).filter(is_it).collect();
+        // A write that was repeated, or restored from kept data, may have rows with different data.
+        rows.dedup_by_key(|object| (object.position, object.row.content.data_id()));
+        let count = |object: &StoredObject| {
+            let is_same = |other: &&StoredObject| {
+                let lacks_payload =
+                    matches!(other.row.content, Content::Inline(_)) && !other.has_payload;
+                other.row.content.data_id() == object.row.content.data_id() && !lacks_payload
+            };
+            let of_row = self.count_hosts(|host| {
+                host.list_rows(name).iter().filter(is_it).any(|it| is_same(&it))
+            });
+            of_row.min(self.count_contents(object, has_block))
         };
-        let (row_key, row) = self.0.iter().flat_map(|host| &host.objects).find(is_it)?;
-        let position = key::position_of(row_key)?;
-        let of_data = match &row.content {
-            Content::Deleted | Content::Marker | Content::Inline(_) => Some(usize::MAX),
-            Content::Blocks(_, listed) => Some(self.count_data(position, listed.data, size)),
-            // The operator's uploads have one part.
-            Content::Parts(_, parts) => parts.page_keys(position).next().and_then(|page_key| {
-                let page = self.0.iter().find_map(|host| host.manifests.get(&page_key))?;
-                let page = decode::<ManifestRow>(Table::Manifest, page).ok()?;
-                let of_page = self.count_hosts(|host| host.manifests.contains_key(&page_key));
-                Some(of_page.min(self.count_data(position, page.parts.first()?.part.data, size)))
-            }),
+        rows.into_iter().map(count).max()
+    }
+
+    fn count_contents(&self, object: &StoredObject, has_block: HasBlock) -> usize {
+        let position = object.position;
+        let parts = match &object.row.content {
+            Content::Deleted | Content::Marker | Content::Inline(_) => return usize::MAX,
+            Content::Blocks(meta, list) => {
+                return self.count_data(position, list.data, meta.size, has_block);
+            }
+            Content::Parts(_, parts) => parts,
         };
-        let of_row = self.count_hosts(|host| host.objects.iter().any(|it| is_it(&it)));
-        Some(of_row.min(of_data.unwrap_or(0)))
+        let mut copies = usize::MAX;
+        for page_key in parts.page_keys(position) {
+            let Some(page) = self.0.iter().find_map(|it| it.manifests.get(&page_key)) else {
+                return 0;
+            };
+            copies = copies.min(self.count_hosts(|host| host.manifests.contains_key(&page_key)));
+            for part in page.parts.iter().map(|listed| &listed.part) {
+                copies = copies.min(self.count_data(position, part.data, part.size, has_block));
+            }
+        }
+        copies
     }
 
     fn count_hosts(&self, has_it: impl Fn(&HostRemains) -> bool) -> usize {
@@ -121,19 +226,27 @@ impl Remains {
     }
 
     /// The number of hosts that have the rarest of the data's blocks, or of the lines that list them.
-    fn count_data(&self, position: Position, data: VersionId, size: usize) -> usize {
+    fn count_data(
+        &self,
+        position: Position,
+        data: VersionId,
+        size: u64,
+        has_block: HasBlock,
+    ) -> usize {
         // The keys of a block list begin with that of its intent.
         let prefix = key::intent(position, data);
-        let lines = self.0.iter().flat_map(|host| &host.block_lists);
-        let lines: BTreeMap<_, _> = lines.filter(|(key, _)| key.starts_with(&prefix)).collect();
+        let mut lines = BTreeMap::new();
+        for host in &self.0 {
+            let following = host.block_lists.range(prefix.clone()..);
+            lines.extend(following.take_while(|(key, _)| key.starts_with(&prefix)));
+        }
         let mut copies = usize::MAX;
         let mut bytes = 0;
         for (line_key, line) in lines {
-            let Ok(line) = decode::<BlockListRow>(Table::BlockList, line) else { continue };
             copies = copies.min(self.count_hosts(|host| host.block_lists.contains_key(line_key)));
-            copies = copies.min(self.count_hosts(|host| host.blocks.contains(&(line.block, data))));
+            copies = copies.min(self.count_hosts(|host| has_block(host, line.block, data)));
             bytes += u64::from(line.len);
         }
-        if bytes == size as u64 { copies } else { 0 }
+        if bytes == size { copies } else { 0 }
     }
 }

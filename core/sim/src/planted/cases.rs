@@ -1,10 +1,10 @@
 //! Each planted fault, with the setting in which a checker must catch it.
 
 use super::{
-    ADVISED_AGAIN, BECOMES_WHOLE, BOUNDS_TRASH, COUNTS_ON_EVIDENCE, DOES_NO_HARM, FaultCase,
-    FaultSetting, KEEPS_PROMISES, KEEPS_READABLE, NAMES_FAILURES, NAMES_ITS_LOSSES,
-    REACHES_THE_GOAL, UNDO_GIVES_NO_ACCESS, UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_HAS_NO_GAP,
-    UNDO_KEEPS_WRITES, UNDO_RETURNS,
+    ADVISED_AGAIN, BECOMES_WHOLE, BOUNDS_TRASH, CONVERGES_AFTER_REMEDIES, COUNTS_ON_EVIDENCE,
+    DOES_NO_HARM, FaultCase, FaultSetting, KEEPS_LAST_COPY, KEEPS_PROMISES, KEEPS_READABLE,
+    NAMES_FAILURES, NAMES_ITS_LOSSES, REACHES_THE_GOAL, STAYS_DELETED, UNDO_GIVES_NO_ACCESS,
+    UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_HAS_NO_GAP, UNDO_KEEPS_WRITES, UNDO_RETURNS,
 };
 use crate::{
     disaster::Disaster,
@@ -59,6 +59,14 @@ const fn with_failing_disk_alone(
     FaultCase { fault, setting: FaultSetting::FailingDisks { by, property, is_alone: true } }
 }
 
+const fn with_operator(
+    fault: PlantedFault,
+    property: &'static str,
+    moves: &'static str,
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Operator { property, moves } }
+}
+
 const fn on_bad_day(
     fault: PlantedFault,
     property: &'static str,
@@ -80,7 +88,7 @@ const fn in_undo_menu(fault: PlantedFault, property: &'static str) -> FaultCase 
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 96] = [
+pub const ALL: [FaultCase; 98] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -209,10 +217,14 @@ pub const ALL: [FaultCase; 96] = [
     in_script(PlantedFault::LocalProofsOnly, scripts::proofs::REPLACED_ON_ONE_REPLICA),
     in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
     in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
-    in_cluster(
+    // The lost database must not excuse the earlier deletion.
+    with_operator(
         PlantedFault::ForgedOrigin,
-        &[("operator", "yes"), ("moves", "back-up, wait, lose-all-metadata")],
+        KEEPS_LAST_COPY,
+        "back-up, wait, lose-all-metadata, wait, adopt-data",
     ),
+    with_operator(PlantedFault::LostTombstones, STAYS_DELETED, "mend, mend, mend"),
+    with_operator(PlantedFault::NoAntiEntropy, CONVERGES_AFTER_REMEDIES, "stop, mend, start"),
     // Only through the operator's repairs. In `blind-searches.txt`, the same fault does no harm without them.
     in_cluster(PlantedFault::BlindSearches, &[("operator", "yes"), ("moves", "wait")]),
     in_cluster(

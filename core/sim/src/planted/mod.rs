@@ -18,7 +18,9 @@
 //! | a banned node gets no row | `scripts::theft` | forgotten-ban, hearing |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
 //! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |
-//! | no command destroys the last copy | `operator` | origin, blind-searches |
+//! | [`KEEPS_LAST_COPY`] | `operator::last_copies` | origin, blind-searches |
+//! | [`STAYS_DELETED`] | `operator::deletions` | tombstones |
+//! | [`CONVERGES_AFTER_REMEDIES`] | `operator::ending` | sync |
 //! | [`KEEPS_REFERENCES`] | `reference_check` | restoration |
 //! | [`REACHES_THE_GOAL`] | `operator::careful` | forgotten-copies |
 //! | [`ADVISED_AGAIN`] | `operator::careful` | idle-remedy |
@@ -93,6 +95,15 @@ pub const BECOMES_WHOLE: &str = "it does not become whole";
 
 /// A copy counts only on evidence that fits the way in which it can be wrong.
 pub const COUNTS_ON_EVIDENCE: &str = "a copy counts without evidence";
+
+/// No commit, unlink or wiping takes the last copy of a write that an operator's ledger owes.
+pub const KEEPS_LAST_COPY: &str = "a last copy is deleted";
+
+/// A deleted object returns only after the loss of the nodes that knew of its deletion, or on request.
+pub const STAYS_DELETED: &str = "a deleted object returns";
+
+/// After an operator's remedies, the replicas become equal, and each object has all its copies.
+pub const CONVERGES_AFTER_REMEDIES: &str = "the remedies leave the replicas different";
 
 /// In a settled cluster, each block of a readable object has a live reference.
 pub const KEEPS_REFERENCES: &str = "a readable object lacks a reference";
@@ -191,6 +202,8 @@ enum FaultSetting {
     FailingDisks { by: DiskFault, property: &'static str, is_alone: bool },
     /// The careful operator has the day of these lines, and the check of this property must catch the fault.
     BadDay { property: &'static str, lines: &'static [(&'static str, &'static str)] },
+    /// The careless operator makes these moves, and the check of this property must catch the fault.
+    Operator { property: &'static str, moves: &'static str },
     /// The operator undoes an accident, and the check of this property must catch the fault.
     Undo { script: &'static str, property: &'static str },
 }
@@ -205,6 +218,7 @@ impl FaultCase {
             | FaultSetting::Aimed(_)
             | FaultSetting::Scripted(_)
             | FaultSetting::BadDay { .. }
+            | FaultSetting::Operator { .. }
             | FaultSetting::Undo { .. }
             | FaultSetting::FailingDisks { .. } => "cluster",
         }
@@ -219,6 +233,7 @@ impl FaultCase {
             let error = self.find_first_error(seed, Some(self.fault))?;
             if let FaultSetting::FailingDisks { property, .. }
             | FaultSetting::BadDay { property, .. }
+            | FaultSetting::Operator { property, .. }
             | FaultSetting::Undo { property, .. } = self.setting
                 && !error.starts_with(property)
             {
@@ -263,6 +278,10 @@ impl FaultCase {
             FaultSetting::BadDay { lines, .. } => {
                 let day = PlanOverrides::default().with("bad_day", "yes");
                 run_cluster(&with_lines(day, lines), seed, fault)
+            }
+            FaultSetting::Operator { moves, .. } => {
+                let lines = [("operator", "yes"), ("moves", moves)];
+                run_cluster(&with_lines(PlanOverrides::default(), &lines), seed, fault)
             }
             FaultSetting::Undo { script, .. } => {
                 run_cluster(&PlanOverrides::default().with("undo", script), seed, fault)

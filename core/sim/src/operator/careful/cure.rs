@@ -18,7 +18,7 @@ use super::{CarefulOperator, Machine, answers::Answer, promises::NOTICE_TIME};
 use crate::{
     fault::PlantedFault,
     operator::{MINUTE, SECOND, remedies::Plan},
-    planted::{ADVISED_AGAIN, NAMES_ITS_LOSSES, REACHES_THE_GOAL},
+    planted::{ADVISED_AGAIN, REACHES_THE_GOAL},
     stress::SYNC_TIME,
 };
 
@@ -26,7 +26,7 @@ use crate::{
 const STEPS_MAX: usize = 40;
 
 /// How often new problems may appear after a cure.
-const LOOKS_MAX: usize = 5;
+pub(super) const LOOKS_MAX: usize = 5;
 
 /// The longest time without a step: some rounds of anti-entropy, and an hourly retry.
 pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
@@ -263,6 +263,7 @@ impl CarefulOperator<'_> {
         if let Some(host) = running.into_iter().find(|host| self.is_locked_out(*host)) {
             self.operator.record(&format!("takes the locked-out host {host} away"));
             self.erase(host);
+            self.operator.check_last_copies(&format!("the ban of host {host}"))?;
             return Ok(true);
         }
         let ignores_relays =
@@ -280,6 +281,7 @@ impl CarefulOperator<'_> {
             self.operator.record(&format!("takes host {host} away"));
             self.erase(*host);
         }
+        self.operator.check_last_copies(&format!("the wiping of the drained hosts {drained:?}"))?;
         self.check_no_harm(before, &format!("the hosts {drained:?} are switched off"))
             .map(|()| true)
     }
@@ -407,7 +409,13 @@ impl CarefulOperator<'_> {
                 let served = if is_free { Some(self.probe_before_step()) } else { None };
                 let layout = self.read_layout(host);
                 let is_stale = before == planned && planned != self.read_situation(host);
-                let outcome = self.operator.take_step(&plan);
+                self.operator.expect_choice(choice)?;
+                let outcome = if plan.shown.loses_data {
+                    let is_named = |key: &str| names_key(&plan, key);
+                    self.operator.destroy_named(is_named, |operator| operator.take_step(&plan))?
+                } else {
+                    self.operator.take_step(&plan)
+                };
                 if is_stale && outcome.is_ok() {
                     return Err(format!("host {host} has acted on a stale plan: {choice:?}"));
                 }
@@ -490,7 +498,7 @@ impl CarefulOperator<'_> {
             self.note_chosen_copies(wish)?;
         }
         if choice.kind == ChoiceKind::AcceptLoss {
-            let keys = self.operator.ledger.list_owed().into_iter().map(|(key, _)| key);
+            let keys = self.operator.ledger.list_current_debts().into_iter().map(|it| it.key);
             self.given_up.extend(keys.filter(|key| names_key(plan, key)));
         }
         // Its node restarts.
@@ -508,7 +516,11 @@ impl CarefulOperator<'_> {
             self.attempts.clear();
         }
         if plan.shown.loses_data {
-            self.check_named_losses(choice, plan)?;
+            if choice.kind == ChoiceKind::DeleteObjects && self.may_have_forked {
+                // The other side may have copies, which the deletion reaches later.
+                self.operator.ledger.excuse_keys(|key| names_key(plan, key));
+                self.operator.watch_debts()?;
+            }
             self.announce_losses();
         }
         Ok(())
@@ -563,20 +575,6 @@ impl CarefulOperator<'_> {
             }
             self.wish.copies.extend(wishes);
             self.wish.is_unchosen = false;
-        }
-    }
-
-    /// Excuses the keys whose last copy the step has destroyed, if its plan has named them.
-    fn check_named_losses(&mut self, choice: &ChoiceResp, plan: &Plan) -> Result<(), String> {
-        let text = plan.shown.message.join(" ");
-        let is_named = |key: &String| names_key(plan, key);
-        if choice.kind == ChoiceKind::DeleteObjects && self.may_have_forked {
-            // The other side may have copies, which the deletion reaches later.
-            self.operator.ledger.excuse_keys(is_named);
-        }
-        match self.operator.excuse_lost()?.into_iter().find(|key| !is_named(key)) {
-            Some(key) => Err(format!("{NAMES_ITS_LOSSES}: {key} is destroyed after: {text}")),
-            None => Ok(()),
         }
     }
 }

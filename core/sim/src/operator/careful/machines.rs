@@ -142,6 +142,7 @@ impl CarefulOperator<'_> {
             self.enlarge_disk(host);
         }
         self.machines[host] = Machine::Running;
+        self.operator.last_copies().detached_hosts.remove(&host);
         self.attempts.clear();
         self.operator.stress.boot(host)
     }

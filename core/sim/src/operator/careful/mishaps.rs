@@ -11,7 +11,10 @@ use super::{CarefulOperator, Machine};
 use crate::{
     fault::PlantedFault,
     host::Installation,
-    operator::{DAY, DISK_SIZE, MINUTE, SECOND},
+    operator::{
+        DAY, DISK_SIZE, MINUTE, SECOND,
+        remains::{HostRemains, Remains},
+    },
     rng::Rng,
 };
 
@@ -111,11 +114,13 @@ impl CarefulOperator<'_> {
             Mishap::DestroyQuorum => self.destroy(self.operator.list_running().len() / 2 + 1)?,
             Mishap::LoseMetadata => self.lose_metadata()?,
             Mishap::WipeDataDisk => {
+                // The host keeps its tombstones.
+                let before = self.operator.begin_loss(&[])?;
                 self.switch_off(host);
                 let cluster = &mut self.operator.stress.cluster;
                 cluster.hosts[host].lose_data_disk(&mut cluster.world);
                 self.small_disks.remove(&host);
-                self.excuse_destroyed()?;
+                self.excuse_destroyed(&before)?;
                 self.switch_on(host)?;
             }
             Mishap::SwitchOff => {
@@ -190,16 +195,20 @@ impl CarefulOperator<'_> {
         victims
     }
 
-    /// Excuses the writes whose last copies a mishap has just taken. A running offload may have found those copies a moment
-    /// before, and then still removes its own.
-    fn excuse_destroyed(&mut self) -> Result<(), String> {
-        self.operator.excuse_lost()?;
+    /// Excuses the writes whose last copies a mishap has taken since `before`. A running offload may have found those
+    /// copies a moment earlier, and then still removes its own.
+    fn excuse_destroyed(&mut self, before: &Remains) -> Result<(), String> {
+        self.operator.excuse_destroyed(before, |_| true)?;
         let mut offloading = self.operator.list_running();
         offloading.retain(|host| self.is_offloading(*host));
+        let mut elsewhere = self.operator.inspect_disks()?;
+        offloading.iter().for_each(|host| elsewhere.0[*host] = HostRemains::default());
+        let mut at_risk = self.operator.ledger.list_debts();
+        at_risk.retain(|debt| !debt.has_copy(&elsewhere));
+        let is_at_risk = |key: &str| at_risk.iter().any(|debt| debt.key == key);
         let end = self.now().after(MINUTE);
         while !offloading.is_empty() && self.now() < end {
-            self.operator.wait(SECOND)?;
-            self.operator.excuse_lost()?;
+            self.operator.destroy_named(is_at_risk, |operator| operator.wait(SECOND))??;
             offloading.retain(|host| self.is_offloading(*host));
         }
         Ok(())
@@ -212,18 +221,23 @@ impl CarefulOperator<'_> {
     }
 
     fn destroy(&mut self, count: usize) -> Result<(), String> {
-        self.pick_victims(count).into_iter().for_each(|host| self.erase(host));
-        self.excuse_destroyed()
+        let victims = self.pick_victims(count);
+        let before = self.operator.begin_loss(&victims)?;
+        victims.into_iter().for_each(|host| self.erase(host));
+        self.excuse_destroyed(&before)
     }
 
     fn lose_metadata(&mut self) -> Result<(), String> {
-        for host in self.pick_victims(1) {
+        let victims = self.pick_victims(1);
+        let before = self.operator.begin_loss(&victims)?;
+        for host in victims {
             self.switch_off(host);
+            self.operator.last_copies().detached_hosts.insert(host);
             self.machines[host] = Machine::BlocksOf(self.node_of(host));
             let cluster = &mut self.operator.stress.cluster;
             cluster.hosts[host].lose_metadata(&mut cluster.world, false);
         }
-        self.excuse_destroyed()
+        self.excuse_destroyed(&before)
     }
 
     /// Only nodes with a complete configuration file connect by themselves. A ban ends the common secret.
@@ -233,8 +247,9 @@ impl CarefulOperator<'_> {
         }
         for host in self.pick_victims(1) {
             let old = self.node_of(host);
+            let before = self.operator.begin_loss(&[host])?;
             self.erase(host);
-            self.excuse_destroyed()?;
+            self.excuse_destroyed(&before)?;
             let Some(contact) = self.find_open_host() else { continue };
             let machine = &mut self.operator.stress.cluster.hosts[host];
             machine.install(Installation::Configured);
@@ -250,12 +265,14 @@ impl CarefulOperator<'_> {
         if self.may_have_forked {
             return Ok(());
         }
-        for host in self.pick_victims(1) {
+        let victims = self.pick_victims(1);
+        let before = self.operator.begin_loss(&victims)?;
+        for host in victims {
             self.stolen.insert(self.node_of(host));
             self.erase(host);
             self.machines[host] = Machine::Stolen;
         }
-        self.excuse_destroyed()
+        self.excuse_destroyed(&before)
     }
 
     fn cut(&mut self, host: usize) {
@@ -318,8 +335,6 @@ impl CarefulOperator<'_> {
         if self.stolen.is_empty() && self.operator.recover_layout(host) {
             self.may_have_forked = true;
             self.operator.ledger.is_forked = true;
-            // Both sides drop data by their own rows.
-            self.operator.stress.cluster.world.is_split_brain = true;
         }
         Ok(())
     }

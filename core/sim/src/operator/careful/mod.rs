@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use verdict::Readability;
 use wish::Wish;
 
-use super::{DISK_SIZE, MINUTE, Operator, SECOND};
+use super::{DISK_SIZE, MINUTE, Operator, SECOND, ending::Queues};
 use crate::{host::Installation, rng::Rng, stress::Stress};
 
 /// A store that has grown by joins has this many copies.
@@ -127,9 +127,11 @@ pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
     if careful.has_late_question {
         careful.cure()?;
     }
+    careful.converge(Queues::Ignored)?;
     if careful.operator.rng.one_in(16) {
         careful.operator.check_objects_in_a_month()?;
         careful.check_cured_cluster_is_silent()?;
+        careful.converge(Queues::Empty)?;
     }
     Ok(())
 }
@@ -147,7 +149,10 @@ impl CarefulOperator<'_> {
         }
         match self.day.joins {
             Some(joins) => self.grow_store(joins)?,
-            None => self.operator.stress.create_empty_cluster(|_| DISK_SIZE)?,
+            None => {
+                self.operator.stress.create_empty_cluster(|_| DISK_SIZE)?;
+                self.operator.prepare_bucket()?;
+            }
         }
         if self.day.has_primary_zone {
             self.choose_primary_zone();
@@ -162,6 +167,7 @@ impl CarefulOperator<'_> {
         self.operator.stress.cluster.hosts[0].install(Installation::Quickstart(DISK_SIZE));
         self.operator.start(0)?;
         self.operator.stress.create_bucket()?;
+        self.operator.prepare_bucket()?;
         self.operator.write_objects(3)?;
         for _ in 0..joins {
             self.invite_by_hand(0);

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::CarefulOperator;
 use crate::{
     client::{ClientRequest, TestContent},
-    operator::{MINUTE, SECOND},
+    operator::{MINUTE, SECOND, client::Body},
 };
 
 /// The keys of written probes, which differ from those of the ledger.
@@ -17,7 +17,7 @@ const PROBE_KEYS: u64 = 4;
 #[derive(Clone, Debug)]
 pub(super) enum Probe {
     /// With the contents that the key may have.
-    Read(String, Vec<TestContent>),
+    Read(String, Vec<Body>),
     Write(String, TestContent),
     CreateAccessKey,
 }
@@ -33,11 +33,11 @@ pub(super) enum Outcome {
 impl CarefulOperator<'_> {
     /// Reads of up to `count` acknowledged objects.
     pub(super) fn choose_reads(&mut self, count: usize) -> Vec<Probe> {
-        let mut owed = self.operator.ledger.list_owed();
+        let mut owed = self.operator.ledger.list_current_debts();
         while owed.len() > count {
             owed.swap_remove(self.operator.rng.index(owed.len()));
         }
-        owed.into_iter().map(|(key, contents)| Probe::Read(key, contents)).collect()
+        owed.into_iter().map(|debt| Probe::Read(debt.key, debt.bodies)).collect()
     }
 
     /// A write of whole blocks, which belong to several partitions.
@@ -67,12 +67,7 @@ impl CarefulOperator<'_> {
         outcome
     }
 
-    pub(super) fn read_object(
-        &mut self,
-        host: usize,
-        key: &str,
-        contents: &[TestContent],
-    ) -> Outcome {
+    pub(super) fn read_object(&mut self, host: usize, key: &str, contents: &[Body]) -> Outcome {
         match self.operator.stress.call(host, &ClientRequest::Get(key.to_owned())) {
             Ok(response) if response.head.status < 500 && response.complete => {
                 let is_served = contents.iter().any(|content| response.body == content.bytes());

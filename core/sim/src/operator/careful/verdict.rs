@@ -9,8 +9,15 @@ use mews_core::{
 };
 use serde_json::json;
 
-use super::{CarefulOperator, Machine, probes::Outcome};
-use crate::{host::Host, operator::remains::Remains, planted::NAMES_ITS_LOSSES};
+use super::{CarefulOperator, Machine, cure::LOOKS_MAX, probes::Outcome};
+use crate::{
+    host::Host,
+    operator::{
+        ending::{Convergence, Queues},
+        remains::Remains,
+    },
+    planted::{CONVERGES_AFTER_REMEDIES, NAMES_ITS_LOSSES},
+};
 
 /// A zone works alone with this many of three copies.
 const PRIMARY_ZONE_COPIES: usize = 2;
@@ -105,12 +112,11 @@ impl CarefulOperator<'_> {
     ) -> Result<Option<String>, String> {
         let find_zone = |host: &Host| layout.roles[&host.node].zone.clone();
         let remains = Remains::inspect_groups(self.list_holders(layout), find_zone)?;
-        Ok(self.operator.ledger.find_short_of(zones, &remains).map(str::to_owned))
+        Ok(self.operator.ledger.find_short_of(zones, &remains).map(|debt| debt.to_string()))
     }
 
     pub(super) fn check_outcome(&mut self) -> Result<Readability, String> {
         self.operator.record("is done");
-        self.operator.stress.cluster.world.is_split_brain = false;
         self.operator.check_objects()?;
         self.operator.ledger.withdraw_silent_excuses();
         self.operator.check_objects().map_err(|error| format!("{NAMES_ITS_LOSSES}: {error}"))?;
@@ -121,6 +127,17 @@ impl CarefulOperator<'_> {
             }
         }
         self.check_unreadable_are_listed()
+    }
+
+    /// Answers the questions that held rows raise on the way.
+    pub(super) fn converge(&mut self, queues: Queues) -> Result<(), String> {
+        for _ in 0..LOOKS_MAX {
+            if self.operator.converge(queues)? == Convergence::Reached {
+                return Ok(());
+            }
+            self.cure_until_calm()?;
+        }
+        Err(format!("{CONVERGES_AFTER_REMEDIES}: rows are held again and again"))
     }
 
     /// A general warning covers only the objects of which no trace is left. `mews lost` must name each of the others.

@@ -1,0 +1,156 @@
+//! A deleted object may return only if the nodes that have acknowledged its deletion were lost, restored or forked off,
+//! or if the operator has asked for it.
+
+use std::collections::BTreeSet;
+
+use mews_core::{
+    admin_api::api::{ChoiceKind, ChoiceResp},
+    id::{NodeId, Position},
+    table::key,
+    view::Ring,
+};
+
+use super::{
+    MINUTE, Operator,
+    ledger::Write,
+    remains::{Remains, StoredObject},
+};
+use crate::{host::Host, planted::STAYS_DELETED};
+
+/// The nodes that answer for an acknowledged deletion.
+pub(super) struct Deletion {
+    position: Position,
+    /// The replicas of the key in each layout since, with their write quorum. New holders inherit the deletion.
+    keepers: BTreeSet<(Vec<NodeId>, usize)>,
+    /// The nodes that were lost, restored or forked off since.
+    struck: BTreeSet<NodeId>,
+}
+
+impl Deletion {
+    /// `None` unless a write quorum had a row for which `is_target` holds. The deletion of an absent object may write
+    /// nothing, and then cannot cover an object that lost nodes bring back.
+    pub(super) fn of_object(
+        name: &str,
+        is_target: impl Fn(&StoredObject) -> bool,
+        before: &Remains,
+        ring: &Ring,
+    ) -> Option<Self> {
+        let rows = before.list_rows(name).filter(|(_, it)| !it.is_held && is_target(it));
+        let rows: Vec<_> = rows.collect();
+        let position = rows.first()?.1.position;
+        let nodes: Vec<NodeId> = rows.iter().filter_map(|(node, _)| *node).collect();
+        if !ring.replicas(position).has_write_quorum(&nodes) {
+            return None;
+        }
+        let mut deletion = Self { position, keepers: BTreeSet::new(), struck: BTreeSet::new() };
+        deletion.add_keepers(ring);
+        Some(deletion)
+    }
+
+    fn add_keepers(&mut self, ring: &Ring) {
+        for set in ring.write_sets(self.position).iter().filter(|set| !set.nodes.is_empty()) {
+            let mut nodes = set.nodes.to_vec();
+            nodes.sort_unstable();
+            self.keepers.insert((nodes, set.write_quorum()));
+        }
+    }
+
+    /// Returns whether the struck nodes now include a write quorum, which may be all that knew of the deletion.
+    pub(super) fn strike(&mut self, nodes: &[NodeId]) -> bool {
+        self.struck.extend(nodes);
+        self.keepers.iter().any(|(keepers, quorum)| {
+            keepers.iter().filter(|node| self.struck.contains(node)).count() >= *quorum
+        })
+    }
+}
+
+/// Whether this row brings back one of the writes of its key, despite a deletion.
+fn is_revived(object: &StoredObject, writes: &[Write]) -> bool {
+    let Some(size) = object.size() else { return false };
+    let Some(index) = writes.iter().position(|it| it.size() == Some(size)) else { return false };
+    let deletes_key = |write: &Write| write.body.is_none() && write.deletion.is_some();
+    let is_current = !key::is_version(&object.row_key);
+    writes[index].deletion.is_some() || (is_current && writes[index..].iter().any(deletes_key))
+}
+
+impl Operator<'_> {
+    /// Notes the replicas in the layouts of all running hosts, and the nodes without which any of them continues.
+    pub(super) fn follow_layouts(&mut self) {
+        let cluster = &self.stress.cluster;
+        let mut left_out = self.skipped.clone();
+        for host in &cluster.hosts {
+            let Some((view, status)) = host.view().zip(host.status(&cluster.world)) else {
+                continue;
+            };
+            let writes = self.ledger.writes.values_mut().flatten();
+            for deletion in writes.filter_map(|write| write.deletion.as_mut()) {
+                deletion.add_keepers(&view.ring);
+            }
+            left_out.extend(status.lineage.list_left_out());
+            let copies = status.lineage.current().map_or(0, |it| it.parameters.replication);
+            self.copies_max = self.copies_max.max(copies);
+        }
+        // Each side drops data by its own rows, and the other side copies these drops later.
+        let is_forked = cluster.hosts.iter().any(|host| left_out.contains(&host.node));
+        let world = &mut self.stress.cluster.world;
+        if std::mem::replace(&mut world.is_split_brain, is_forked) {
+            world.drop_check.note_loss();
+        }
+        self.ledger.strike_nodes(left_out);
+    }
+
+    /// Call before the operator acts on a choice. One that restores held rows asks for the deleted objects among them.
+    pub(super) fn expect_choice(&mut self, choice: &ChoiceResp) -> Result<(), String> {
+        if choice.kind != ChoiceKind::Restore {
+            return Ok(());
+        }
+        let remains = self.inspect_disks()?;
+        for (name, writes) in &mut self.ledger.writes {
+            let held = remains.list_rows(name).filter(|(_, object)| object.is_held);
+            let sizes: Vec<usize> = held.filter_map(|(_, object)| object.size()).collect();
+            let is_held = |write: &Write| write.size().is_some_and(|size| sizes.contains(&size));
+            let Some(first) = writes.iter().position(is_held) else { continue };
+            for write in writes[first..].iter_mut().filter(|it| it.body.is_none() || is_held(it)) {
+                write.deletion = None;
+            }
+        }
+        self.watch_debts()
+    }
+
+    /// For a settled cluster. Reads only the disks, because a client's read would repair the replicas.
+    pub(super) fn check_deletions(&mut self) -> Result<(), String> {
+        if self.find_revived()?.is_none() {
+            return Ok(());
+        }
+        // The replicas replace a deleted current version after a minute.
+        self.wait(2 * MINUTE)?;
+        self.find_revived()?.map_or(Ok(()), |revived| Err(format!("{STAYS_DELETED}: {revived}")))
+    }
+
+    /// A deleted write that a holder has, and that no later row on any host replaces.
+    fn find_revived(&self) -> Result<Option<String>, String> {
+        let remains = self.inspect_disks()?;
+        let find_holder = |node: Option<NodeId>, position| {
+            let holds =
+                |host: &&Host| host.view().is_some_and(|it| it.ring.holds(host.node, position));
+            self.stress.cluster.hosts.iter().filter(holds).find(|host| Some(host.node) == node)
+        };
+        for (name, writes) in &self.ledger.writes {
+            let rows: Vec<_> = remains.list_rows(name).filter(|(_, it)| !it.is_held).collect();
+            for (node, object) in rows.iter().filter(|(_, object)| is_revived(object, writes)) {
+                let replaces = |other: &StoredObject| {
+                    let deletes_version = key::is_version(&other.row_key) && other.size().is_none();
+                    other.row_key == object.row_key
+                        && (deletes_version || other.row.write_order() > object.row.write_order())
+                };
+                if let Some(host) = find_holder(*node, object.position)
+                    && !rows.iter().any(|(_, other)| replaces(other))
+                {
+                    let version = object.row.version;
+                    return Ok(Some(format!("host {} has {name}, {version:?}", host.number)));
+                }
+            }
+        }
+        Ok(None)
+    }
+}

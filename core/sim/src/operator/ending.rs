@@ -1,0 +1,85 @@
+//! The end of both operators' runs: the replicas must converge, and each object must have all its copies.
+
+use std::time::Duration;
+
+use mews_core::{id::Hash, store::Table};
+
+use super::{MINUTE, Operator};
+use crate::{consistency, convergence, copies, host::Host, planted::CONVERGES_AFTER_REMEDIES};
+
+/// Some rounds of anti-entropy, and an hourly retry.
+const CONVERGE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+
+/// Whether the hosts must also finish their queued work. That takes the life of a tombstone after the last deletion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Queues {
+    Ignored,
+    Empty,
+}
+
+/// The end of a wait for convergence.
+#[derive(PartialEq, Eq)]
+pub(super) enum Convergence {
+    Reached,
+    /// A node has found rows that only it has, and keeps all its data until the operator decides.
+    AwaitsOperator,
+}
+
+impl Operator<'_> {
+    pub(super) fn converge(&mut self, queues: Queues) -> Result<Convergence, String> {
+        let began = self.stress.cluster.world.now;
+        while let Some(difference) = self.find_difference(queues)? {
+            if self.are_rows_held() {
+                return Ok(Convergence::AwaitsOperator);
+            }
+            let waited = self.stress.cluster.world.now.since(began);
+            if waited >= CONVERGE_TIME_MAX {
+                return Err(format!("{CONVERGES_AFTER_REMEDIES}: {difference}"));
+            }
+            self.wait((waited / 4).max(MINUTE))?;
+        }
+        self.check_deletions()?;
+        Ok(Convergence::Reached)
+    }
+
+    /// Excuses only the blocks of which no disk has a file. The ledger judges their loss.
+    fn find_difference(&self, queues: Queues) -> Result<Option<String>, String> {
+        let cluster = &self.stress.cluster;
+        let remains = self.inspect_disks()?;
+        let is_lost = |block| !remains.has_file(block);
+        let is_compared = |host: &&Host| host.is_up() && !self.may_keep_rows(host);
+        let running: Vec<&Host> = cluster.hosts.iter().filter(is_compared).collect();
+        let mut differences = convergence::compare_hosts(&running, &is_lost);
+        for host in running.iter().filter(|_| queues == Queues::Empty) {
+            let jobs = consistency::describe_queue(host)?;
+            differences.extend(jobs.map(|jobs| format!("host {} still has {jobs}", host.number)));
+        }
+        if !differences.is_empty() {
+            return Ok(Some(differences.join("; ")));
+        }
+        let observer = running.first().ok_or("no host is up")?;
+        Ok(copies::check_copies_except(cluster, observer, &is_lost).err())
+    }
+
+    /// A node that was called lost erases nothing. Its hand-over must end, unless the cluster has fewer copies than before.
+    fn may_keep_rows(&self, host: &Host) -> bool {
+        let Some(status) = host.status(&self.stress.cluster.world) else { return false };
+        let is_drained = status.nodes.iter().any(|it| it.id == host.node && status.is_drained(it));
+        let layout = status.lineage.current();
+        let lacks_copies = layout.is_some_and(|it| it.parameters.replication < self.copies_max);
+        status.lineage.is_left_out(host.node) && (is_drained || lacks_copies)
+    }
+
+    /// A fetch that has failed although some disk has its block.
+    pub(super) fn find_failed_fetch(&self) -> Result<Option<String>, String> {
+        let remains = self.inspect_disks()?;
+        for host in self.stress.cluster.hosts.iter().filter(|host| host.is_up()) {
+            let errors = host.read_rows(Table::BlockError)?;
+            let mut failed = errors.keys().filter_map(|row_key| Hash::from_slice(row_key));
+            if let Some(block) = failed.find(|block| remains.has_file(*block)) {
+                return Ok(Some(format!("host {} fails to fetch {block:?}", host.number)));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,186 @@
+//! Checks each deletion when it happens: the last copy of a write that the ledger owes must not go. A check at the end
+//! would miss the loss after a later overwrite, or blame a later mishap for it.
+
+use std::collections::BTreeSet;
+
+use mews_core::{
+    store::{Batch, Op, Table},
+    table::{decode, key, upload::IntentRow},
+};
+
+use super::{
+    Operator,
+    ledger::Debt,
+    remains::{HostRemains, Remains},
+};
+use crate::{host::Host, planted::KEEPS_LAST_COPY};
+
+/// The part of an operator's records that the cluster consults after each event. Idle in runs without an operator.
+#[derive(Default)]
+pub(crate) struct LastCopies {
+    /// Each had a copy at the last look.
+    debts: Vec<Debt>,
+    /// The last look at each host, in order, followed by `snapshots`. A host may have gained rows and files since.
+    remains: Remains,
+    /// Whether the host of the current event may have removed or replaced a row.
+    has_removed: bool,
+    /// The snapshots that the operator is about to restore.
+    pub(super) snapshots: Vec<HostRemains>,
+    /// The machines that have lost their node. Their files count again if they join as its successor.
+    pub(super) detached_hosts: BTreeSet<usize>,
+}
+
+fn may_remove_copy(op: &Op) -> bool {
+    let is_piece = |table: Table, row_key: &[u8]| {
+        [Table::Object, Table::Inline, Table::Manifest, Table::BlockList].contains(&table)
+            || (table == Table::Meta && key::parse_held_row(row_key).is_some())
+    };
+    match op {
+        Op::Merge { table: Table::Intent, value, .. } => {
+            matches!(decode(Table::Intent, value), Ok(IntentRow::Dropped))
+        }
+        // Only these rows replace one with other contents.
+        Op::Merge {
+            table: table @ (Table::Object | Table::Manifest | Table::Meta), key, ..
+        }
+        | Op::Remove { table, key }
+        | Op::Forget { table, key }
+        | Op::Collect { table, key, .. } => is_piece(*table, key),
+        Op::Merge { .. }
+        | Op::Claim { .. }
+        | Op::Correct(_)
+        | Op::Enqueue { .. }
+        | Op::Reap { .. } => false,
+    }
+}
+
+impl LastCopies {
+    pub(crate) fn note_commit(&mut self, batches: &[Batch]) {
+        let mut ops = batches.iter().flat_map(|batch| &batch.ops);
+        self.has_removed |= !self.debts.is_empty() && ops.any(may_remove_copy);
+    }
+
+    /// Call after each event of host `at`. Reads only that host, unless a copy seems to be gone.
+    pub(crate) fn check_event(
+        &mut self,
+        hosts: &[Host],
+        at: usize,
+        has_unlinked: bool,
+    ) -> Result<(), String> {
+        let has_removed = std::mem::take(&mut self.has_removed) || has_unlinked;
+        if !has_removed || self.debts.is_empty() {
+            return Ok(());
+        }
+        if self.remains.0.len() == hosts.len() + self.snapshots.len() {
+            self.remains.0[at] = HostRemains::inspect(&hosts[at])?;
+            if self.debts.iter().all(|debt| debt.has_copy(&self.remains)) {
+                return Ok(());
+            }
+        }
+        self.check_disks(hosts, &format!("host {at}"))
+    }
+
+    /// Reads all hosts, and blames `cause` for each debt without a copy.
+    fn check_disks(&mut self, hosts: &[Host], cause: &str) -> Result<(), String> {
+        self.remains = self.inspect(hosts)?;
+        let (kept, lost): (Vec<_>, Vec<_>) =
+            self.debts.drain(..).partition(|debt| debt.has_copy(&self.remains));
+        self.debts = kept;
+        match lost.first() {
+            Some(debt) => Err(format!("{KEEPS_LAST_COPY}: {cause} has destroyed {debt}")),
+            None => Ok(()),
+        }
+    }
+
+    fn inspect(&self, hosts: &[Host]) -> Result<Remains, String> {
+        let inspect = |host: &Host| {
+            if self.detached_hosts.contains(&host.number) {
+                return Ok(HostRemains::default());
+            }
+            HostRemains::inspect(host)
+        };
+        let snapshots = self.snapshots.iter().cloned().map(Ok);
+        hosts.iter().map(inspect).chain(snapshots).collect::<Result<_, _>>().map(Remains)
+    }
+}
+
+impl Operator<'_> {
+    pub(super) fn last_copies(&mut self) -> &mut LastCopies {
+        &mut self.stress.cluster.world.last_copies
+    }
+
+    pub(super) fn inspect_disks(&self) -> Result<Remains, String> {
+        let cluster = &self.stress.cluster;
+        cluster.world.last_copies.inspect(&cluster.hosts)
+    }
+
+    /// For causes outside the events of hosts, such as the wiping of a drained node. Returns the contents of the disks.
+    pub(super) fn check_last_copies(&mut self, cause: &str) -> Result<Remains, String> {
+        let cluster = &mut self.stress.cluster;
+        cluster.world.last_copies.check_disks(&cluster.hosts, cause)?;
+        Ok(self.last_copies().remains.clone())
+    }
+
+    /// Call after each change of the ledger.
+    pub(super) fn watch_debts(&mut self) -> Result<(), String> {
+        self.watch_debts_except(|_| false)
+    }
+
+    pub(super) fn watch_debts_except(
+        &mut self,
+        is_exempt: impl Fn(&Debt) -> bool,
+    ) -> Result<(), String> {
+        let remains = self.inspect_disks()?;
+        let mut debts = self.ledger.list_debts();
+        debts.retain(|debt| !is_exempt(debt) && debt.has_copy(&remains));
+        self.last_copies().debts = debts;
+        self.last_copies().remains = remains;
+        Ok(())
+    }
+
+    /// Takes or replaces disks of these hosts, in no time. Excuses only the writes that had a copy just before, and have
+    /// none afterwards.
+    pub(super) fn lose_disks(
+        &mut self,
+        hosts: &[usize],
+        mishap: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let before = self.begin_loss(hosts)?;
+        mishap(self)?;
+        self.excuse_destroyed(&before, |_| true)
+    }
+
+    /// Returns the contents of the disks for [`Operator::excuse_destroyed`].
+    pub(super) fn begin_loss(&mut self, hosts: &[usize]) -> Result<Remains, String> {
+        self.follow_layouts();
+        let cluster = &mut self.stress.cluster;
+        self.ledger.strike_nodes(hosts.iter().map(|host| cluster.hosts[*host].node));
+        cluster.world.drop_check.note_loss();
+        self.check_last_copies("a power failure or a start")
+    }
+
+    /// Runs a command whose plan has named the keys that it destroys. All other keys stay under watch.
+    pub(super) fn destroy_named<T>(
+        &mut self,
+        is_named: impl Fn(&str) -> bool,
+        command: impl FnOnce(&mut Self) -> T,
+    ) -> Result<T, String> {
+        let before = self.check_last_copies("a power failure or a start")?;
+        self.watch_debts_except(|debt| is_named(&debt.key))?;
+        let outcome = command(self);
+        self.excuse_destroyed(&before, is_named)?;
+        Ok(outcome)
+    }
+
+    /// Excuses the writes of the chosen keys that have lost their last copy since `before`.
+    pub(super) fn excuse_destroyed(
+        &mut self,
+        before: &Remains,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Result<(), String> {
+        let after = self.inspect_disks()?;
+        let lost = self.ledger.excuse_destroyed(before, &after, is_chosen);
+        self.record(&format!("has no copy left of {lost:?}"));
+        self.watch_debts()
+    }
+}
