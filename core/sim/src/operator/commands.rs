@@ -212,7 +212,7 @@ impl Operator<'_> {
             }
             let choice = self.rng.pick(&choices);
             if let Ok(plan) = self.plan_choice(host, &remedy, choice) {
-                self.expect_choice(choice)?;
+                self.expect_choice(choice, &plan)?;
                 _ = self.take_step(&plan);
             }
         }

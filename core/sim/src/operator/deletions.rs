@@ -14,6 +14,7 @@ use super::{
     MINUTE, Operator,
     ledger::Write,
     remains::{Remains, StoredObject},
+    remedies::Plan,
 };
 use crate::{host::Host, planted::STAYS_DELETED};
 
@@ -99,19 +100,17 @@ impl Operator<'_> {
         self.ledger.strike_nodes(left_out);
     }
 
-    /// Call before the operator acts on a choice. One that restores held rows asks for the deleted objects among them.
-    pub(super) fn expect_choice(&mut self, choice: &ChoiceResp) -> Result<(), String> {
+    /// Call before the operator acts on a plan. A restoration asks for the deleted objects that its plan names, and for
+    /// those in held rows, which not every plan can name.
+    pub(super) fn expect_choice(&mut self, choice: &ChoiceResp, plan: &Plan) -> Result<(), String> {
         if choice.kind != ChoiceKind::Restore {
             return Ok(());
         }
         let remains = self.inspect_disks()?;
         for (name, writes) in &mut self.ledger.writes {
-            let held = remains.list_rows(name).filter(|(_, object)| object.is_held);
-            let sizes: Vec<usize> = held.filter_map(|(_, object)| object.size()).collect();
-            let is_held = |write: &Write| write.size().is_some_and(|size| sizes.contains(&size));
-            let Some(first) = writes.iter().position(is_held) else { continue };
-            for write in writes[first..].iter_mut().filter(|it| it.body.is_none() || is_held(it)) {
-                write.deletion = None;
+            let is_held = remains.list_rows(name).any(|(_, it)| it.is_held && it.size().is_some());
+            if is_held || plan.names_key(name) {
+                writes.iter_mut().for_each(|write| write.deletion = None);
             }
         }
         self.watch_debts()

@@ -17,6 +17,13 @@ pub(super) struct Plan {
     pub shown: StepResp,
 }
 
+impl Plan {
+    pub(super) fn names_key(&self, key: &str) -> bool {
+        let lines = self.shown.message.iter();
+        lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == key)
+    }
+}
+
 impl Operator<'_> {
     fn call_step(&mut self, host: usize, call: Call, body: &Value) -> Result<StepResp, Refused> {
         let answer = self.stress.try_admin(host, call, "", body).map(|answer| {

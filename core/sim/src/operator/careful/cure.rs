@@ -78,11 +78,6 @@ pub(super) fn describe_problem(host: usize, problem: &ProblemResp) -> String {
     format!("host {host} has {code} ({kind} {choices:?}, cause {caused_by:?}): {seen} {step}")
 }
 
-fn names_key(plan: &Plan, key: &str) -> bool {
-    let lines = plan.shown.message.iter();
-    lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == key)
-}
-
 impl CarefulOperator<'_> {
     /// Goes on until no node has a problem, all machines are back, and the disks have the wanted copies.
     pub(super) fn cure(&mut self) -> Result<(), String> {
@@ -409,9 +404,9 @@ impl CarefulOperator<'_> {
                 let served = if is_free { Some(self.probe_before_step()) } else { None };
                 let layout = self.read_layout(host);
                 let is_stale = before == planned && planned != self.read_situation(host);
-                self.operator.expect_choice(choice)?;
+                self.operator.expect_choice(choice, &plan)?;
                 let outcome = if plan.shown.loses_data {
-                    let is_named = |key: &str| names_key(&plan, key);
+                    let is_named = |key: &str| plan.names_key(key);
                     self.operator.destroy_named(is_named, |operator| operator.take_step(&plan))?
                 } else {
                     self.operator.take_step(&plan)
@@ -499,7 +494,7 @@ impl CarefulOperator<'_> {
         }
         if choice.kind == ChoiceKind::AcceptLoss {
             let keys = self.operator.ledger.list_current_debts().into_iter().map(|it| it.key);
-            self.given_up.extend(keys.filter(|key| names_key(plan, key)));
+            self.given_up.extend(keys.filter(|key| plan.names_key(key)));
         }
         // Its node restarts.
         if choice.kind == ChoiceKind::NewDisk {
@@ -518,7 +513,7 @@ impl CarefulOperator<'_> {
         if plan.shown.loses_data {
             if choice.kind == ChoiceKind::DeleteObjects && self.may_have_forked {
                 // The other side may have copies, which the deletion reaches later.
-                self.operator.ledger.excuse_keys(|key| names_key(plan, key));
+                self.operator.ledger.excuse_keys(|key| plan.names_key(key));
                 self.operator.watch_debts()?;
             }
             self.announce_losses();
