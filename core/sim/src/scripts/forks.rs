@@ -14,6 +14,7 @@ use mews_core::{
         decode, encode, key,
         names::MetaKey,
         object::{Content, ObjectRow},
+        queue::QueueItem,
         upload::IntentRow,
     },
     task::Task,
@@ -44,6 +45,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "repair-during-a-hand-over" => repair_during_hand_over,
         "hold-a-row-for-a-month" => hold_row_for_a_month,
         "hold-an-unrestorable-row" => hold_unrestorable_row,
+        "yield-with-a-queued-drop" => yield_with_queued_drop,
         _ => return None,
     })
 }
@@ -154,6 +156,27 @@ fn hold_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
     operator::scripts::set_everything_right(stress)?;
     stress.expect_status(2, &ClientRequest::Get("fork/0".to_owned()), 404)?;
     (1..3).try_for_each(|number| get_object(stress, 2, number))
+}
+
+/// The side that yields has decided to drop data that the other side still needs. The drop is due after the choice.
+fn yield_with_queued_drop(stress: &mut Stress) -> Result<(), String> {
+    put_object(stress, 0, 0)?;
+    run_for(stress, MINUTE)?;
+    partition_hosts(stress, SIDES[0], SIDES[1]);
+    run_for(stress, MINUTE)?;
+    recover_alone(stress)?;
+    stress.cluster.net.heal(&mut stress.cluster.world);
+    run_for(stress, 5 * MINUTE)?;
+    let (row_key, value) = find_first_object(stress)?;
+    let row: ObjectRow = decode(Table::Object, &value).map_err(|error| error.to_string())?;
+    let position = key::position_of(&row_key).ok_or("no position")?;
+    let data = row.content.data_id().ok_or("no blocks")?;
+    let job = QueueItem::DropData { position, data, unless: None };
+    let due = stress.cluster.world.true_time().after(MINUTE);
+    commit_on_host(stress, 0, Op::Enqueue { due, job })?;
+    stress.end_fork(2, 2)?;
+    run_for(stress, 10 * MINUTE)?;
+    get_object(stress, 2, 0)
 }
 
 /// The row of object 0 on host 0.

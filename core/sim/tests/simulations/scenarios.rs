@@ -45,6 +45,7 @@ test_scenarios! {
     dialled_by_a_process_that_is_gone,
     disk_full_for_a_day,
     dropped_by_a_former_holder,
+    dropped_by_a_side_that_yields,
     dropped_by_the_new_holder,
     expired_behind_locked_versions,
     expired_by_a_fast_clock,
