@@ -8,7 +8,10 @@ use mews_base::{
 };
 use mews_store::{
     Guard, Op, Stored, Table, digest,
-    table::{key, merge},
+    table::{
+        self, key, merge,
+        object::{Content, ObjectRow},
+    },
 };
 
 use crate::{
@@ -198,14 +201,26 @@ impl PendingRow {
         let inline = digest::to_inline_bytes(inline.clone());
         SendDecision::Send(unchanged, Op::Merge { table, key, value, inline })
     }
+
+    /// The delete marker that must accompany an old tombstone of an object with versions. The
+    /// holders lack the marker's own row, so that row counts as deleted and is never sent. Without
+    /// the marker, they would list a latest version that no GET finds.
+    pub(super) fn plan_delete_marker(&self, table: Table) -> Option<Op> {
+        if table != Table::Object || !self.may_be_deleted {
+            return None;
+        }
+        let row: ObjectRow = table::decode(table, &self.value).ok()?;
+        if row.content != Content::Deleted {
+            return None;
+        }
+        let (key, marker) = row.to_version_row(&self.key, false)?;
+        Some(Op::Merge { table, key, value: table::encode(&marker), inline: None })
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use mews_store::table::{
-        self,
-        object::{Content, Meta, ObjectRow},
-    };
+    use mews_store::table::object::Meta;
 
     use super::*;
 

@@ -52,6 +52,7 @@ use super::{
     compare::{PositionRange, key_range, split_positions},
     doubtful_rows,
     judge::{self, Judge, Testimony, Verdict},
+    pending_markers::is_pending_marker,
 };
 use crate::{
     gc::{
@@ -323,6 +324,12 @@ impl SyncRun<'_> {
             if judge.judge_missing_row(self.cx.view(), position, row.written, &answers)
                 == Verdict::Deleted
             {
+                let others: Vec<NodeId> = answers.keys().copied().collect();
+                if table == Table::Object
+                    && is_pending_marker(self.cx, &row.key, &row.value, &others).await?
+                {
+                    continue;
+                }
                 judged.deleted.push(row);
                 for node in earlier.into_iter().filter(|_| holds) {
                     judged.earlier.entry(node).or_default().push(row.key.clone().into());

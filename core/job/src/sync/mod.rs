@@ -19,6 +19,7 @@ pub mod doubtful_rows;
 pub(super) mod judge;
 mod objects;
 mod origin;
+mod pending_markers;
 mod positions;
 mod witness;
 

@@ -38,6 +38,7 @@ test_scenarios! {
     damaged_row_on_a_slow_disk,
     damaged_row_repair_timed_out,
     degraded_reads,
+    deleted_at_a_replaced_node,
     deleted_before_a_long_cut,
     deleted_current_versions,
     deleted_under_a_fast_clock,
