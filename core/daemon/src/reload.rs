@@ -39,7 +39,8 @@ pub fn reload_options(running: &mut Config, started: &Setup, new: &Setup) -> Rel
             replication_factor "replication_factor", metadata_fsync "metadata_fsync",
             encryption_keys "encryption_key", acme "[tls.acme]";
         no_option: build, s3_ports, web_ports, inline_max, part_min, index_shards, resharding, sync, block_delay,
-            tombstone_delay, trash_budget, list_skips_max, page_rows_max, tuning, webhooks, has_snapshots_dir
+            tombstone_delay, trash_budget, list_skips_max, page_rows_max, slice_length, tuning, webhooks,
+            has_snapshots_dir
     }
     compare! { Setup, started, new;
         apply: ;

@@ -117,9 +117,15 @@ impl<'a> Pager<'a> {
         Self::new(cx, ScanSource::Quorum(at), table, range)
     }
 
-    /// Sets the number of rows in a page.
+    /// Sets the exact number of rows in a page, for a caller that relies on this number.
     pub fn limit(self, limit: usize) -> Self {
         Self { limit, ..self }
+    }
+
+    /// Like [`Self::limit`], but tests may make the pages smaller.
+    pub fn limit_at_most(self, limit: usize) -> Self {
+        let rows_max = self.cx.view().config.page_rows_max;
+        self.limit(limit.min(rows_max))
     }
 
     pub fn paging(self, paging: Paging) -> Self {

@@ -108,7 +108,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if webhooks.is_empty() || cx.view().ring.version() == 0 {
         return Ok(JobOutcome::Done);
     }
-    let slice = TimeSlice::begin(cx);
+    let slice = TimeSlice::begin_with_preparation(cx);
     let busy_webhooks = AtomicUsize::new(webhooks.len());
     let mut window = Window::new(webhooks.len());
     for webhook in &webhooks {

@@ -25,9 +25,8 @@ pub(crate) async fn rest_after_page(pager: &Pager<'_>, work: WorkKind) {
     }
 }
 
-/// A run ends after this time, and the job starts again. A run keeps the view from its start, and a new layout waits
-/// for every run with an older view.
-pub(crate) const SLICE_LENGTH: Duration = Duration::from_secs(20);
+/// The time for the reads that precede the first step of a run.
+const PREPARATION_TIME: Duration = Duration::from_millis(500);
 
 /// The time slice of a run.
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +36,19 @@ pub(crate) struct TimeSlice {
 }
 
 impl TimeSlice {
+    /// For a job that takes at least one step in each run.
     pub(crate) fn begin(cx: &Cx) -> Self {
-        Self { end: cx.now().mono.after(SLICE_LENGTH), pace: cx.view().config.tuning.pace }
+        Self::with_length(cx, cx.view().config.slice_length)
+    }
+
+    /// For a job that checks the slice before its first step, and so would never advance in the
+    /// simulator's shortest slices.
+    pub(crate) fn begin_with_preparation(cx: &Cx) -> Self {
+        Self::with_length(cx, cx.view().config.slice_length.max(PREPARATION_TIME))
+    }
+
+    fn with_length(cx: &Cx, length: Duration) -> Self {
+        Self { end: cx.now().mono.after(length), pace: cx.view().config.tuning.pace }
     }
 
     pub(crate) fn is_over(self, cx: &Cx) -> bool {

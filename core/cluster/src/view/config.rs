@@ -185,6 +185,9 @@ pub struct Config {
     pub list_skips_max: usize,
     /// Only tests lower this, so that the scans of a small store have many pages.
     pub page_rows_max: usize,
+    /// A job's run ends after this time, and the job starts again. A run keeps the view from its
+    /// start, and a new layout waits for every run with an older view. Only the simulator changes it.
+    pub slice_length: Duration,
     /// `None` only in the simulator, where most runs have no moves.
     pub resharding: Option<Resharding>,
     pub sync: SyncLimits,
@@ -254,6 +257,7 @@ impl Default for Config {
             // Some 15 MB of rows, which a board reads well within the timeout of a call.
             list_skips_max: 1 << 17,
             page_rows_max: usize::MAX,
+            slice_length: Duration::from_secs(20),
             resharding: Some(Resharding::default()),
             block_delay: Duration::from_secs(600),
             tombstone_delay: Duration::from_secs(24 * 3600),

@@ -90,7 +90,7 @@ struct FetchRun<'a> {
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // A check that fails must not hold up the queue.
     let checked = presence::run_due_check(cx).await;
-    let slice = TimeSlice::begin(cx);
+    let slice = TimeSlice::begin_with_preparation(cx);
     requeue_failed(cx).await?;
     let (stop_reason, failed_folders) = Default::default();
     let run = FetchRun { cx, slice, stop_reason, failed_folders };

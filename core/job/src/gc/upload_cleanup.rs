@@ -251,7 +251,7 @@ impl DataRef<'_> {
         let source =
             if is_local { ScanSource::Node(cx.view().node) } else { ScanSource::Quorum(position) };
         let pager = Pager::new(cx, source, table, key::data_range(position, id));
-        let mut pager = pager.limit(page_limit(table)).paging(Paging::Draining);
+        let mut pager = pager.limit_at_most(page_limit(table)).paging(Paging::Draining);
         while let Some(rows) = pager.next_page().await? {
             let mut ops = Vec::new();
             for (row_key, value) in rows {

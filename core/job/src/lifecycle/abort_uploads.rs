@@ -37,7 +37,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
     let pass = RowPass::resume(cx, Job::Uploads.name()).await?;
     let mut pager =
-        Pager::local(cx, Table::Upload, pass.trim_range(key::ALL)).limit(UPLOADS_PER_PAGE);
+        Pager::local(cx, Table::Upload, pass.trim_range(key::ALL)).limit_at_most(UPLOADS_PER_PAGE);
     while let Some(rows) = pager.next_page().await? {
         let mut open: BTreeMap<BucketId, Vec<Upload>> = BTreeMap::new();
         for (row_key, value) in rows {

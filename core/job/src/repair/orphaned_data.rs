@@ -112,7 +112,10 @@ impl RepairRun<'_> {
         while ids.len() < DATA_IDS_PER_SCAN {
             let began = cx.now().mono;
             let range = (self.row.after.clone(), key::position_range(position).1);
-            let page = Pager::local(cx, table, range).limit(page_limit(table)).first_page().await?;
+            let page = Pager::local(cx, table, range)
+                .limit_at_most(page_limit(table))
+                .first_page()
+                .await?;
             for (row_key, _) in &page.rows {
                 let id = key::data_of(row_key).ok_or_else(|| malformed_key(table, row_key))?;
                 if ids.last() != Some(&id) {

@@ -70,7 +70,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let unfinished = scan_meta(cx, UNFINISHED_PREFIX, PAGE_ROWS).await?;
     // In weaker modes, a read quorum may lack acknowledged writes.
     let may_freeze = view.config.consistency == Consistency::Consistent && is_cluster_stable(view);
-    let slice = TimeSlice::begin(cx);
+    let slice = TimeSlice::begin_with_preparation(cx);
     let mut failure = None;
     let mut is_moving = false;
     for (row_key, _) in unfinished.rows {

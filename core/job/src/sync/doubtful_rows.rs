@@ -198,7 +198,7 @@ async fn release_page(
 ) -> Result<(u64, bool), PeerError> {
     let count = DoubtfulCount::read(cx).await?;
     let pager = Pager::local(cx, Table::Meta, key::held_range(&[]));
-    let page = pager.limit(ROWS_PER_BATCH).first_page().await?;
+    let page = pager.limit_at_most(ROWS_PER_BATCH).first_page().await?;
     let released = page.rows.len() as u64;
     let is_last = page.next.is_none();
     for (held_key, value) in page.rows {

@@ -15,7 +15,6 @@ use mews_store::{
 use super::*;
 use crate::{
     block::scrub::{ScrubRequest, store_command},
-    pacing::SLICE_LENGTH,
     repair::{Repair, RepairRow, cancel, launch, list_running},
 };
 
@@ -25,10 +24,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 pub(super) fn run_slowly(host: &mut Host, job: Job) -> JobOutcome {
     let (task, slot) = create_task(job, host.view.clone(), host.seed.child());
     let mut running = host.start_task(task);
-    let slow_until = host.now.mono.after(50 * SLICE_LENGTH);
+    let slow_until = host.now.mono.after(50 * host.view.config.slice_length);
     while running.step(host) {
         if host.now.mono < slow_until {
-            host.elapse(SLICE_LENGTH);
+            host.elapse(host.view.config.slice_length);
         }
     }
     slot.get().unwrap().outcome
@@ -195,7 +194,7 @@ fn run_without_progress(host: &mut Host, job: Job, prefix: &[u8]) -> JobOutcome 
     let (task, slot) = create_task(job, host.view.clone(), host.seed.child());
     let mut running = host.start_task(task);
     while running.step(host) {
-        host.elapse(SLICE_LENGTH);
+        host.elapse(host.view.config.slice_length);
         host.store.put(Table::Meta, &row_key, &value).unwrap();
     }
     slot.get().unwrap().outcome

@@ -140,7 +140,7 @@ async fn rest_or_pause(cx: &Cx, slice: TimeSlice, began: Instant) -> ControlFlow
 async fn remove_all_rows(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx);
     let mut pager = Pager::local(cx, Table::Meta, trash::full_range())
-        .limit(PAGE_ENTRIES)
+        .limit_at_most(PAGE_ENTRIES)
         .paging(Paging::Draining);
     while let Some(rows) = pager.next_page().await? {
         commit_local(cx, rows.into_iter().map(|(key, _)| remove_op(Table::Meta, key)).collect())

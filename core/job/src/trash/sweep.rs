@@ -68,7 +68,7 @@ impl Sweep {
         loop {
             let began = cx.now().mono;
             let range = (self.next.clone(), Some(trash::GAP_PREFIX.to_vec()));
-            let pager = Pager::local(cx, Table::Meta, range).limit(PAGE_ENTRIES);
+            let pager = Pager::local(cx, Table::Meta, range).limit_at_most(PAGE_ENTRIES);
             let page = pager.first_page().await?;
             match &mut self.survey {
                 Some(survey) => survey_page(survey, &mut self.users, page.rows, times),

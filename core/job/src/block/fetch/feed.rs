@@ -99,7 +99,7 @@ pub(super) async fn process_queue(run: &FetchRun<'_>) -> Result<(), PeerError> {
 impl QueueFeed<'_> {
     async fn scan_queue(&mut self, from: Vec<u8>) -> Result<(), PeerError> {
         let run @ &FetchRun { cx, slice, .. } = self.run;
-        let mut pager = Pager::local(cx, Table::Fetch, (from, None)).limit(PAGE_BLOCKS);
+        let mut pager = Pager::local(cx, Table::Fetch, (from, None)).limit_at_most(PAGE_BLOCKS);
         while let Some(rows) = self.window.run_during(pager.next_page()).await? {
             let mut blocks = Vec::new();
             let begun = self.in_flight.clone();

@@ -180,7 +180,7 @@ async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome
         if bytes_needed == 0 {
             rest_after_page(&pager, WorkKind::Backlog).await;
         }
-        pager = pager.limit(PAGE_ROWS);
+        pager = pager.limit_at_most(PAGE_ROWS);
     }
     // The range is empty now, so any bytes that are still counted for it are an error of the estimates.
     if tier == Tier::Trashed {
