@@ -41,6 +41,16 @@ fn fresh_seeds_go_on_after_failures_and_report_each() {
 }
 
 #[test]
+fn fresh_seeds_run_only_the_chosen_setups() {
+    let output = run_script(&["--only", "^operator.txt", "60", "500"]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    assert_eq!(find_row(&text, "all "), Some(vec!["500", "2", "0"]), "{text}");
+    assert_eq!(text.matches("== ").count(), 1, "{text}");
+    assert_eq!(run_script(&["--only", "no-such-setup"]).status.code(), Some(2));
+}
+
+#[test]
 fn fresh_seeds_refuse_a_time_that_is_no_number() {
     assert_eq!(run_script(&["1h"]).status.code(), Some(2));
 }
