@@ -163,6 +163,14 @@ impl ClientRequest {
         "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>",
     );
 
+    /// PutBucketEncryption with the cluster's key.
+    pub const ENABLE_ENCRYPTION: Self = Self::Configure(
+        "encryption",
+        "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
+         <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></\
+         ServerSideEncryptionConfiguration>",
+    );
+
     pub fn is_write(&self) -> bool {
         !["GET", "HEAD"].contains(&build_request(BUCKET, self).0)
     }

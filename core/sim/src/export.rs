@@ -9,6 +9,7 @@ use mews_core::{
     domain::digest,
     id::{BucketId, Hash, Position},
     table::{access::BucketRow, key, object::Meta},
+    view::EncryptionKey,
 };
 
 /// An object, or an older version of one.
@@ -33,9 +34,10 @@ impl ExportedObject {
 /// All objects of all buckets in these databases.
 pub(crate) fn export_objects(
     replicas: &[Replica],
+    keys: &[EncryptionKey],
     load_block: &dyn Fn(Hash) -> Result<Bytes, String>,
 ) -> Vec<ExportedObject> {
-    let reader = ContentReader { replicas, keys: &[], load_block };
+    let reader = ContentReader { replicas, keys, load_block };
     let mut objects = Vec::new();
     for (id, bucket) in scan_rows::<BucketRow>(replicas, key::ALL) {
         let Some(id) = BucketId::from_slice(&id).filter(|_| !bucket.deleted) else { continue };

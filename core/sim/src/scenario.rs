@@ -193,6 +193,9 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "lifecycle" => plan.workload.lifecycle = value == "yes",
         "twice_every" => plan.workload.duplicate_every = number()?,
         "all_features" if value == "yes" => plan.enable_all_features(seed),
+        "independent_features" if value == "yes" => plan.draw_independent_features(seed),
+        "small_steps" if value == "yes" => plan.shrink_job_steps(),
+        "long_sleep" => plan.sleeps_long = value == "yes",
         "script" => {
             let script = seams::find_script(value).or_else(|| lines::find_script(value));
             let script = script.or_else(|| sites::find_script(value));

@@ -1,10 +1,12 @@
 //! A run of a whole cluster. First, clients work while faults happen (safety). Then all faults are healed, and the
 //! cluster has to converge within a bound (liveness). Finally, all data is checked for consistency.
 
+mod abandoned_uploads;
 pub(crate) mod aimed;
 mod bad_starts;
 mod calls;
 mod claims;
+mod encryption;
 mod ending;
 mod events;
 pub(crate) mod failing_disks;
@@ -63,6 +65,10 @@ pub(crate) const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
 /// would be most of a run.
 const AWAKE_TIME: Duration = Duration::from_secs(2);
 const SUSPEND_TIME: Duration = Duration::from_secs(18);
+
+/// With [`RunPlan::sleeps_long`], a suspension takes the rest of the wait divided by this number.
+/// The machines still wake often before its end, so work of several runs of jobs gets done.
+const LONG_SLEEP_DIVISOR: u32 = 3;
 
 /// Wake-ups with numbers from here on are not for clients.
 pub(crate) const NEMESIS_WAKE: u64 = 1 << 32;
@@ -208,6 +214,7 @@ impl Stress {
         self.check_events()?;
         self.run_disasters()?;
         self.end_holds_at_random()?;
+        self.rotate_encryption_key()?;
         if self.plan.ends_with_downtime {
             self.check_after_downtime()?;
         }
@@ -256,7 +263,10 @@ impl Stress {
         let is_due = waits && now >= self.suspend_at;
         // A ping in flight would time out, and break a connection after all faults have ended.
         if is_due && self.cluster.is_idle() && !self.cluster.net.has_bytes_in_flight() {
-            self.cluster.skip_time(SUSPEND_TIME.min(until.since(now)));
+            let rest = until.since(now);
+            let share =
+                if self.plan.sleeps_long { rest / LONG_SLEEP_DIVISOR } else { Duration::ZERO };
+            self.cluster.skip_time(share.max(SUSPEND_TIME).min(rest));
             self.suspend_at = self.cluster.world.now.after(AWAKE_TIME);
         }
     }

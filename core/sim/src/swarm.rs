@@ -2,6 +2,7 @@
 //! that lack most faults find bugs that runs with all of them hide (Groce et al., Swarm Testing, 2012).
 
 mod bad_day;
+mod independent;
 
 use std::time::Duration;
 
@@ -72,6 +73,10 @@ pub struct RunPlan {
     pub ends_with_downtime: bool,
     /// Whether the operator runs the repairs that free unclaimed data. The checks against leaks need them.
     pub frees_unclaimed: bool,
+    /// Whether the bucket encrypts its objects with the cluster's key.
+    pub encrypts: bool,
+    /// Whether idle machines are suspended for minutes at a time during a long wait.
+    pub sleeps_long: bool,
     /// If not empty, an [operator](crate::operator) makes these moves, in place of the clients and faults.
     pub moves: Vec<Move>,
     /// If set, a [careful operator](crate::operator::careful) has this day, in place of the clients and faults.
@@ -471,6 +476,8 @@ impl RunPlan {
             fill_blocks: 0,
             ends_with_downtime: rng.one_in(4),
             frees_unclaimed: true,
+            encrypts: false,
+            sleeps_long: false,
             moves: Vec::new(),
             bad_day: None,
             aims: Vec::new(),

@@ -271,7 +271,9 @@ impl Host {
             unread.borrow_mut().remove(&block);
             Ok(bytes)
         };
-        let objects = export::export_objects(&[Replica::new(offer.rows.clone())], &load_block);
+        let keys = &self.options.config.encryption_keys;
+        let objects =
+            export::export_objects(&[Replica::new(offer.rows.clone())], keys, &load_block);
         world.stats.exports += objects.iter().filter(|it| it.content.is_ok()).count() as u64;
         if let Some(object) = objects.iter().find(|object| object.has_wrong_bytes()) {
             let reason = format!("{:?} exports with wrong bytes", object.key);

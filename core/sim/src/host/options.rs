@@ -20,6 +20,8 @@ pub struct HostOptions {
     pub has_failing_disks: bool,
     /// Whether the run checks the holds of daily snapshots.
     pub checks_holds: bool,
+    /// Whether each start compacts the database, however small the file is.
+    pub compacts_at_start: bool,
     /// Whether downloads must often give their memory back.
     pub shrinks_downloads: bool,
     /// Whether a commit sometimes waits for seconds, while other commits and jobs overtake it.
@@ -60,6 +62,7 @@ impl Default for HostOptions {
             data_dirs: None,
             has_failing_disks: false,
             checks_holds: false,
+            compacts_at_start: false,
             shrinks_downloads: false,
             delays_commits: false,
             crashes_after_jobs: false,

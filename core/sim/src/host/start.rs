@@ -31,6 +31,10 @@ use crate::{
 
 const DATA_DIR: &str = "data";
 
+/// The length that a host reports for its database in order to get it compacted. The real files
+/// are too small for that.
+const SPARSE_FILE_LEN: u64 = 1 << 30;
+
 /// A start that was refused, or has failed.
 #[derive(Debug)]
 pub struct FailedStart {
@@ -343,7 +347,10 @@ impl Host {
             }
             // Nothing reads a journal that was set aside.
             Step::SetJournalAside | Step::RemoveJournal => drop(image.replace_journal(Vec::new())?),
-            // Simulated databases are too small for it.
+            Step::Compact if self.options.compacts_at_start => {
+                let available = if image.is_full() { 0 } else { u64::MAX };
+                opened.redb().map_or(Ok(()), |db| db.compact(SPARSE_FILE_LEN, available))?;
+            }
             Step::Compact => {}
             Step::TakeSnapshot(_) if image.is_full() => {
                 return Err(messages::no_upgrade_snapshot("the disk is full").into());

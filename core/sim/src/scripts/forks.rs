@@ -46,6 +46,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "hold-a-row-for-a-month" => hold_row_for_a_month,
         "hold-an-unrestorable-row" => hold_unrestorable_row,
         "yield-with-a-queued-drop" => yield_with_queued_drop,
+        "restore-held-rows-partly" => restore_held_rows_partly,
         _ => return None,
     })
 }
@@ -137,6 +138,27 @@ fn hold_row_for_a_month(stress: &mut Stress) -> Result<(), String> {
 
 /// The side that yields has an old object whose data the other side has dropped. The operator can only discard it.
 fn hold_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
+    end_fork_with_dropped_data(stress)?;
+    discard_unrestorable_row(stress)
+}
+
+/// The operator asks for a restoration although one object cannot return. The other one must.
+fn restore_held_rows_partly(stress: &mut Stress) -> Result<(), String> {
+    stress.waits_for_days = true;
+    end_fork_with_dropped_data(stress)?;
+    run_for(stress, 10 * MINUTE)?;
+    for host in SIDES[0] {
+        stress.publish_held_writes(stress.cluster.hosts[*host].node);
+    }
+    run_for(stress, 10 * MINUTE)?;
+    get_object(stress, 2, 1).map_err(|error| format!("after a partial restoration: {error}"))?;
+    discard_unrestorable_row(stress)?;
+    run_for(stress, 10 * MINUTE)?;
+    copies::check_copies(&stress.cluster, &stress.cluster.hosts[2])
+}
+
+/// Only the side that yields has objects 0 and 1. The other side has dropped the data of object 0.
+fn end_fork_with_dropped_data(stress: &mut Stress) -> Result<(), String> {
     stress.cluster.world.is_split_brain = true;
     partition_hosts(stress, SIDES[0], SIDES[1]);
     run_for(stress, MINUTE)?;
@@ -152,7 +174,10 @@ fn hold_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
     let key = key::intent(key::position_of(&row_key).ok_or("no position")?, listed.data);
     let value = encode(&IntentRow::Dropped);
     commit_on_host(stress, 2, Op::Merge { table: Table::Intent, key, value, inline: None })?;
-    stress.choose_side(2, 2)?;
+    stress.choose_side(2, 2).map(drop)
+}
+
+fn discard_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
     operator::scripts::set_everything_right(stress)?;
     stress.expect_status(2, &ClientRequest::Get("fork/0".to_owned()), 404)?;
     (1..3).try_for_each(|number| get_object(stress, 2, number))

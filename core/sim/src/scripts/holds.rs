@@ -145,7 +145,7 @@ fn check_export(
         let bytes = hosts.iter().find_map(|host| host.read_sound_file(block));
         bytes.ok_or_else(|| format!("no host has {block:?}"))
     };
-    let exported = export_objects(&replicas.map_err(describe)?, &load_block);
+    let exported = export_objects(&replicas.map_err(describe)?, &[], &load_block);
     for (key, content) in objects {
         let found = exported.iter().find(|object| object.key == *key);
         match found.map(|object| &object.content) {

@@ -33,13 +33,6 @@ const SET_DEFAULT_RETENTION: ClientRequest = ClientRequest::Configure(
     </ObjectLockConfiguration>",
 );
 
-const ENABLE_ENCRYPTION: ClientRequest = ClientRequest::Configure(
-    "encryption",
-    "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
-     <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></\
-     ServerSideEncryptionConfiguration>",
-);
-
 pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {
         "correct-a-fast-clock" => correct_a_fast_clock,
@@ -232,7 +225,7 @@ fn remove_the_only_key(stress: &mut Stress) -> Result<(), String> {
         ))
     };
     give_key(stress, 0)?;
-    stress.retry_until_ok(&ENABLE_ENCRYPTION)?;
+    stress.retry_until_ok(&ClientRequest::ENABLE_ENCRYPTION)?;
     stress.retry_until_ok(&ClientRequest::PutWithChecksum(KEY.to_owned()))?;
     replace_host(stress, 0, 1)?;
     for has_key in [false, true] {

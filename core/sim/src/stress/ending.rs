@@ -116,6 +116,7 @@ impl Stress {
         self.discard_held_rows();
         self.accept_losses();
         self.wait_for_table_repairs()?;
+        self.abandon_uploads()?;
         let set_back = self.list_set_back_clocks();
         for host in 0..self.cluster.hosts.len() {
             // A power cut is a fault: it brings unlinked files back.
@@ -141,6 +142,7 @@ impl Stress {
             self.run_until(self.cluster.world.now.after(ORPHAN_SEARCH_TIME))?;
         }
         self.wait_for_expiry()?;
+        self.wait_for_abandoned_uploads()?;
         self.converge()?;
         if !self.plan.frees_unclaimed {
             self.read_listed_versions()?;

@@ -35,6 +35,9 @@ impl Stress {
         if self.plan.emits_events() {
             self.retry_until_ok(&ClientRequest::EnableEvents)?;
         }
+        if self.plan.encrypts {
+            self.retry_until_ok(&ClientRequest::ENABLE_ENCRYPTION)?;
+        }
         if self.plan.workload.lifecycle {
             self.set_lifecycle()?;
         }

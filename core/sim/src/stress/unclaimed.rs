@@ -45,7 +45,8 @@ impl Stress {
         let every = Duration::from_secs(2);
         self.wait_until("the operator's repairs do not end", CONVERGE_TIMEOUT, every, |stress| {
             let mut running = stress.cluster.hosts.iter().filter(|host| host.is_up());
-            running.try_for_each(|host| stress.check_repairs_ended(host))
+            let names = ["uploads", "versions", "block-refs"];
+            running.try_for_each(|host| stress.check_repairs_ended(host, &names))
         })
     }
 
@@ -60,8 +61,8 @@ impl Stress {
         self.confirm_clocks_of(former)
     }
 
-    fn check_repairs_ended(&self, host: &Host) -> Result<(), String> {
-        for name in ["uploads", "versions", "block-refs"] {
+    pub(super) fn check_repairs_ended(&self, host: &Host, names: &[&str]) -> Result<(), String> {
+        for name in names {
             let row_key = [MetaPrefix::Repair.bytes(), name.as_bytes()].concat();
             if host.inspect(|rows: &dyn Snapshot| rows.get(Table::Meta, &row_key))?.is_some() {
                 let jobs = host.status(&self.cluster.world).into_iter().flat_map(|it| it.jobs);
