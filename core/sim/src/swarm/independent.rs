@@ -79,6 +79,7 @@ impl RunPlan {
             tags: rng.one_in(3),
             versions,
             legal_holds: versions && rng.one_in(3),
+            deletes_current_versions: versions && rng.one_in(2),
             uses_counter: rng.one_in(4),
             events: rng.one_in(3),
             lifecycle: rng.one_in(2),
@@ -112,6 +113,8 @@ impl RunPlan {
         if rng.one_in(DEGRADED_EVERY) {
             self.options.config.consistency = Consistency::Degraded;
         }
+        self.options.delays_commits = rng.one_in(3);
+        self.options.crashes_after_jobs = rng.one_in(3);
     }
 
     /// Failing disks replace all other losses, because together they may destroy a last copy.
@@ -167,13 +170,16 @@ mod tests {
         for disaster in Disaster::ALL {
             assert!(plans.iter().any(|plan| plan.disasters.contains(&disaster)), "{disaster:?}");
         }
-        let features: [fn(&RunPlan) -> bool; 12] = [
+        let features: [fn(&RunPlan) -> bool; 15] = [
             |plan| plan.workload.conditional,
             |plan| plan.workload.tags,
             |plan| plan.workload.uses_counter,
             |plan| plan.workload.lifecycle,
             |plan| plan.workload.events,
             |plan| plan.workload.legal_holds,
+            |plan| plan.workload.deletes_current_versions,
+            |plan| plan.options.delays_commits,
+            |plan| plan.options.crashes_after_jobs,
             |plan| plan.encrypts,
             RunPlan::is_degraded,
             |plan| plan.options.checks_holds,
