@@ -312,8 +312,9 @@ impl StackCheck<'_> {
             let are_null = id == Some(NULL) && it.id.as_deref() == Some(NULL);
             are_null && it.is_ordered && push.ended < it.began && it.ended < sighting.began
         };
+        let is_superseded = is_first_attempt && push.ended < sighting.began;
         push.began < sighting.ended
-            && !(is_first_attempt && push.ended < sighting.began)
+            && !is_superseded
             && !self.stack.removals.values().any(deletes)
             && !self.stack.pushes.values().any(replaces)
     }
