@@ -150,6 +150,10 @@ impl DataRef<'_> {
     /// do the same, and the later ones find it done.
     async fn drop_references(self, blocks: Vec<Hash>) -> Result<(), PeerError> {
         let Self { cx, id, .. } = self;
+        if cx.view().is_left_out {
+            // The drop may come from one side of a fork, while the present holders need the data.
+            return Ok(());
+        }
         // At most as many groups as a page has rows.
         let mut groups: Vec<(Position, Vec<Hash>)> = Vec::new();
         for block in blocks {

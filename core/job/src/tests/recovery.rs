@@ -133,6 +133,26 @@ fn a_new_layout_raises_no_question_about_the_kept_copy_of_a_deleted_object() {
     }
 }
 
+#[test]
+fn cleanup_after_a_drop_on_a_lost_node_keeps_the_references_of_the_present_holders() {
+    for is_left_out in [true, false] {
+        let mut cluster = cluster_after_return();
+        cluster.hosts[0].view_mut().is_left_out = is_left_out;
+        let data = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
+        let position = Position(7);
+        let block = test_block(7);
+        cluster.hosts[1].apply_ops(vec![ref_row(data, &block)]);
+        cluster.hosts[0].apply_ops(vec![block_list_op(position, data, 0, &block)]);
+        cluster.hosts[0].apply_ops(vec![intent_op(position, data, IntentRow::Dropped)]);
+        cluster.elapse(Duration::from_secs(3600));
+        cluster.run(0, Job::Queue);
+        assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
+        let (_, row) = cluster.hosts[1].store.rows(Table::BlockRef).next().unwrap();
+        let reference: BlockRefRow = table::decode(Table::BlockRef, row).unwrap();
+        assert_eq!(reference.is_live(), is_left_out);
+    }
+}
+
 /// The other side of a fork had missed the object that names the data, and took it for that of a failed upload.
 #[test]
 fn data_that_a_lost_node_has_dropped_stays_on_the_present_holders() {
