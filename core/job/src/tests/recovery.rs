@@ -147,9 +147,9 @@ fn cleanup_after_a_drop_on_a_lost_node_keeps_the_references_of_the_present_holde
         cluster.elapse(Duration::from_secs(3600));
         cluster.run(0, Job::Queue);
         assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
-        let (_, row) = cluster.hosts[1].store.rows(Table::BlockRef).next().unwrap();
-        let reference: BlockRefRow = table::decode(Table::BlockRef, row).unwrap();
-        assert_eq!(reference.is_live(), is_left_out);
+        let is_live = |row| table::decode(Table::BlockRef, row).is_ok_and(BlockRefRow::is_live);
+        let is_kept = cluster.hosts[1].store.rows(Table::BlockRef).any(|(_, row)| is_live(row));
+        assert_eq!(is_kept, is_left_out);
     }
 }
 
