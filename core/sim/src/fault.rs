@@ -217,7 +217,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 70] = [
+    pub const CLUSTER: [Self; 71] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -247,6 +247,7 @@ impl PlantedFault {
         Self::NoHandOver,
         Self::AdoptedRecovery,
         Self::ForgedOrigin,
+        Self::LostTombstones,
         Self::BlindSearches,
         Self::NoRestoration,
         Self::BlindBlockCopy,

@@ -119,6 +119,7 @@ pub const ALL: [FaultCase; 98] = [
     in_cluster(PlantedFault::QuorumOfOne, &[("faults", "cut, kill"), ("night", "no")]),
     in_cluster(PlantedFault::EarlyCommitAck, &[("faults", "power"), ("night", "no")]),
     in_cluster(PlantedFault::NoAntiEntropy, &[("faults", "kill"), ("night", "no")]),
+    with_operator(PlantedFault::NoAntiEntropy, CONVERGES_AFTER_REMEDIES, "stop, mend, start"),
     in_cluster(
         PlantedFault::EarlyTombstoneGc,
         &[("faults", "kill"), ("keys", "3"), ("night", "no")],
@@ -224,7 +225,6 @@ pub const ALL: [FaultCase; 98] = [
         "back-up, wait, lose-all-metadata, wait, adopt-data",
     ),
     with_operator(PlantedFault::LostTombstones, STAYS_DELETED, "mend, mend, mend"),
-    with_operator(PlantedFault::NoAntiEntropy, CONVERGES_AFTER_REMEDIES, "stop, mend, start"),
     // Only through the operator's repairs. In `blind-searches.txt`, the same fault does no harm without them.
     in_cluster(PlantedFault::BlindSearches, &[("operator", "yes"), ("moves", "wait")]),
     in_cluster(
