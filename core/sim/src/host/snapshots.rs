@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_core::{
     block::disk::Disk,
     effect::{PeerError, SnapshotCommand, SnapshotId, SnapshotListing},
-    job::snapshot,
+    job::{Job, snapshot},
     store::{
         Answer, Batch, COUNTER_REPAIR_KEY, DAMAGED_COUNT_KEY, Op, RECOUNT_DUE_KEY, Read, Snapshot,
         StoreError, Table, copy, read::answer_read,
@@ -44,7 +44,13 @@ impl Host {
         let view = self.view()?;
         // A failing disk may refuse it.
         let take = move |cx| async move { drop(snapshot::take(&cx, is_daily).await) };
-        Some(Task::new("snapshot", rng.seed(), view, take))
+        Some(Task::new(Job::Snapshot.name(), rng.seed(), view, take))
+    }
+
+    /// Whether the job `snapshot` is running, or a task from [`Host::create_snapshot_task`].
+    pub(crate) fn has_snapshot_task(&self) -> bool {
+        let mut tasks = self.process.iter().flat_map(|process| process.tasks.values());
+        tasks.any(|running| running.task.name() == Job::Snapshot.name())
     }
 
     pub(crate) fn list_snapshots(&self) -> Vec<SnapshotId> {

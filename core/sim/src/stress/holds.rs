@@ -57,6 +57,10 @@ impl Stress {
         // The snapshots of the operator share their epochs and their queue with the daily ones.
         let is_daily = !self.rng.one_in(5);
         let machine = &self.cluster.hosts[host];
+        if is_daily && machine.has_snapshot_task() {
+            // Only one job makes daily snapshots, so its rotation takes an unfinished one for the remains of a crash.
+            return;
+        }
         // As in the job.
         if machine.view().is_some_and(|view| view.ring.version() > 0 && !view.recovering)
             && let Some(task) = machine.create_snapshot_task(is_daily, &mut self.rng)
