@@ -95,6 +95,11 @@ impl DataRef<'_> {
             if used.is_empty() {
                 return self.drop_orphaned_upload().await.map(|()| true);
             }
+            if intent_state.is_none() && !self.has_unused_part(&BTreeSet::new()).await? {
+                // The intent is collected, and no part is left here. A new intent would queue this job on each holder,
+                // and a queue that lags by a day would never empty.
+                return Ok(true);
+            }
             if intent_state != Some(IntentRow::Done) {
                 // From now on, rows of parts are void, whichever replica sends them. Others may have got some from this one.
                 let job = QueueItem::TidyUpload { position, upload: id };

@@ -208,6 +208,23 @@ fn sole_holder_keeps_referenced_data_despite_queued_drop() {
     }
 }
 
+/// Each such cleanup would queue one on every holder, for as long as the queues lag by more than the life of a done intent.
+#[test]
+fn cleanup_of_an_upload_after_the_collection_of_its_intent_queues_no_further_one() {
+    let mut cluster = three_replicas();
+    for host in &mut cluster.hosts {
+        host.apply_ops([data_ops(5), completed_upload_ops()].concat());
+    }
+    cluster.run_jobs_for_days();
+    assert_eq!(cluster.hosts[1].count(Table::Intent), 0);
+    let queued = cluster.hosts[1].count(Table::Queue);
+    let job = QueueItem::TidyUpload { position: shard_position(), upload: test_id(3) };
+    cluster.hosts[0].apply_ops(vec![Op::Enqueue { due: Timestamp(0), job }]);
+    assert_eq!(cluster.run(0, Job::Queue), JobOutcome::Done);
+    assert_eq!(cluster.hosts[1].count(Table::Intent), 0);
+    assert_eq!(cluster.hosts[1].count(Table::Queue), queued);
+}
+
 /// Node 0 has lost its database and fetches it again. Its repair of references is due when it has the references, and not yet the lists.
 #[test]
 fn reference_repair_asks_all_holders_in_every_consistency_mode() {
