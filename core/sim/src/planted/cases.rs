@@ -120,9 +120,20 @@ pub const ALL: [FaultCase; 98] = [
     in_cluster(PlantedFault::EarlyCommitAck, &[("faults", "power"), ("night", "no")]),
     in_cluster(PlantedFault::NoAntiEntropy, &[("faults", "kill"), ("night", "no")]),
     with_operator(PlantedFault::NoAntiEntropy, CONVERGES_AFTER_REMEDIES, "stop, mend, start"),
+    // A host must be down for longer than a tombstone lives, and no client may write the key again.
     in_cluster(
         PlantedFault::EarlyTombstoneGc,
-        &[("faults", "kill"), ("keys", "3"), ("night", "no")],
+        &[
+            ("faults", "kill"),
+            ("fault_every_ms", "10000"),
+            ("down_ms", "90000"),
+            ("tombstone_delay_ms", "20000"),
+            ("skew_ms", "0"),
+            ("pause_ms", "3000"),
+            ("keys", "12"),
+            ("small_only", "yes"),
+            ("night", "no"),
+        ],
     ),
     in_cluster(
         PlantedFault::NoBlockFetch,
