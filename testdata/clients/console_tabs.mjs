@@ -227,7 +227,10 @@ await runScenario("signing out stops the upload of another tab", async () => {
   await expectSignedOut(uploader);
 });
 
-/** Starts a reverse proxy, and returns its origin. `route` gives a request's path at the Admin API, or null for a foreign page. */
+/**
+ * Starts a reverse proxy, and returns its origin. `route` gives a request's path at the Admin API,
+ * or null for a foreign page.
+ */
 async function startProxy(route) {
   const proxy = createServer((request, response) => {
     const path = route(request.url);

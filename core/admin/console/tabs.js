@@ -12,8 +12,9 @@ function addListener(type, handle, signal) {
 }
 
 /**
- * The channel reaches every page of the origin. Behind a proxy, that may include uploaded objects and other applications,
- * which could take a session or plant one. The console has the whole origin if the Admin API also answers its root.
+ * The channel reaches every page of the origin. Behind a proxy, that may include uploaded objects
+ * and other applications, which could take a session or plant one. The console has the whole origin
+ * if the Admin API also answers its root.
  */
 async function hasOwnOrigin() {
   if (CONSOLE_PATH) return false;

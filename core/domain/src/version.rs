@@ -31,7 +31,8 @@ const PAGE_ROWS: usize = 100;
 /// Version rows in each read after the second, unless the replicas skip their tombstones.
 const LATER_PAGE_ROWS: usize = 1000;
 
-/// The change that deletes a version for good, given its row. A [promotion](crate::object::promotion) must follow.
+/// The change that deletes a version for good, given its row. A
+/// [promotion](crate::object::promotion) must follow.
 ///
 /// The place of the tombstone is directly after the version. So it never deletes a later null version, whatever the
 /// clocks of their writers.

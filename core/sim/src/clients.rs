@@ -118,7 +118,8 @@ pub struct Clients {
     uploads: BTreeMap<u64, OpenUpload>,
     versions: VersionModel,
     stacks: StackModel,
-    /// Whether hosts may run a release whose promotions make no claim. Then only the final state of a stack is checked.
+    /// Whether hosts may run a release whose promotions make no claim. Then only the final state of
+    /// a stack is checked.
     pub(crate) has_earlier_release: bool,
     pub(crate) counter: CounterModel,
     /// The bytes that each request has uploaded.

@@ -1,7 +1,9 @@
-//! Checks each deletion when it happens, because a later overwrite would hide the loss from the clients.
+//! Checks each deletion when it happens, because a later overwrite would hide the loss from the
+//! clients.
 //!
 //! * After a commit that drops data, no write quorum may have a row that refers to that data.
-//! * After the unlink of a block's last sound file, the same holds for all data that lists the block and is not dropped.
+//! * After the unlink of a block's last sound file, the same holds for all data that lists the
+//!   block and is not dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,8 +46,9 @@ pub enum Removal {
 
 /// The checker's record of the data in a cluster.
 ///
-/// If all holders of a newer row are lost or on another side of a fork, an old row may name data that was rightly
-/// dropped. The nodes that then copy the drop decide nothing, so they are not checked again.
+/// If all holders of a newer row are lost or on another side of a fork, an old row may name data
+/// that was rightly dropped. The nodes that then copy the drop decide nothing, so they are not
+/// checked again.
 #[derive(Default)]
 pub struct DropCheck {
     /// The data that has ever listed each block. With it, most unlinks need no read of a database.
@@ -60,7 +63,8 @@ impl DropCheck {
         self.dropped_before_loss.append(&mut self.dropped_since_loss);
     }
 
-    /// Notes the block lists in a group of committed batches. Returns the data that the group has dropped.
+    /// Notes the block lists in a group of committed batches. Returns the data that the group has
+    /// dropped.
     pub fn note_commit(
         &mut self,
         batches: &[Batch],
@@ -99,8 +103,8 @@ impl DropCheck {
             return Ok(());
         }
         if hosts[at].view().is_some_and(|view| view.is_left_out) {
-            // A job that began before its side yielded drops only this host's copy. The drop stays unproven, so it is
-            // checked if it reaches a present holder.
+            // A job that began before its side yielded drops only this host's copy. The drop stays
+            // unproven, so it is checked if it reaches a present holder.
             return Ok(());
         }
         if let Some(referrer) = find_quorum_referrer(hosts, at, data) {
@@ -153,9 +157,9 @@ fn find_dropped(op: &Op) -> Option<DataKey> {
     }
 }
 
-/// Describes an object that refers to this data on a write quorum, if there is one. The layout of host `at` names the
-/// replicas, so each side of a fork is judged by its own rows. During a layout change, only the replicas that reads use
-/// count, because the others may have old rows.
+/// Describes an object that refers to this data on a write quorum, if there is one. The layout of
+/// host `at` names the replicas, so each side of a fork is judged by its own rows. During a layout
+/// change, only the replicas that reads use count, because the others may have old rows.
 fn find_quorum_referrer(hosts: &[Host], at: usize, data: DataKey) -> Option<String> {
     let view = hosts[at].view()?;
     let replicas = view.ring.replicas(data.position);
@@ -196,7 +200,8 @@ fn has_part(rows: &dyn Snapshot, data: DataKey, upload: VersionId) -> Result<boo
     Ok(pages.iter().flat_map(|(_, page)| &page.parts).any(|part| part.part.data == data.id))
 }
 
-/// The rows with this prefix. A damaged row is left out, so that it does not hide the other rows of its host.
+/// The rows with this prefix. A damaged row is left out, so that it does not hide the other rows of
+/// its host.
 fn read_sound_rows<T: Decode>(
     rows: &dyn Snapshot,
     table: Table,

@@ -91,8 +91,9 @@ pub enum PlantedFault {
     BlindSearches,
     /// No node restores references after a loss.
     NoRestoration,
-    /// Data with an old intent is dropped without a check of the rows that may refer to it. A second guard, the done
-    /// intent, prevents the loss until it is collected. So this needs a restored database.
+    /// Data with an old intent is dropped without a check of the rows that may refer to it. A
+    /// second guard, the done intent, prevents the loss until it is collected. So this needs a
+    /// restored database.
     BlindIntentDrop,
     /// Jobs that delete ask only their own node.
     LocalProofsOnly,
@@ -176,15 +177,18 @@ pub enum PlantedFault {
     FloodedSnapshot,
     /// The trash keeps most of its rows on a full metadata disk.
     StubbornTrash,
-    /// Before a drop, the scans of an object's versions find none that shares the data. This forges two guards: the scan of
-    /// a read quorum, and that of each holder for a second completion, which would still stop the drop.
+    /// Before a drop, the scans of an object's versions find none that shares the data. This forges
+    /// two guards: the scan of a read quorum, and that of each holder for a second completion,
+    /// which would still stop the drop.
     HiddenTwinVersion,
-    /// No manifest names a part that was sent again. This forges the read quorum, and then each holder.
+    /// No manifest names a part that was sent again. This forges the read quorum, and then each
+    /// holder.
     HiddenUsedPart,
-    /// The drop of an aborted upload finds no manifest. A second guard, the done intent, protects only a completion that has
-    /// reached the dropping node.
+    /// The drop of an aborted upload finds no manifest. A second guard, the done intent, protects
+    /// only a completion that has reached the dropping node.
     HiddenCompletion,
-    /// Before a purge, each node denies that it has the block, also one that no layout names or that is down.
+    /// Before a purge, each node denies that it has the block, also one that no layout names or
+    /// that is down.
     DeniedBlock,
 }
 

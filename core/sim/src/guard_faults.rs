@@ -1,5 +1,5 @@
-//! Planted faults that forge the answer on which a guard against a deletion relies. Each matches only the guard's own read,
-//! so the loss shows that the guard was needed.
+//! Planted faults that forge the answer on which a guard against a deletion relies. Each matches
+//! only the guard's own read, so the loss shows that the guard was needed.
 
 use mews_core::{
     effect::{Completion, Effect, PeerEffect, PeerError},
@@ -45,7 +45,8 @@ pub(crate) fn forge_answer(fault: PlantedFault, task: &str, effect: &Effect) -> 
     Some(Completion::Read(Ok(answer)))
 }
 
-/// The check for a completion scans from this key. The other scans of a manifest begin at the upload's ID.
+/// The check for a completion scans from this key. The other scans of a manifest begin at the
+/// upload's ID.
 fn is_first_manifest_page(row_key: &[u8]) -> bool {
     let upload = key::position_of(row_key).zip(key::data_of(row_key));
     upload.is_some_and(|(position, upload)| row_key == key::manifest(position, upload, 0))

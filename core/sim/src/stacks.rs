@@ -1,8 +1,9 @@
 //! Keys whose current versions clients delete by ID, beside conditional and plain writes.
 //!
-//! The model of such a key is a stack of versions, in the order of their IDs. Each answer shows the top of the stack at some
-//! moment of its request. So there must be a version that fits the answer, that may exist during the request, and that no
-//! other version covers throughout. A request without an answer may take effect at any later time.
+//! The model of such a key is a stack of versions, in the order of their IDs. Each answer shows the
+//! top of the stack at some moment of its request. So there must be a version that fits the answer,
+//! that may exist during the request, and that no other version covers throughout. A request
+//! without an answer may take effect at any later time.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ struct Push {
     ended: Tick,
     /// The acknowledged ID.
     id: Option<String>,
-    /// Whether it is ordered after the writes that were acknowledged before it. Not so in the mode `degraded`.
+    /// Whether it is ordered after the writes that were acknowledged before it. Not so in the mode
+    /// `degraded`.
     is_ordered: bool,
 }
 
@@ -84,7 +86,8 @@ struct Stack {
     pushes: BTreeMap<u64, Push>,
     removals: BTreeMap<u64, Removal>,
     sightings: Vec<Sighting>,
-    /// The IDs and contents that the clients assume, the current version last. All share them, so they race.
+    /// The IDs and contents that the clients assume, the current version last. All share them, so
+    /// they race.
     assumed: Vec<(String, Option<TestContent>)>,
 }
 
@@ -125,8 +128,8 @@ impl StackModel {
         Self { stacks: BTreeMap::new(), has_null_versions }
     }
 
-    /// Deletions are about as frequent as successful writes, so a stack stays low, and is sometimes empty. No other write
-    /// may have `content`.
+    /// Deletions are about as frequent as successful writes, so a stack stays low, and is sometimes
+    /// empty. No other write may have `content`.
     pub fn choose_request(&mut self, rng: &mut Rng, content: TestContent) -> ClientRequest {
         let key = rng.pick(&KEYS).to_owned();
         let assumed = &self.stacks.entry(key.clone()).or_default().assumed;
@@ -199,7 +202,8 @@ impl StackModel {
         }
     }
 
-    /// Records what a request has seen between two times. A conditional write that has succeeded is the `successor`.
+    /// Records what a request has seen between two times. A conditional write that has succeeded is
+    /// the `successor`.
     pub fn record_sighting(
         &mut self,
         key: &str,
@@ -244,7 +248,8 @@ impl Stack {
 #[derive(Clone, Copy)]
 struct Candidate<'a> {
     push: &'a Push,
-    /// The ID that the answer names, or else the acknowledged one. They differ if the write has needed a second attempt.
+    /// The ID that the answer names, or else the acknowledged one. They differ if the write has
+    /// needed a second attempt.
     id: Option<&'a str>,
 }
 
@@ -334,7 +339,8 @@ fn match_top<'a>(sighting: &'a Sighting, request: u64, push: &'a Push) -> Option
     Some(Candidate { push, id }).filter(|_| fits)
 }
 
-/// The order of the IDs must agree with time. If it does not, each of two versions is above the other.
+/// The order of the IDs must agree with time. If it does not, each of two versions is above the
+/// other.
 fn is_above(cover: &Push, Candidate { push, id }: Candidate<'_>) -> bool {
     let id = id.filter(|id| *id != NULL);
     let has_later_id = id.is_some() && cover.ordered_id() > id;

@@ -81,7 +81,8 @@ pub struct RunPlan {
     pub moves: Vec<Move>,
     /// If set, a [careful operator](crate::operator::careful) has this day, in place of the clients and faults.
     pub bad_day: Option<BadDay>,
-    /// The kinds of rounds of the [aimed clients](crate::stress::aimed), which work beside the others.
+    /// The kinds of rounds of the [aimed clients](crate::stress::aimed), which work beside the
+    /// others.
     pub(crate) aims: Vec<Aim>,
     /// The requests of either operator's client.
     pub operator_client: crate::operator::OperatorClient,

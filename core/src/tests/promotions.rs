@@ -57,7 +57,8 @@ fn deliver_next(cluster: &mut Cluster, session: &mut Session) -> bool {
     true
 }
 
-/// Gives the jobs the time to end promotions, to resolve claims, and to drop the data of deleted versions.
+/// Gives the jobs the time to end promotions, to resolve claims, and to drop the data of deleted
+/// versions.
 fn run_queues(cluster: &mut Cluster) {
     for wait in [2 * WRITE_DURATION_MAX, 2 * WRITE_DURATION_MAX, Duration::from_secs(3600)] {
         cluster.elapse(wait);
@@ -81,7 +82,8 @@ enum Stack {
     Objects,
     /// The long version is the null version.
     NullInTheMiddle,
-    /// The newest version is a delete marker whose tombstone is collected, so there is no object row.
+    /// The newest version is a delete marker whose tombstone is collected, so there is no object
+    /// row.
     OldMarker,
 }
 
@@ -115,7 +117,8 @@ impl Stack {
         (cluster, [middle, marker])
     }
 
-    /// Stops the deletion of the newest version after each of its calls. `check` also gets the IDs of [`Stack::build`].
+    /// Stops the deletion of the newest version after each of its calls. `check` also gets the IDs
+    /// of [`Stack::build`].
     fn stop_after_each_call(self, check: impl Fn(&mut Cluster, Session, &[String; 2], &str)) {
         let (mut base, ids) = self.build();
         for calls in 0.. {
@@ -292,7 +295,8 @@ fn find_object_row(cluster: &Cluster) -> (Vec<u8>, ObjectRow) {
     (row_key.to_vec(), table::decode(Table::Object, value).unwrap())
 }
 
-/// Delivers the write of a job that has read `source` earlier, as a lifecycle rule or a re-encryption makes it.
+/// Delivers the write of a job that has read `source` earlier, as a lifecycle rule or a
+/// re-encryption makes it.
 fn write_self_copy(cluster: &mut Cluster, source: &ObjectRow, payload: Option<&'static str>) {
     let (row_key, _) = find_object_row(cluster);
     let version = VersionId::new(Stamp(source.stamp().0 + 1), [1; 8]);
@@ -406,7 +410,8 @@ fn delete_versions<'a>(ids: impl Iterator<Item = &'a String>) -> Req {
     Req::new("POST", "/bucket?delete").body(format!("<Delete>{entries}</Delete>")).with_md5()
 }
 
-/// Runs the requests, `parallel` at a time and at all nodes. Each turn gives a random one the answers of one round trip.
+/// Runs the requests, `parallel` at a time and at all nodes. Each turn gives a random one the
+/// answers of one round trip.
 fn run_deletions(cluster: &mut Cluster, requests: Vec<Req>, parallel: usize) {
     let mut random = SeededRandom::new(requests.len() as u64);
     let mut waiting = requests.into_iter();
@@ -443,7 +448,8 @@ fn concurrent_requests_delete_a_thousand_versions_each_without_a_503() {
     let oldest = put_version(&mut cluster, 0, "oldest");
     let count = search::size(2, 4);
     let ids: Vec<String> = (0..1000 * count).map(|_| put_version(&mut cluster, 0, "x")).collect();
-    // Each request has every n-th version, newest first, so each deletes versions that another one promotes.
+    // Each request has every n-th version, newest first, so each deletes versions that another one
+    // promotes.
     let share = |first| delete_versions(ids.iter().rev().skip(first).step_by(count));
     let requests = (0..count).chain([0]).map(share).collect();
     run_deletions(&mut cluster, requests, count + 1);

@@ -1,4 +1,5 @@
-//! Reads that ask one replica: with a weaker `consistency_mode`, and for websites with `serve_stale`.
+//! Reads that ask one replica: with a weaker `consistency_mode`, and for websites with
+//! `serve_stale`.
 
 use super::{
     get_object, get_path,

@@ -138,15 +138,17 @@ pub(super) fn queue_promotion(
     applier.enqueue(applier.at.after(PROMOTION_DELAY), &QueueItem::Promote { key })
 }
 
-/// Whether a version that arrives late is newer than what a promotion has made current. This happens to a long copy, to
-/// a slow write, and to a conditional write whose base a promotion without a claim has replaced.
+/// Whether a version that arrives late is newer than what a promotion has made current. This
+/// happens to a long copy, to a slow write, and to a conditional write whose base a promotion
+/// without a claim has replaced.
 pub(super) fn is_hidden_by_promotion(late: &ObjectRow, current: &ObjectRow) -> bool {
     let is_newer = current.is_promoted() && late.version_rank() > current.version_rank();
     late.content != Content::Deleted && (is_newer || current.is_final_tombstone())
 }
 
-/// Queues a promotion if the version of a new object row is deleted already. The tombstone has queued none, because another
-/// version was current then. Only a row that went through the register, or a promotion, can follow the row of its version.
+/// Queues a promotion if the version of a new object row is deleted already. The tombstone has
+/// queued none, because another version was current then. Only a row that went through the
+/// register, or a promotion, can follow the row of its version.
 pub(super) fn replace_deleted_arrival(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{effect::PeerError, task::Cx};
 
-/// [`read`] for rows that another row refers to. If the mode asks one replica, and its answer is not
-/// complete, merges the answers of the other replicas until the result is complete.
+/// [`read`] for rows that another row refers to. If the mode asks one replica, and its answer is
+/// not complete, merges the answers of the other replicas until the result is complete.
 ///
 /// An incomplete result proves that the rows are missing.
 ///

@@ -40,8 +40,8 @@ pub async fn read(cx: &Cx, position: Position, read: Read) -> Result<Answer, Pee
 }
 
 /// The same with a write quorum: a write quorum has the returned rows by then, although their writer may never have got
-/// an answer. For callers that acknowledge the rows in the writer's place. That holds only for the rows
-/// that a read writes back: those of a [`Read::Object`], and uploads.
+/// an answer. For callers that acknowledge the rows in the writer's place. That holds only for the
+/// rows that a read writes back: those of a [`Read::Object`], and uploads.
 ///
 /// # Errors
 /// As [`read`]'s.

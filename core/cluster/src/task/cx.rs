@@ -69,8 +69,8 @@ impl Cx {
         self.with_view(self.view.for_stale_reads())
     }
 
-    /// For reads that must find each acknowledged write, if the writes have a quorum: those on which
-    /// a write builds, and those that check whether an error came from a stale row.
+    /// For reads that must find each acknowledged write, if the writes have a quorum: those on
+    /// which a write builds, and those that check whether an error came from a stale row.
     #[must_use]
     pub fn for_fresh_reads(&self) -> Self {
         if self.view.has_stale_reads() { self.for_deletion() } else { self.clone() }

@@ -186,7 +186,8 @@ pub struct Config {
     /// Only tests lower this, so that the scans of a small store have many pages.
     pub page_rows_max: usize,
     /// A job's run ends after this time, and the job starts again. A run keeps the view from its
-    /// start, and a new layout waits for every run with an older view. Only the simulator changes it.
+    /// start, and a new layout waits for every run with an older view. Only the simulator changes
+    /// it.
     pub slice_length: Duration,
     /// `None` only in the simulator, where most runs have no moves.
     pub resharding: Option<Resharding>,

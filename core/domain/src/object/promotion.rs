@@ -1,12 +1,16 @@
-//! Promotions: once the current version is deleted by its ID, the newest remaining one replaces it in the object row.
+//! Promotions: once the current version is deleted by its ID, the newest remaining one replaces it
+//! in the object row.
 //!
-//! The new row is placed directly after the old one, like a conditional write. So where several replicas decide, it goes
-//! through the [register](super::register). Otherwise it could replace a conditional write on the same base.
+//! The new row is placed directly after the old one, like a conditional write. So where several
+//! replicas decide, it goes through the [register](super::register). Otherwise it could replace a
+//! conditional write on the same base.
 //!
-//! A promotion whose version is deleted after its proposal is *void*. The next promotion follows a void one in the register.
+//! A promotion whose version is deleted after its proposal is *void*. The next promotion follows a
+//! void one in the register.
 //!
-//! **Invariant:** nobody writes a void promotion once that deletion is acknowledged. The deleter writes its tombstone, and
-//! then looks for proposals. The writer of a promotion has it accepted, and then looks for the version.
+//! **Invariant:** nobody writes a void promotion once that deletion is acknowledged. The deleter
+//! writes its tombstone, and then looks for proposals. The writer of a promotion has it accepted,
+//! and then looks for the version.
 
 use mews_base::{
     id::{Position, VersionId},
@@ -38,17 +42,19 @@ use crate::{
     version::{RowWithPayload, find_newest, oldest_place_time, read_row},
 };
 
-/// Limits the rounds of a promotion. Each means that another version was deleted or written at the same time.
+/// Limits the rounds of a promotion. Each means that another version was deleted or written at the
+/// same time.
 const RETRIES_MAX: usize = 64;
 
-/// Makes the newest version current if the object row has a deleted one, or an older one that a concurrent call has put
-/// there.
+/// Makes the newest version current if the object row has a deleted one, or an older one that a
+/// concurrent call has put there.
 ///
-/// Of two concurrent deletions, at least one finds what the other has written, because each writes its tombstone before
-/// it reads. If the node fails in between, a queued job does the same: see [`promote_with_full_scan`].
+/// Of two concurrent deletions, at least one finds what the other has written, because each writes
+/// its tombstone before it reads. If the node fails in between, a queued job does the same: see
+/// [`promote_with_full_scan`].
 ///
-/// Tombstones of versions stay for a day. The search reads the newest rows and then skips to the current version.
-/// Otherwise, deleting all versions newest first would take quadratic time.
+/// Tombstones of versions stay for a day. The search reads the newest rows and then skips to the
+/// current version. Otherwise, deleting all versions newest first would take quadratic time.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer; [`PeerError::Busy`] if others write too fast.
@@ -60,8 +66,8 @@ pub async fn promote_newest_version(
     promote_newest(cx, position, row_key, SearchScope::FromCurrent).await
 }
 
-/// Like [`promote_newest_version`], but also finds a version among many deleted ones that are newer than the current one. Only a write
-/// that has failed or lost a race leaves it there.
+/// Like [`promote_newest_version`], but also finds a version among many deleted ones that are newer
+/// than the current one. Only a write that has failed or lost a race leaves it there.
 ///
 /// # Errors
 /// As [`promote_newest_version`]'s.
@@ -73,8 +79,9 @@ pub async fn promote_with_full_scan(
     promote_newest(cx, position, row_key, SearchScope::AllRows).await
 }
 
-/// For a writer whose version may have lost against a concurrent one. If that one is deleted by now, an older version may
-/// have replaced it in the object row. Unless it has, this needs only the quorums of the consistency mode.
+/// For a writer whose version may have lost against a concurrent one. If that one is deleted by
+/// now, an older version may have replaced it in the object row. Unless it has, this needs only the
+/// quorums of the consistency mode.
 ///
 /// # Errors
 /// As [`promote_newest_version`]'s.
@@ -89,7 +96,8 @@ pub async fn promote_late_version(cx: &Cx, target: &Target) -> Result<(), PeerEr
 enum SearchScope {
     FromCurrent,
     AllRows,
-    /// All rows, even if the object row is an ordinary write. A copy onto itself ranks below a proposal on the same base.
+    /// All rows, even if the object row is an ordinary write. A copy onto itself ranks below a
+    /// proposal on the same base.
     AfterVoidProposal,
 }
 
@@ -133,7 +141,8 @@ impl CurrentRow {
         self.row.as_ref().is_none_or(|row| row.content == Content::Deleted && row.slot.is_none())
     }
 
-    /// An ordinary write is newer than all versions. That saves the search, which is slow if many were deleted.
+    /// An ordinary write is newer than all versions. That saves the search, which is slow if many
+    /// were deleted.
     fn is_ordinary_write(&self) -> bool {
         !self.is_gone && !self.is_absent() && !self.row.as_ref().is_some_and(ObjectRow::is_promoted)
     }
@@ -143,7 +152,8 @@ impl CurrentRow {
         if self.is_absent() {
             return self.is_gone || newest.is_some_and(|row| row.content.meta().is_some());
         }
-        // A long copy or a slow write has arrived late, or a promotion without a claim has hidden a conditional write.
+        // A long copy or a slow write has arrived late, or a promotion without a claim has hidden a
+        // conditional write.
         let rank = |row: Option<&ObjectRow>| row.map(ObjectRow::version_rank);
         self.is_gone || rank(newest) > rank(self.row.as_ref())
     }
@@ -183,7 +193,8 @@ impl Promoter<'_> {
         let mut last_place = None;
         let mut blocked_rounds = 0;
         for _ in 0..RETRIES_MAX {
-            // Each round begins with reads, so a caller whose work a rival has done disturbs nobody with a claim.
+            // Each round begins with reads, so a caller whose work a rival has done disturbs nobody
+            // with a claim.
             let current = CurrentRow::read(cx, target).await?;
             if current.is_ordinary_write() && self.scope != SearchScope::AfterVoidProposal {
                 return Ok(());
@@ -243,15 +254,17 @@ impl Promoter<'_> {
             Ok(end) => Ok(end),
             Err(ObjectError::Peer(error)) => Err(error),
             Err(error) => {
-                // The bucket is sealed or deleted. The reads of the next round do not depend on the bucket.
+                // The bucket is sealed or deleted. The reads of the next round do not depend on the
+                // bucket.
                 log::debug!("a promotion is repeated: {error}");
                 Ok(RoundEnd::Blocked)
             }
         }
     }
 
-    /// The plan is made before the claim, so that rivals have only one round trip to take the key away. The plan holds for
-    /// as long as the row is unchanged: the deleter of the successor finds that row, or else the proposal.
+    /// The plan is made before the claim, so that rivals have only one round trip to take the key
+    /// away. The plan holds for as long as the row is unchanged: the deleter of the successor finds
+    /// that row, or else the proposal.
     async fn write_by_consensus(
         &mut self,
         ballot: VersionId,
@@ -281,7 +294,8 @@ impl Promoter<'_> {
             Proposal { row: row.with_base(base.as_ref()), payload, manifest: Vec::new() };
         match register.propose(ballot, &proposal, Vec::new()).await {
             ProposalOutcome::Accepted if plan.current.is_gone => {
-                // Whoever deletes the successor finds the deleted base, too, and places a row after this one.
+                // Whoever deletes the successor finds the deleted base, too, and places a row after
+                // this one.
                 write_row(cx, target, &proposal.row, proposal.payload, Vec::new()).await?;
             }
             ProposalOutcome::Accepted => drop(write_unless_void(cx, target, proposal).await?),
@@ -315,7 +329,8 @@ async fn complete_rival(
     Ok(RoundEnd::Changed)
 }
 
-/// Writes an accepted promotion, or the next one if it is void. Its version may have been deleted hours ago.
+/// Writes an accepted promotion, or the next one if it is void. Its version may have been deleted
+/// hours ago.
 pub(super) async fn finish_promotion(
     cx: &Cx,
     target: &Target,
@@ -340,7 +355,8 @@ async fn write_unless_void(
     Ok(true)
 }
 
-/// Writes the row where one replica decides, or where earlier releases know no proposals of promotions.
+/// Writes the row where one replica decides, or where earlier releases know no proposals of
+/// promotions.
 async fn write_unclaimed(
     cx: &Cx,
     target: &Target,
@@ -372,7 +388,8 @@ fn build_row(
     (ObjectRow::promotion(kept, base, ballot, oldest), payload)
 }
 
-/// A promotion creates no version, so it ignores the bucket's seal. If a guard refuses the row, the next round finds out why.
+/// A promotion creates no version, so it ignores the bucket's seal. If a guard refuses the row, the
+/// next round finds out why.
 async fn write_row(
     cx: &Cx,
     target: &Target,
@@ -386,7 +403,8 @@ async fn write_row(
     quorum::write(cx, target.position, batch).await.map(drop)
 }
 
-/// The void promotions after `current`. Includes each that a majority has accepted, unless a later row has replaced it.
+/// The void promotions after `current`. Includes each that a majority has accepted, unless a later
+/// row has replaced it.
 async fn list_void_promotions(
     cx: &Cx,
     target: &Target,
@@ -423,7 +441,8 @@ fn decode_latest_rows(answer: Answer) -> Result<Vec<ObjectRow>, PeerError> {
     Ok(rows)
 }
 
-/// The row that keeps the version of a promotion. `None` if that version is deleted, or replaced by another null version.
+/// The row that keeps the version of a promotion. `None` if that version is deleted, or replaced by
+/// another null version.
 async fn read_promoted_version(
     cx: &Cx,
     target: &Target,
@@ -434,7 +453,8 @@ async fn read_promoted_version(
     Ok(found.map(|(row, _)| row).filter(|row| row.version == promotion.version))
 }
 
-/// The row that keeps the version `newest`, with its payload. `None` if that has been deleted meanwhile.
+/// The row that keeps the version `newest`, with its payload. `None` if that has been deleted
+/// meanwhile.
 async fn read_successor(
     cx: &Cx,
     target: &Target,
@@ -444,7 +464,8 @@ async fn read_successor(
         return Ok(Some((newest, None)));
     }
     let key = key::version(&target.row_key, Version::of(&newest).id());
-    // Its writer may have reached too few replicas. This read repairs the row and its dependent rows on the others.
+    // Its writer may have reached too few replicas. This read repairs the row and its dependent
+    // rows on the others.
     let found = read_row(cx, target.position, key, true).await?;
     Ok(found.filter(|(row, _)| row.version == newest.version))
 }

@@ -1,4 +1,5 @@
-//! An object row as a register on which several replicas agree, for conditional writes, promotions and jobs that delete data.
+//! An object row as a register on which several replicas agree, for conditional writes, promotions
+//! and jobs that delete data.
 //!
 //! A writer claims the key, proposes a row, and writes it once a majority has accepted it (CASPaxos).
 
@@ -165,8 +166,9 @@ impl RowRegister<'_> {
         mut proposal: Proposal,
     ) -> Option<Proposal> {
         proposal.row = proposal.row.with_ballot(ballot, self.oldest_place_time(ballot));
-        // Its data needs no guard: jobs drop it only if no replica has the proposal (`complete_proposals`). The data of a
-        // promotion is dropped only after the deletion of its version, and such a promotion is not written.
+        // Its data needs no guard: jobs drop it only if no replica has the proposal
+        // (`complete_proposals`). The data of a promotion is dropped only after the deletion of its
+        // version, and such a promotion is not written.
         let outcome = self.propose(ballot, &proposal, Vec::new()).await;
         (outcome == ProposalOutcome::Accepted).then_some(proposal)
     }

@@ -186,7 +186,8 @@ async fn find_loss(
                 Ok(Some(slice)) => blocks.push(slice.block),
                 Ok(None) => break,
                 Err(PeerError::Store(StoreError::Damaged { .. })) => return Ok(Some(Loss::List)),
-                // Without a quorum, a list counts as lost if no connected node has it, like a block.
+                // Without a quorum, a list counts as lost if no connected node has it, like a
+                // block.
                 Err(PeerError::Unreachable) if cx.view().has_stale_reads() => {
                     return Ok(Some(Loss::List));
                 }

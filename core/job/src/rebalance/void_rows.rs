@@ -1,4 +1,5 @@
-//! Finds the rows that their holders discard on arrival, so that a hand-over does not wait for them.
+//! Finds the rows that their holders discard on arrival, so that a hand-over does not wait for
+//! them.
 //!
 //! An old row that one holder has usually reaches the others by anti-entropy. But a holder stores
 //! no part of an upload that has ended, and no row of data that it has dropped. Such a row never

@@ -208,7 +208,8 @@ fn sole_holder_keeps_referenced_data_despite_queued_drop() {
     }
 }
 
-/// Each such cleanup would queue one on every holder, for as long as the queues lag by more than the life of a done intent.
+/// Each such cleanup would queue one on every holder, for as long as the queues lag by more than
+/// the life of a done intent.
 #[test]
 fn cleanup_of_an_upload_after_the_collection_of_its_intent_queues_no_further_one() {
     let mut cluster = three_replicas();

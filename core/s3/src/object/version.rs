@@ -141,7 +141,8 @@ pub(crate) enum RemovedVersion {
     Marker,
 }
 
-/// Deletes a version for good if the condition holds. A [promotion](mews_domain::object::promotion) must follow, also after an earlier deletion.
+/// Deletes a version for good if the condition holds. A [promotion](mews_domain::object::promotion)
+/// must follow, also after an earlier deletion.
 pub(crate) async fn delete_by_id(
     cx: &Cx,
     call: &S3Call,

@@ -337,7 +337,8 @@ impl Host {
         self.read_sound_file(block).is_some()
     }
 
-    /// Whether the host has a sound file of this block, or will write one from its journal at its next start.
+    /// Whether the host has a sound file of this block, or will write one from its journal at its
+    /// next start.
     pub(crate) fn keeps_block(&self, block: Hash) -> bool {
         let is_in_journal = || {
             let journaled = self.database_disk.list_journal_blocks(self.deletion_delays());
@@ -346,7 +347,8 @@ impl Host {
         self.has_sound_file(block) || (!self.is_up() && is_in_journal())
     }
 
-    /// The blocks that have a file, also in quarantine, or will get one from the journal at the next start.
+    /// The blocks that have a file, also in quarantine, or will get one from the journal at the
+    /// next start.
     pub(crate) fn list_kept_blocks(&self) -> BTreeSet<Hash> {
         let mut blocks = BTreeSet::from_iter(self.list_quarantined_blocks());
         blocks.extend(self.list_block_files(None).into_iter().map(|(block, _)| block));

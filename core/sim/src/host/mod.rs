@@ -254,7 +254,8 @@ impl Host {
         self.process.as_ref().map(|process| (&process.db, &process.files))
     }
 
-    /// Reads the rows on the disk, also while the host is off. Bad pages count as sound. `None` if the rows do not read.
+    /// Reads the rows on the disk, also while the host is off. Bad pages count as sound. `None` if
+    /// the rows do not read.
     pub(crate) fn peek<R>(
         &self,
         look: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,

@@ -26,7 +26,8 @@ pub struct HostOptions {
     pub shrinks_downloads: bool,
     /// Whether a commit sometimes waits for seconds, while other commits and jobs overtake it.
     pub delays_commits: bool,
-    /// Whether the process sometimes crashes just after a job's commit. Only while the random faults of a cluster go on.
+    /// Whether the process sometimes crashes just after a job's commit. Only while the random
+    /// faults of a cluster go on.
     pub crashes_after_jobs: bool,
     /// The lines of one file of the history. Without this number, the host keeps no history.
     pub history_lines: Option<usize>,

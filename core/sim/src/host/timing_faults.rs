@@ -1,5 +1,5 @@
-//! Faults at the moments that random timing seldom hits: a late commit on one replica, and a crash between two steps of a
-//! job.
+//! Faults at the moments that random timing seldom hits: a late commit on one replica, and a crash
+//! between two steps of a job.
 
 use std::time::Duration;
 
@@ -19,9 +19,11 @@ const DELAY_EVERY: u64 = 24;
 const CRASH_EVERY: u64 = 64;
 
 impl Host {
-    /// The time by which this host puts off the effect, if it is one of its late commits. Other commits overtake it.
+    /// The time by which this host puts off the effect, if it is one of its late commits. Other
+    /// commits overtake it.
     ///
-    /// The delay stays within half of [`RPC_TIMEOUT`], so it excuses no failed request and may go on after the other faults.
+    /// The delay stays within half of [`RPC_TIMEOUT`], so it excuses no failed request and may go
+    /// on after the other faults.
     pub(super) fn draw_commit_delay(&self, world: &mut World, effect: &Effect) -> Option<Duration> {
         let Effect::At(node, PeerEffect::Commit(_) | PeerEffect::StoreBlock { .. }) = effect else {
             return None;
@@ -34,8 +36,8 @@ impl Host {
         Some(RPC_TIMEOUT * thousandths / 1000)
     }
 
-    /// Sometimes asks for a crash when a job learns that its batch is applied, on any node. The crash comes before the job's
-    /// next effect.
+    /// Sometimes asks for a crash when a job learns that its batch is applied, on any node. The
+    /// crash comes before the job's next effect.
     pub(super) fn draw_crash(&mut self, world: &mut World, task: u64, completion: &Completion) {
         if !self.options.crashes_after_jobs {
             return;

@@ -1,4 +1,5 @@
-//! The operator's own client, which sends one request at a time, and enters each write in the ledger.
+//! The operator's own client, which sends one request at a time, and enters each write in the
+//! ledger.
 
 use mews_core::table::key;
 
@@ -35,7 +36,8 @@ pub enum OperatorClient {
     Versioned,
 }
 
-/// Handles the line `operator_client` of a scenario. With `full`, half of the seeds have versioning.
+/// Handles the line `operator_client` of a scenario. With `full`, half of the seeds have
+/// versioning.
 pub(crate) fn set_client(plan: &mut RunPlan, seed: u64, value: &str) -> Result<(), String> {
     if plan.moves.is_empty() && plan.bad_day.is_none() {
         return Err("`operator_client` needs `operator` or `bad_day` before it".to_owned());
@@ -334,7 +336,8 @@ impl Operator<'_> {
         Some(ClientRequest::Complete(key.to_owned(), upload, etags))
     }
 
-    /// Aborts the uploads that failed requests have left open, because their replaced parts are only dropped then.
+    /// Aborts the uploads that failed requests have left open, because their replaced parts are
+    /// only dropped then.
     pub(super) fn abort_uploads(&mut self) -> Result<(), String> {
         if self.stress.plan.operator_client == OperatorClient::Plain {
             return Ok(());
@@ -365,7 +368,8 @@ impl Operator<'_> {
         (response.head.status / 100 == 2 && !is_error).then_some(response)
     }
 
-    /// The network of some seeds keeps breaking connections, and a client repeats a request that gets 503.
+    /// The network of some seeds keeps breaking connections, and a client repeats a request that
+    /// gets 503.
     fn call_despite_resets(
         &mut self,
         host: usize,

@@ -1,5 +1,5 @@
-//! A deleted object may return only if the nodes that have acknowledged its deletion were lost, restored or forked off,
-//! or if the operator has asked for it.
+//! A deleted object may return only if the nodes that have acknowledged its deletion were lost,
+//! restored or forked off, or if the operator has asked for it.
 
 use std::collections::BTreeSet;
 
@@ -21,15 +21,16 @@ use crate::{host::Host, planted::STAYS_DELETED};
 /// The nodes that answer for an acknowledged deletion.
 pub(super) struct Deletion {
     position: Position,
-    /// The replicas of the key in each layout since, with their write quorum. New holders inherit the deletion.
+    /// The replicas of the key in each layout since, with their write quorum. New holders inherit
+    /// the deletion.
     keepers: BTreeSet<(Vec<NodeId>, usize)>,
     /// The nodes that were lost, restored or forked off since.
     struck: BTreeSet<NodeId>,
 }
 
 impl Deletion {
-    /// `None` unless a write quorum had a row for which `is_target` holds. The deletion of an absent object may write
-    /// nothing, and then cannot cover an object that lost nodes bring back.
+    /// `None` unless a write quorum had a row for which `is_target` holds. The deletion of an
+    /// absent object may write nothing, and then cannot cover an object that lost nodes bring back.
     pub(super) fn of_object(
         name: &str,
         is_target: impl Fn(&StoredObject) -> bool,
@@ -56,7 +57,8 @@ impl Deletion {
         }
     }
 
-    /// Returns whether the struck nodes now include a write quorum, which may be all that knew of the deletion.
+    /// Returns whether the struck nodes now include a write quorum, which may be all that knew of
+    /// the deletion.
     pub(super) fn strike(&mut self, nodes: &[NodeId]) -> bool {
         self.struck.extend(nodes);
         self.keepers.iter().any(|(keepers, quorum)| {
@@ -75,7 +77,8 @@ fn is_revived(object: &StoredObject, writes: &[Write]) -> bool {
 }
 
 impl Operator<'_> {
-    /// Notes the replicas in the layouts of all running hosts, and the nodes without which any of them continues.
+    /// Notes the replicas in the layouts of all running hosts, and the nodes without which any of
+    /// them continues.
     pub(super) fn follow_layouts(&mut self) {
         let cluster = &self.stress.cluster;
         let mut left_out = self.skipped.clone();
@@ -100,8 +103,8 @@ impl Operator<'_> {
         self.ledger.strike_nodes(left_out);
     }
 
-    /// Call before the operator acts on a plan. A restoration asks for the deleted objects that its plan names, and for
-    /// those in held rows, which not every plan can name.
+    /// Call before the operator acts on a plan. A restoration asks for the deleted objects that its
+    /// plan names, and for those in held rows, which not every plan can name.
     pub(super) fn expect_choice(&mut self, choice: &ChoiceResp, plan: &Plan) -> Result<(), String> {
         if choice.kind != ChoiceKind::Restore {
             return Ok(());
@@ -116,7 +119,8 @@ impl Operator<'_> {
         self.watch_debts()
     }
 
-    /// For a settled cluster. Reads only the disks, because a client's read would repair the replicas.
+    /// For a settled cluster. Reads only the disks, because a client's read would repair the
+    /// replicas.
     pub(super) fn check_deletions(&mut self) -> Result<(), String> {
         if self.find_revived()?.is_none() {
             return Ok(());

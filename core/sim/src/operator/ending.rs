@@ -1,4 +1,5 @@
-//! The end of both operators' runs: the replicas must converge, and each object must have all its copies.
+//! The end of both operators' runs: the replicas must converge, and each object must have all its
+//! copies.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::{consistency, convergence, copies, host::Host, planted::CONVERGES_AFT
 /// Some rounds of anti-entropy, and an hourly retry.
 const CONVERGE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 
-/// Whether the hosts must also finish their queued work. That takes the life of a tombstone after the last deletion.
+/// Whether the hosts must also finish their queued work. That takes the life of a tombstone after
+/// the last deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Queues {
     Ignored,
@@ -61,7 +63,8 @@ impl Operator<'_> {
         Ok(copies::check_copies_except(cluster, observer, &is_lost).err())
     }
 
-    /// A node that was called lost erases nothing. Its hand-over must end, unless the cluster has fewer copies than before.
+    /// A node that was called lost erases nothing. Its hand-over must end, unless the cluster has
+    /// fewer copies than before.
     fn may_keep_rows(&self, host: &Host) -> bool {
         let Some(status) = host.status(&self.stress.cluster.world) else { return false };
         let is_drained = status.nodes.iter().any(|it| it.id == host.node && status.is_drained(it));

@@ -1,5 +1,5 @@
-//! Checks each deletion when it happens: the last copy of a write that the ledger owes must not go. A check at the end
-//! would miss the loss after a later overwrite, or blame a later mishap for it.
+//! Checks each deletion when it happens: the last copy of a write that the ledger owes must not go.
+//! A check at the end would miss the loss after a later overwrite, or blame a later mishap for it.
 
 use std::collections::BTreeSet;
 
@@ -15,18 +15,21 @@ use super::{
 };
 use crate::{host::Host, planted::KEEPS_LAST_COPY};
 
-/// The part of an operator's records that the cluster consults after each event. Idle in runs without an operator.
+/// The part of an operator's records that the cluster consults after each event. Idle in runs
+/// without an operator.
 #[derive(Default)]
 pub(crate) struct LastCopies {
     /// Each had a copy at the last look.
     debts: Vec<Debt>,
-    /// The last look at each host, in order, followed by `snapshots`. A host may have gained rows and files since.
+    /// The last look at each host, in order, followed by `snapshots`. A host may have gained rows
+    /// and files since.
     remains: Remains,
     /// Whether the host of the current event may have removed or replaced a row.
     has_removed: bool,
     /// The snapshots that the operator is about to restore.
     pub(super) snapshots: Vec<HostRemains>,
-    /// The machines that have lost their node. Their files count again if they join as its successor.
+    /// The machines that have lost their node. Their files count again if they join as its
+    /// successor.
     pub(super) detached_hosts: BTreeSet<usize>,
 }
 
@@ -114,7 +117,8 @@ impl Operator<'_> {
         cluster.world.last_copies.inspect(&cluster.hosts)
     }
 
-    /// For causes outside the events of hosts, such as the wiping of a drained node. Returns the contents of the disks.
+    /// For causes outside the events of hosts, such as the wiping of a drained node. Returns the
+    /// contents of the disks.
     pub(super) fn check_last_copies(&mut self, cause: &str) -> Result<Remains, String> {
         let cluster = &mut self.stress.cluster;
         cluster.world.last_copies.check_disks(&cluster.hosts, cause)?;
@@ -138,8 +142,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Takes or replaces disks of these hosts, in no time. Excuses only the writes that had a copy just before, and have
-    /// none afterwards.
+    /// Takes or replaces disks of these hosts, in no time. Excuses only the writes that had a copy
+    /// just before, and have none afterwards.
     pub(super) fn lose_disks(
         &mut self,
         hosts: &[usize],
@@ -159,7 +163,8 @@ impl Operator<'_> {
         self.check_last_copies("a power failure or a start")
     }
 
-    /// Runs a command whose plan has named the keys that it destroys. All other keys stay under watch.
+    /// Runs a command whose plan has named the keys that it destroys. All other keys stay under
+    /// watch.
     pub(super) fn destroy_named<T>(
         &mut self,
         is_named: impl Fn(&str) -> bool,

@@ -14,7 +14,8 @@ pub(super) struct Write {
     pub version: Option<String>,
     /// The client has sent a deletion of its ID.
     pub is_deleted_by_id: bool,
-    /// The acknowledged deletion of the key or of this version, for as long as the deleted object must not return.
+    /// The acknowledged deletion of the key or of this version, for as long as the deleted object
+    /// must not return.
     pub deletion: Option<Deletion>,
     /// Its last copy went with a disk, or with a confirmed deletion.
     is_excused: bool,
@@ -69,11 +70,13 @@ pub(super) struct Ledger {
     pub is_forked: bool,
 }
 
-/// The index of the last acknowledged write, if the key must still have its contents or those of a later write.
+/// The index of the last acknowledged write, if the key must still have its contents or those of a
+/// later write.
 fn find_first_owed(writes: &[Write]) -> Option<usize> {
     let first = writes.iter().rposition(Write::is_standing)?;
     let mut later = writes[first..].iter().filter(|write| !is_gone_for_good(write));
-    // Even an unacknowledged deletion may take effect. A deleted version that returns may have lost its data.
+    // Even an unacknowledged deletion may take effect. A deleted version that returns may have lost
+    // its data.
     let is_owed = later.all(|it| it.body.is_some() && !it.is_excused && !it.is_deleted_by_id);
     is_owed.then_some(first)
 }
@@ -139,7 +142,8 @@ impl Ledger {
         self.writes.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Excuses the writes of the chosen keys that had a copy before, and have none after. Returns their keys.
+    /// Excuses the writes of the chosen keys that had a copy before, and have none after. Returns
+    /// their keys.
     pub(super) fn excuse_destroyed(
         &mut self,
         before: &Remains,
@@ -158,7 +162,8 @@ impl Ledger {
                 if !before.has_copy(key, size) || after.has_copy(key, size) {
                     continue;
                 }
-                // An unacknowledged write matters only if it has replaced the acknowledged one, or still can.
+                // An unacknowledged write matters only if it has replaced the acknowledged one, or
+                // still can.
                 if write.is_acknowledged || has_nothing_left || after.has_row(key, size) {
                     write.is_excused = true;
                     excused.push(key.clone());
@@ -223,7 +228,8 @@ impl Ledger {
         self.is_forked && debt.is_some_and(|debt| debt.is_apart)
     }
 
-    /// A debt of which the disks have fewer copies. During a fork, one that only the other side has is left out.
+    /// A debt of which the disks have fewer copies. During a fork, one that only the other side has
+    /// is left out.
     pub(super) fn find_short_of(&self, copies: usize, remains: &Remains) -> Option<Debt> {
         let is_short = |debt: &Debt| {
             let sizes = debt.bodies.iter().map(Body::size);

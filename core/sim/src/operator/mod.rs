@@ -3,8 +3,9 @@
 //!
 //! **The property:** no command destroys the last copy of acknowledged data, unless it has named that data. So at the
 //! end, when the operator has brought all machines back and has done what the status asks for, each key must have its last
-//! acknowledged contents. A loss of disks and a confirmed deletion excuse only the writes whose last copy they have
-//! destroyed (`last_copies`). Deleted objects stay deleted (`deletions`), and the replicas converge (`ending`).
+//! acknowledged contents. A loss of disks and a confirmed deletion excuse only the writes whose
+//! last copy they have destroyed (`last_copies`). Deleted objects stay deleted (`deletions`), and
+//! the replicas converge (`ending`).
 
 pub mod careful;
 mod client;

@@ -164,15 +164,16 @@ impl Remains {
         self.list_rows(name).any(|(_, object)| object.size() == Some(size))
     }
 
-    /// Whether each piece of the object with this key and size is on some disk. A block needs no reference for that,
-    /// because the nodes restore lost references.
+    /// Whether each piece of the object with this key and size is on some disk. A block needs no
+    /// reference for that, because the nodes restore lost references.
     pub(super) fn has_copy(&self, name: &str, size: usize) -> bool {
         let has_block: HasBlock = |host, block, _| host.files.contains(&block);
         self.count_rarest_piece(name, size, has_block).is_some_and(|copies| copies > 0)
     }
 
-    /// The number of hosts that have the rarest piece of that object. A block counts only together with its reference,
-    /// without which no node keeps or repairs it. `None` if no host has the object's row.
+    /// The number of hosts that have the rarest piece of that object. A block counts only together
+    /// with its reference, without which no node keeps or repairs it. `None` if no host has the
+    /// object's row.
     pub(super) fn count_copies(&self, name: &str, size: usize) -> Option<usize> {
         self.count_rarest_piece(name, size, |host, block, data| {
             host.files.contains(&block) && host.references.contains(&(block, data))

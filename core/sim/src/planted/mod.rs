@@ -99,7 +99,8 @@ pub const COUNTS_ON_EVIDENCE: &str = "a copy counts without evidence";
 /// No commit, unlink or wiping takes the last copy of a write that an operator's ledger owes.
 pub const KEEPS_LAST_COPY: &str = "a last copy is deleted";
 
-/// A deleted object returns only after the loss of the nodes that knew of its deletion, or on request.
+/// A deleted object returns only after the loss of the nodes that knew of its deletion, or on
+/// request.
 pub const STAYS_DELETED: &str = "a deleted object returns";
 
 /// After an operator's remedies, the replicas become equal, and each object has all its copies.
@@ -202,7 +203,8 @@ enum FaultSetting {
     FailingDisks { by: DiskFault, property: &'static str, is_alone: bool },
     /// The careful operator has the day of these lines, and the check of this property must catch the fault.
     BadDay { property: &'static str, lines: &'static [(&'static str, &'static str)] },
-    /// The careless operator makes these moves, and the check of this property must catch the fault.
+    /// The careless operator makes these moves, and the check of this property must catch the
+    /// fault.
     Operator { property: &'static str, moves: &'static str },
     /// The operator undoes an accident, and the check of this property must catch the fault.
     Undo { script: &'static str, property: &'static str },

@@ -183,7 +183,8 @@ fn discard_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
     (1..3).try_for_each(|number| get_object(stress, 2, number))
 }
 
-/// The side that yields has decided to drop data that the other side still needs. The drop is due after the choice.
+/// The side that yields has decided to drop data that the other side still needs. The drop is due
+/// after the choice.
 fn yield_with_queued_drop(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 0, 0)?;
     run_for(stress, MINUTE)?;

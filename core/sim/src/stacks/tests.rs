@@ -2,7 +2,7 @@ use super::*;
 
 const KEY: &str = KEYS[0];
 
-fn content(number: u64) -> TestContent {
+fn build_content(number: u64) -> TestContent {
     TestContent { number, len: 64 }
 }
 
@@ -12,14 +12,14 @@ struct History(StackModel);
 
 impl History {
     fn put(mut self, id: &str, began: Tick, ended: Tick) -> Self {
-        let s3_op = ClientRequest::Put(KEY.to_owned(), content(began));
+        let s3_op = ClientRequest::Put(KEY.to_owned(), build_content(began));
         self.0.record_request(began, KEY, &s3_op, began);
         self.0.record_push(began, KEY, id, true, ended);
         self
     }
 
     fn put_if_absent(mut self, id: &str, began: Tick, ended: Tick) -> Self {
-        let s3_op = ClientRequest::PutIfAbsent(KEY.to_owned(), content(began));
+        let s3_op = ClientRequest::PutIfAbsent(KEY.to_owned(), build_content(began));
         self.0.record_request(began, KEY, &s3_op, began);
         self.0.record_push(began, KEY, id, true, ended);
         self.0.record_sighting(KEY, Top::Absent, (began, ended), Some(began));

@@ -15,7 +15,8 @@ use super::{CONVERGE_TIMEOUT, RECOVERY_TIME, Stress};
 use crate::{disaster::PHASE_OPS, host::Crash};
 
 impl Stress {
-    /// Re-encrypts all objects with a new key. Afterwards, each must be readable without the old one.
+    /// Re-encrypts all objects with a new key. Afterwards, each must be readable without the old
+    /// one.
     pub(super) fn rotate_encryption_key(&mut self) -> Result<(), String> {
         // Older versions keep their key, and the clients know no version that the repair adds.
         if !self.plan.encrypts || self.plan.workload.versions {

@@ -39,8 +39,8 @@ impl Stress {
     }
 
     /// Wipes the removed hosts that keep unconfirmed rows, as their operator would. That must lose no acknowledged
-    /// object. A wipe would hide a stalled hand-over, so each of them must first have judged all its rows, within `wait`.
-    /// Returns whether there were any.
+    /// object. A wipe would hide a stalled hand-over, so each of them must first have judged all
+    /// its rows, within `wait`. Returns whether there were any.
     pub(super) fn wipe_unconfirmed_hosts(&mut self, wait: Duration) -> Result<bool, String> {
         self.wait_until("a hand-over does not end", wait, POLL_INTERVAL, |stress| {
             let holding = stress.list_unconfirmed_hosts()?;

@@ -58,7 +58,8 @@ impl Stress {
         let is_daily = !self.rng.one_in(5);
         let machine = &self.cluster.hosts[host];
         if is_daily && machine.has_snapshot_task() {
-            // Only one job makes daily snapshots, so its rotation takes an unfinished one for the remains of a crash.
+            // Only one job makes daily snapshots, so its rotation takes an unfinished one for the
+            // remains of a crash.
             return;
         }
         // As in the job.

@@ -173,7 +173,8 @@ fn every_scenario_has_a_test() {
     }
 }
 
-/// Without the fault `upgrade`, the hosts keep their level while the clients run, and the clients excuse nothing.
+/// Without the fault `upgrade`, the hosts keep their level while the clients run, and the clients
+/// excuse nothing.
 #[test]
 #[ignore = "slow without `--profile sim`"]
 fn random_clients_find_the_unclaimed_promotions_of_level_9() {

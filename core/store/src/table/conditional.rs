@@ -71,8 +71,9 @@ impl Vote {
     }
 }
 
-/// The fields that give the row of a version its place. A promoted null version returns to that place when it is replaced.
-/// At the later place of the promotion, it would win against its own deletion.
+/// The fields that give the row of a version its place. A promoted null version returns to that
+/// place when it is replaced. At the later place of the promotion, it would win against its own
+/// deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionPlace {
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
@@ -279,8 +280,8 @@ impl ObjectRow {
         self.cas_order.is_some_and(|order| self.version < order.after)
     }
 
-    /// Whether a promotion is known to have written this row. [`Self::is_restored`] misses one whose version began a chain of
-    /// conditional writes.
+    /// Whether a promotion is known to have written this row. [`Self::is_restored`] misses one
+    /// whose version began a chain of conditional writes.
     pub fn is_promoted(&self) -> bool {
         self.promoted.is_some() || self.is_restored()
     }

@@ -370,7 +370,8 @@ impl Layouts {
             epoch.layout = epoch.layout.min(before);
             epoch.read = epoch.read.min(before);
         }
-        // Only a save begins an epoch with the newest version again, even if this node's layout has won.
+        // Only a save begins an epoch with the newest version again, even if this node's layout has
+        // won.
         self.dirty = true;
     }
 

@@ -195,8 +195,8 @@ impl CarefulOperator<'_> {
         victims
     }
 
-    /// Excuses the writes whose last copies a mishap has taken since `before`. A running offload may have found those
-    /// copies a moment earlier, and then still removes its own.
+    /// Excuses the writes whose last copies a mishap has taken since `before`. A running offload
+    /// may have found those copies a moment earlier, and then still removes its own.
     fn excuse_destroyed(&mut self, before: &Remains) -> Result<(), String> {
         self.operator.excuse_destroyed(before, |_| true)?;
         let mut offloading = self.operator.list_running();

@@ -9,8 +9,8 @@ use mews_core::{
 use crate::{host::Host, stress::Stress};
 
 impl Stress {
-    /// Copies the database of a host that is writing an object, unless the run has its copy. After the restore, that host
-    /// finds an intent of an earlier process.
+    /// Copies the database of a host that is writing an object, unless the run has its copy. After
+    /// the restore, that host finds an intent of an earlier process.
     pub(super) fn back_up_open_intent(&mut self) {
         if self.has_lost_copy || self.cluster.hosts.iter().any(Host::has_backup) {
             return;

@@ -1,5 +1,6 @@
-//! Clients that aim at the guards which stop a deletion. Beside the ordinary clients, they send requests that race with each
-//! other, at random hosts and times. Each round has its own key in a bucket of its own, so the verdict needs no timeline.
+//! Clients that aim at the guards which stop a deletion. Beside the ordinary clients, they send
+//! requests that race with each other, at random hosts and times. Each round has its own key in a
+//! bucket of its own, so the verdict needs no timeline.
 
 mod backups;
 mod purges;
@@ -36,9 +37,11 @@ pub(crate) enum Aim {
     ResentParts,
     /// An upload is aborted while it is completed.
     Aborts,
-    /// An upload is completed twice in a bucket with versioning, and one of its versions is deleted.
+    /// An upload is completed twice in a bucket with versioning, and one of its versions is
+    /// deleted.
     TwinVersions,
-    /// An object of several blocks is written and left alone, so its intent is open for a moment and its data stays in use.
+    /// An object of several blocks is written and left alone, so its intent is open for a moment
+    /// and its data stays in use.
     Writes,
     /// A database is copied while it has an open intent. The fault `put-back` restores the copy.
     Backups,
@@ -47,8 +50,8 @@ pub(crate) enum Aim {
 }
 
 impl Aim {
-    /// The longest time until the next round begins. The queue cleans up one upload at a time. If it lagged, the replicas
-    /// would agree before each guard runs.
+    /// The longest time until the next round begins. The queue cleans up one upload at a time. If
+    /// it lagged, the replicas would agree before each guard runs.
     fn pause_max_ms(self) -> u64 {
         match self {
             Self::ResentParts | Self::Aborts | Self::TwinVersions => 4_000,
@@ -127,7 +130,8 @@ impl Stress {
         self.plan.aims.contains(&Aim::TwinVersions)
     }
 
-    /// Connections may break before the faults begin. A repeated creation then finds its bucket, and gets 409.
+    /// Connections may break before the faults begin. A repeated creation then finds its bucket,
+    /// and gets 409.
     fn prepare_aimed_bucket(&mut self, s3_op: &ClientRequest) -> Result<(), String> {
         let end = self.cluster.world.now.after(RECOVERY_TIME);
         loop {
@@ -236,7 +240,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Each acknowledged version must be listed, and each listed one must have its bytes, also if no client knows of it.
+    /// Each acknowledged version must be listed, and each listed one must have its bytes, also if
+    /// no client knows of it.
     pub(super) fn read_aimed_objects(&mut self) -> Result<(), String> {
         if self.plan.aims.is_empty() {
             return Ok(());

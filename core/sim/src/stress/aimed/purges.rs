@@ -33,7 +33,8 @@ impl Stress {
         self.aimed.purges.insert(request, block);
     }
 
-    /// Gives a host a file where no layout may expect one, as a data disk from another machine does.
+    /// Gives a host a file where no layout may expect one, as a data disk from another machine
+    /// does.
     fn copy_block_file(&mut self, block: Hash, from: usize, to: usize) {
         let [source, target] = [from, to].map(|host| self.cluster.hosts[host].stores());
         let (Some((_, source)), Some((_, target))) = (source, target) else { return };
@@ -42,7 +43,8 @@ impl Stress {
     }
 }
 
-/// These runs lose no block. A purge may succeed only because its block has become garbage, and then deletes nothing.
+/// These runs lose no block. A purge may succeed only because its block has become garbage, and
+/// then deletes nothing.
 pub(super) fn check_purge(block: Hash, response: Option<&HttpResponse>) -> Result<(), String> {
     let Some(response) = response.filter(|response| response.head.status == 200) else {
         return Ok(());

@@ -33,8 +33,9 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// The time after the start of its stage at which the action begins at the earliest, in messages between zones. The
-    /// completion then reads the parts when a resent one arrives, and commits together with the abort.
+    /// The time after the start of its stage at which the action begins at the earliest, in
+    /// messages between zones. The completion then reads the parts when a resent one arrives, and
+    /// commits together with the abort.
     pub(super) fn count_lead_messages(self) -> u64 {
         match self {
             Self::Complete => 2,
