@@ -44,14 +44,15 @@ pub(super) async fn list_held(
     request: Option<HeldListRequest>,
 ) -> Result<api::LocalListHeldObjectsResponse, AdminError> {
     let from = row::parse_after(request.unwrap_or_default().after)?;
-    let (names, next) = doubtful_rows::list_names(cx, &from).await?;
-    let objects = names.into_iter().map(|name| api::HeldObject {
-        bucket: name.bucket,
-        key: name.key,
-        version_id: name.version.map(|version| version.to_string()),
-        upload_id: name.upload.map(|upload| upload.to_string()),
-    });
+    let page = doubtful_rows::list_held(cx, &from).await?;
+    let objects =
+        page.objects.into_iter().map(|doubtful_rows::HeldObject { name, .. }| api::HeldObject {
+            bucket: name.bucket,
+            key: name.key,
+            version_id: name.version.map(|version| version.to_string()),
+            upload_id: name.upload.map(|upload| upload.to_string()),
+        });
     let rows = doubtful_rows::count_rows(cx).await?;
-    let next = next.map(hex::encode);
+    let next = page.next.map(hex::encode);
     Ok(api::LocalListHeldObjectsResponse { rows, objects: objects.collect(), next })
 }

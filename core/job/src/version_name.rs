@@ -55,14 +55,25 @@ pub(crate) async fn name_version(
     let Some((id, bucket, key)) = locate_row(cx, table, row_key).await? else {
         return Ok(None);
     };
+    let bucket = bucket.global_aliases().next().map_or_else(|| id.to_string(), str::to_owned);
+    Ok(Some(build_version_name(bucket, table, row_key, &key)))
+}
+
+/// The name of a row of objects or uploads with the S3 key `key`.
+pub(crate) fn build_version_name(
+    bucket: String,
+    table: Table,
+    row_key: &[u8],
+    key: &[u8],
+) -> VersionName {
     let version =
         key::split_version(row_key).filter(|_| table == Table::Object && key::is_version(row_key));
     let version = version.map(|(_, id)| id.map_or(Version::Null, Version::Id));
     let upload = key::parse_key_and_id(row_key).filter(|_| table == Table::Upload);
-    Ok(Some(VersionName {
-        bucket: bucket.global_aliases().next().map_or_else(|| id.to_string(), str::to_owned),
-        key: String::from_utf8_lossy(&key).into_owned(),
+    VersionName {
+        bucket,
+        key: String::from_utf8_lossy(key).into_owned(),
         version,
         upload: upload.map(|(_, id)| id),
-    }))
+    }
 }

@@ -1,4 +1,9 @@
-//! Validation of bucket names.
+//! Validation of bucket names, and the names that Mews chooses itself.
+
+use mews_base::id::BucketId;
+use mews_store::table::access::BucketRow;
+
+const LENGTH_MAX: usize = 63;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("The specified bucket is not valid: {rule}.")]
@@ -20,12 +25,33 @@ pub fn check(name: &str) -> Result<(), InvalidName> {
     }
 }
 
+/// The name of a bucket that has lost `name` to another bucket, such as `photos-1a2b3c4d`.
+pub fn build_new_name(name: &str, id: BucketId) -> String {
+    append_suffix(name, &format!("-{}", abbreviate_id(id)))
+}
+
+/// The name under which an export has the held objects of a bucket, such as `photos-held-1a2b3c4d`.
+pub fn build_export_name(id: BucketId, row: &BucketRow) -> String {
+    let name = row.find_last_name().unwrap_or("bucket");
+    append_suffix(name, &format!("-held-{}", abbreviate_id(id)))
+}
+
+fn abbreviate_id(id: BucketId) -> String {
+    id.to_string().chars().take(8).collect()
+}
+
+/// Shortens `name` as far as necessary to keep the result valid.
+fn append_suffix(name: &str, suffix: &str) -> String {
+    let stem: String = name.chars().take(LENGTH_MAX - suffix.len()).collect();
+    format!("{}{suffix}", stem.trim_end_matches(['.', '-']))
+}
+
 const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
 const RESERVED_SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
 fn find_broken_rule(name: &str) -> Option<&'static str> {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    if !(3..=63).contains(&name.len()) {
+    if !(3..=LENGTH_MAX).contains(&name.len()) {
         return Some("bucket names must have 3 to 63 characters");
     }
     if !name.bytes().all(|byte| allowed(byte) || byte == b'.' || byte == b'-') {
@@ -56,6 +82,20 @@ mod tests {
     fn valid_bucket_names_are_accepted() {
         for name in ["abc", "a.b.c", "my-bucket", "123", "1.2.3", &"a".repeat(63)] {
             assert!(check(name).is_ok(), "{name}");
+        }
+    }
+
+    #[test]
+    fn chosen_names_are_valid_wherever_they_are_cut() {
+        let id = BucketId([0x1a; 16]);
+        assert_eq!(build_new_name("photos", id), "photos-1a1a1a1a");
+        assert_eq!(build_export_name(id, &BucketRow::default()), "bucket-held-1a1a1a1a");
+        for dot in 1..62 {
+            let name = format!("{}.{}", "a".repeat(dot), "b".repeat(62 - dot));
+            let mut row = BucketRow::default();
+            row.aliases.entry(name.clone()).or_default().value = true;
+            assert_eq!(check(&build_new_name(&name, id)), Ok(()));
+            assert_eq!(check(&build_export_name(id, &row)), Ok(()));
         }
     }
 

@@ -6,22 +6,23 @@
 
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
 use mews_domain::{
+    bucket::name::build_export_name,
     meta::{self, MetaRow},
     pager::Pager,
 };
 use mews_store::{
     Batch, Guard, Op, Outcome, Read, Stored, Table,
     digest::{self, CompareQuery, RowKey},
-    table::{key, names::MetaKey},
+    table::{access::BucketRow, key, names::MetaKey},
 };
 use serde_bytes::ByteBuf;
 
-use super::origin;
+use super::{origin, visibility::Obstacle};
 use crate::{
     facts::references::request_restoration_op,
     gc::remains::is_listed,
-    rows::{commit_local, malformed_key, parse_position, remove_op},
-    version_name::{VersionName, name_version},
+    rows::{commit_local, get_row, malformed_key, parse_position, remove_op},
+    version_name::{VersionName, build_version_name},
 };
 
 /// Exists from the operator's request to publish the rows until the last one is back in its table.
@@ -102,21 +103,53 @@ pub async fn count_rows(cx: &Cx) -> Result<u64, PeerError> {
     Ok(DoubtfulCount::read(cx).await?.rows())
 }
 
-/// The names of the objects and uploads on a page of held rows, and the key at which the next page begins.
-pub async fn list_names(
-    cx: &Cx,
-    from: &[u8],
-) -> Result<(Vec<VersionName>, Option<Vec<u8>>), PeerError> {
+/// A held object, version or upload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldObject {
+    pub name: VersionName,
+    /// The bucket in which an export of this node has the object.
+    pub export_name: String,
+    pub obstacle: Option<Obstacle>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HeldPage {
+    pub objects: Vec<HeldObject>,
+    /// The number of objects that are left out, because the store has the same contents.
+    pub present: u64,
+    /// The key at which the next page begins.
+    pub next: Option<Vec<u8>>,
+}
+
+/// The objects and uploads on a page of held rows, also those of deleted buckets.
+pub async fn list_held(cx: &Cx, from: &[u8]) -> Result<HeldPage, PeerError> {
     let (first, until) = key::held_range(&[]);
     let range = (first.max(from.to_vec()), until);
     let page = Pager::local(cx, Table::Meta, range).first_page().await?;
-    let mut names = Vec::new();
+    let mut objects = Vec::new();
     for (held_key, _) in &page.rows {
         if let (table @ (Table::Object | Table::Upload), row_key) = parse_key(held_key)? {
-            names.extend(name_version(cx, table, row_key).await?);
+            objects.extend(describe_held(cx, table, row_key, None).await?);
         }
     }
-    Ok((names, page.next))
+    Ok(HeldPage { objects, present: 0, next: page.next })
+}
+
+/// `None` if this node has no row of the bucket.
+async fn describe_held(
+    cx: &Cx,
+    table: Table,
+    row_key: &[u8],
+    obstacle: Option<Obstacle>,
+) -> Result<Option<HeldObject>, PeerError> {
+    let place = key::bucket_of(row_key).zip(key::parse_shard_and_key(table, row_key));
+    let (id, (_, key)) = place.ok_or_else(|| malformed_key(table, row_key))?;
+    let Some(bucket) = get_row::<BucketRow>(cx, Table::Bucket, &id.0).await? else {
+        return Ok(None);
+    };
+    let bucket_name = bucket.find_last_name().map_or_else(|| id.to_string(), str::to_owned);
+    let name = build_version_name(bucket_name, table, row_key, &key);
+    Ok(Some(HeldObject { name, export_name: build_export_name(id, &bucket), obstacle }))
 }
 
 /// Lets [`Job::Offload`](crate::Job::Offload) publish the rows. Returns false if there are none.

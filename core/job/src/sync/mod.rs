@@ -21,6 +21,7 @@ mod objects;
 mod origin;
 mod pending_markers;
 mod positions;
+pub mod visibility;
 mod witness;
 
 use std::{

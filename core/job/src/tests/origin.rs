@@ -150,9 +150,9 @@ fn a_bucket_with_held_objects_is_not_empty() {
 #[test]
 fn held_objects_are_listed_by_bucket_and_key() {
     let mut cluster = restore_into_new_cluster(true);
-    let listed = cluster.run_flow(2, |cx| async move { doubtful_rows::list_names(&cx, &[]).await });
-    let (names, next) = listed.unwrap();
-    let keys: Vec<&str> = names.iter().map(|name| name.key.as_str()).collect();
+    let listed = cluster.run_flow(2, |cx| async move { doubtful_rows::list_held(&cx, &[]).await });
+    let doubtful_rows::HeldPage { objects, next, .. } = listed.unwrap();
+    let keys: Vec<&str> = objects.iter().map(|held| held.name.key.as_str()).collect();
     assert_eq!((keys, next), (vec!["key", "new"], None));
 }
 

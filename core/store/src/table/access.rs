@@ -337,6 +337,13 @@ impl BucketRow {
         used.map(|(name, _)| name.as_str()).filter(|name| !is_internal_alias(name))
     }
 
+    /// Its first global alias. If none is in use, the one that was given up last.
+    pub fn find_last_name(&self) -> Option<&str> {
+        let names = self.aliases.iter().filter(|(name, _)| !is_internal_alias(name));
+        let last = names.max_by_key(|(_, used)| used.at).map(|(name, _)| name.as_str());
+        self.global_aliases().next().or(last)
+    }
+
     /// Where versions written now are kept. With object lock, each has an ID, even if versioning was suspended at the same
     /// moment: a null version would be replaced by the next one.
     pub fn new_version_slot(&self) -> Option<VersionSlot> {
