@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mews_core::{
     daemon::export::{
-        content::ContentReader,
+        content::{ContentReader, StoredVersion},
         rows::{Replica, list_keys, scan_rows},
     },
     domain::digest,
@@ -46,7 +46,8 @@ pub(crate) fn export_objects(
             for row in rows.current.iter().chain(&rows.versions) {
                 let Some(meta) = row.content.meta() else { continue };
                 let mut bytes = Vec::new();
-                let read = reader.read(position, row, &mut |next| {
+                let version = StoredVersion { position, row: row.clone(), payload: None };
+                let read = reader.read(&version, &mut |next| {
                     bytes.extend_from_slice(next);
                     Ok(())
                 });

@@ -25,6 +25,14 @@ use super::rows::{Replica, read_copies, scan_rows};
 
 const ADD_METADATA: &str = "add the metadata of another node, or a snapshot";
 
+/// The row of a version, and the place of its contents.
+pub struct StoredVersion {
+    pub position: Position,
+    pub row: ObjectRow,
+    /// The contents of a small object whose row is held back. Other payloads are in their table.
+    pub payload: Option<Vec<u8>>,
+}
+
 /// The parts of a version; none unless it was uploaded in parts.
 pub fn list_parts(
     replicas: &[Replica],
@@ -58,7 +66,9 @@ type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), String>;
 
 impl ContentReader<'_> {
     /// Passes the decrypted bytes of a version to `write`, a block at a time.
-    pub fn read(&self, position: Position, row: &ObjectRow, write: Sink<'_>) -> Result<(), String> {
+    pub fn read(&self, version: &StoredVersion, write: Sink<'_>) -> Result<(), String> {
+        let position = version.position;
+        let row = &version.row;
         let Some(meta) = row.content.meta() else { return Ok(()) };
         let decryptor = self.find_decryptor(meta)?;
         let salt = meta.sse.map(|sse| sse.salt);
@@ -74,8 +84,9 @@ impl ContentReader<'_> {
                 .try_for_each(|part| copy_data(part.data, part.size, part.salt)),
             Content::Inline(_) if meta.size > 0 => {
                 let row_key = key::inline(position, row.version);
-                let mut copies =
+                let stored =
                     self.replicas.iter().filter_map(|it| it.get(Table::Inline, &row_key)?.sound());
+                let mut copies = version.payload.clone().into_iter().chain(stored);
                 let payload = copies.find(|payload| payload.len() as u64 == meta.size);
                 let payload = payload
                     .ok_or_else(|| format!("its content is missing or damaged; {ADD_METADATA}"))?;

@@ -95,7 +95,8 @@ impl SourceFacts {
             )
         });
         let held = self.has_held_rows.then(|| {
-            "the node holds back objects that may have been deleted. They are not exported"
+            "the node holds back objects that may have been deleted. They are exported separately, \
+             as buckets named BUCKET-held-ID"
                 .to_owned()
         });
         let lines = snapshot.into_iter().chain(held).chain(self.defects.iter().cloned());

@@ -6,6 +6,7 @@
 pub mod args;
 pub mod content;
 pub mod coverage;
+pub mod held;
 pub mod moment;
 pub mod rows;
 #[cfg(test)]

@@ -18,6 +18,8 @@ use mews_store::{
     },
 };
 
+use super::content::StoredVersion;
+
 /// Bounds the report of a database that is damaged throughout.
 const DAMAGE_LINES_MAX: usize = 100;
 
@@ -86,18 +88,22 @@ impl Replica {
 }
 
 /// The rows of one replica in a range. It continues behind a damaged page.
-struct RangeReader<'a> {
+pub(super) struct RangeReader<'a> {
     replica: &'a Replica,
     table: Table,
     /// `position` is the start of the range, and then the key of the last row.
-    position: Vec<u8>,
+    pub(super) position: Vec<u8>,
     until: Option<Vec<u8>>,
     cursor: Option<Box<dyn Cursor + 'a>>,
 }
 
-impl RangeReader<'_> {
+impl<'a> RangeReader<'a> {
+    pub(super) fn new(replica: &'a Replica, table: Table, (position, until): RowRange) -> Self {
+        Self { replica, table, position, until, cursor: None }
+    }
+
     /// Moves to the next row, and returns its value.
-    fn read_next(&mut self) -> Option<Stored> {
+    pub(super) fn read_next(&mut self) -> Option<Stored> {
         loop {
             match self.try_read_next() {
                 Ok(value) => return value,
@@ -162,9 +168,8 @@ fn scan_groups<'a, R: Row>(
     };
     let mut waiting = Waiting::new();
     for replica in replicas {
-        for (position, until) in ranges.iter().cloned() {
-            let reader = RangeReader { replica, table: R::TABLE, position, until, cursor: None };
-            advance(reader, &mut waiting);
+        for range in ranges {
+            advance(RangeReader::new(replica, R::TABLE, range.clone()), &mut waiting);
         }
     }
     std::iter::from_fn(move || {
@@ -209,7 +214,7 @@ pub struct KeyRows {
 
 impl KeyRows {
     /// Also does the work that a replica does when rows meet, and the work that it would have queued.
-    fn merge(row_key: &[u8], copies: Copies<ObjectRow>) -> Self {
+    pub(super) fn merge(row_key: &[u8], copies: Copies<ObjectRow>) -> Self {
         let (mut versions, currents): (Vec<_>, Vec<_>) =
             copies.into_iter().partition(|(row_key, _)| key::is_version(row_key));
         let current = currents.iter().map(|(_, row)| row.clone()).reduce(Row::merge);
@@ -239,6 +244,10 @@ impl KeyRows {
         let versions = merged.into_values().filter(|row| row.content != Content::Deleted).collect();
         Self { key: key::parse_object_key(row_key).to_vec(), current, versions }
     }
+
+    pub(super) fn into_version(self, version: Version) -> Option<ObjectRow> {
+        self.current.into_iter().chain(self.versions).find(|row| Version::of(row) == version)
+    }
 }
 
 /// The keys of a bucket that have a version or a delete marker, in the order of their bytes.
@@ -263,19 +272,18 @@ pub fn list_keys<'a>(
     keys.filter(|rows| rows.current.is_some() || !rows.versions.is_empty())
 }
 
-/// The row of a version that [`list_keys`] has listed, and the position of its data.
+/// A version that [`list_keys`] has listed.
 pub fn find_version(
     replicas: &[Replica],
     (id, bucket): (BucketId, &BucketRow),
     key: &[u8],
     version: Version,
-) -> Option<(Position, ObjectRow)> {
+) -> Option<StoredVersion> {
     let shard = bucket.shard_of(key);
     let row_key = key::object(id, shard, key);
     let copies = [row_key.clone(), key::version(&row_key, version.id())]
         .into_iter()
         .flat_map(|it| read_copies(replicas, &it).into_iter().map(move |row| (it.clone(), row)));
-    let KeyRows { current, versions, .. } = KeyRows::merge(&row_key, copies.collect());
-    let row = current.into_iter().chain(versions).find(|row| Version::of(row) == version)?;
-    Some((Position::of_shard(id, shard), row))
+    let row = KeyRows::merge(&row_key, copies.collect()).into_version(version)?;
+    Some(StoredVersion { position: Position::of_shard(id, shard), row, payload: None })
 }

@@ -19,6 +19,7 @@ use mews_domain::{
 };
 use mews_store::{
     Cursor, Snapshot, StoreError, Stored, Table, Writer,
+    digest::FullRow,
     map::MapStore,
     table::{
         self,
@@ -32,8 +33,9 @@ use mews_store::{
 };
 
 use super::{
-    content::ContentReader,
+    content::{ContentReader, StoredVersion},
     coverage::{SourceFacts, find_cluster, prove_complete},
+    held::list_held_buckets,
     rows::{Replica, find_version, list_keys},
 };
 
@@ -98,7 +100,7 @@ fn null_version_survives_on_a_replica_that_has_missed_versioning() {
     let bucket = make_bucket();
     assert_eq!(describe_keys(&replicas, &bucket), ["k Some(2) [1, 2]"]);
     let found = find_version(&replicas, (BUCKET, &bucket), b"k", Version::Null);
-    assert_eq!(found.unwrap().1.version, version_at(1));
+    assert_eq!(found.unwrap().row.version, version_at(1));
 }
 
 #[test]
@@ -134,6 +136,66 @@ fn damaged_row_is_named_and_another_replica_answers() {
     assert_eq!(describe_keys(&replicas, &make_bucket()), ["line\\nfeed Some(1) []"]);
     assert!(replicas[0].list_damage()[0].contains(r#""line\nfeed""#));
     assert!(replicas[1].list_damage().is_empty());
+}
+
+fn hold_row(store: &mut MapStore, row_key: &[u8], row: &ObjectRow, payload: &[u8]) {
+    let held: FullRow = (table::encode(row).into(), Some(payload.to_vec().into()));
+    store.put(Table::Meta, &key::held_row(Table::Object, row_key), &table::encode(&held)).unwrap();
+}
+
+#[test]
+fn held_objects_of_a_deleted_bucket_form_a_private_bucket_of_their_own() {
+    let mut bucket = BucketRow { deleted: true, ..make_bucket() };
+    bucket.aliases.entry("photos".to_owned()).or_default();
+    bucket.public_read.value = Some(Default::default());
+    let mut store = make_store(&[("handed over", make_object(1, None))]);
+    store.put(Table::Bucket, &BUCKET.0, &table::encode(&bucket)).unwrap();
+    let small = ObjectRow::new(version_at(2), Content::Inline(Meta { size: 3, ..Meta::default() }));
+    // The held key of "a\0" sorts before that of "a".
+    for name in [&b"a"[..], b"a\0"] {
+        hold_row(&mut store, &key::object(BUCKET, 0, name), &small, b"new");
+    }
+    hold_row(&mut store, &key::object(BUCKET, 1, b"moved"), &make_object(1, None), b"");
+    hold_row(&mut store, &key::object(BUCKET, 9, b"moved"), &make_object(3, None), b"");
+
+    let replicas = [Replica::new(store)];
+    let (id, held) = list_held_buckets(&replicas).pop_first().unwrap();
+    assert_ne!(id, BUCKET);
+    assert_eq!(Vec::from_iter(held.row.global_aliases()), ["photos-held-01010101"]);
+    assert!(!held.row.deleted && held.row.public_read.value.is_none());
+    let keys = Vec::from_iter(held.list_keys(&replicas).map(|rows| rows.key));
+    assert_eq!(keys, [&b"a"[..], b"a\0", b"moved"]);
+    assert_eq!(describe_keys(&replicas, &bucket), ["handed over Some(1) []"]);
+
+    let moved = held.find_version(&replicas, b"moved", Version::Null).unwrap();
+    assert_eq!((moved.position, moved.row.version), (Position::of_shard(BUCKET, 9), version_at(3)));
+    let reader = ContentReader { replicas: &replicas, keys: &[], load_block: &|_| unreachable!() };
+    let mut contents = Vec::new();
+    let mut write = |bytes: &[u8]| {
+        contents.extend_from_slice(bytes);
+        Ok(())
+    };
+    reader.read(&held.find_version(&replicas, b"a", Version::Null).unwrap(), &mut write).unwrap();
+    assert_eq!(contents, b"new");
+}
+
+#[test]
+fn held_versions_are_exported_without_delete_markers() {
+    let mut store = MapStore::default();
+    let row_key = make_row_key("k");
+    let [older, current] = [1, 2].map(|time| make_object(time, Some(VersionSlot::Id)));
+    let marker = ObjectRow { content: Content::Marker, ..make_object(3, Some(VersionSlot::Id)) };
+    hold_row(&mut store, &row_key, &current, b"");
+    for row in [&older, &marker] {
+        hold_row(&mut store, &key::version(&row_key, Some(row.version)), row, b"");
+    }
+    hold_row(&mut store, &key::version(&make_row_key("gone"), Some(marker.version)), &marker, b"");
+
+    let replicas = [Replica::new(store)];
+    let (_, held) = list_held_buckets(&replicas).pop_first().unwrap();
+    let [rows] = &Vec::from_iter(held.list_keys(&replicas))[..] else { panic!("not one key") };
+    let versions = Vec::from_iter(rows.versions.iter().map(|row| row.version));
+    assert_eq!(versions, [current.version, older.version]);
 }
 
 /// A database in which a cursor fails when it reaches a row in this range.
@@ -227,6 +289,7 @@ fn encrypted_parts_are_assembled_from_the_rows_of_several_replicas() {
     let row =
         ObjectRow::new(upload, Content::Parts(Meta { size: 8, sse, ..Meta::default() }, manifest));
 
+    let version = StoredVersion { position, row, payload: None };
     let replicas = stores.map(Replica::new);
     let keys = [EncryptionKey::new([1; 32]), old_key];
     let read = |replicas, keys| {
@@ -237,7 +300,7 @@ fn encrypted_parts_are_assembled_from_the_rows_of_several_replicas() {
             bytes.borrow_mut().extend_from_slice(block);
             Ok(())
         };
-        reader.read(position, &row, &mut write).map(|()| bytes.take())
+        reader.read(&version, &mut write).map(|()| bytes.take())
     };
     assert_eq!(read(&replicas, &keys).unwrap(), b"abcdefgh");
     assert!(read(&replicas, &keys[..1]).unwrap_err().contains("--encryption-key-file"));

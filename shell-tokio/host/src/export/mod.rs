@@ -57,8 +57,7 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
     let cluster = find_cluster(&nodes.list_facts())?;
     let mut modes = setups.iter().map(|setup| setup.config.consistency);
     let weakest = modes.find(|mode| *mode == Consistency::Dangerous);
-    let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
-    let source = ExportSource::new(&nodes, weakest.unwrap_or(Consistency::Consistent), prefix);
+    let source = ExportSource::new(&nodes, weakest.unwrap_or(Consistency::Consistent), args);
     if args.at.is_some() {
         target::check_room(args, &nodes, &source)?;
     }

@@ -11,17 +11,18 @@ use mews_core::{
     admin::record::{describe_bucket, describe_object, order_versions},
     admin_api::api::{BucketRecord, ObjectRecord},
     daemon::export::{
-        content::{self, ContentReader},
+        args::ExportArgs,
+        content::{self, ContentReader, StoredVersion},
         coverage::prove_complete,
+        held::{HeldBucket, list_held_buckets},
         rows::{self, KeyRows, scan_rows},
     },
     date,
     domain::data::Version,
-    id::{BucketId, Position},
+    id::BucketId,
     table::{
         access::{AccessKeyRow, BucketRow},
         key,
-        object::ObjectRow,
     },
     view::Consistency,
 };
@@ -34,21 +35,40 @@ pub(super) struct ExportSource<'a> {
     /// Only keys that begin with it are exported.
     prefix: &'a [u8],
     buckets: BTreeMap<BucketId, BucketRow>,
+    /// The held objects, by the IDs of their own buckets in `buckets`.
+    held: BTreeMap<BucketId, HeldBucket>,
+    /// Only held objects are selected. No other node has them, so no quorum can prove anything.
+    has_only_held: bool,
     keys: BTreeMap<String, AccessKeyRow>,
     has_reported_gap: AtomicBool,
 }
 
 impl<'a> ExportSource<'a> {
-    pub(super) fn new(nodes: &'a StoppedNodes, consistency: Consistency, prefix: &'a [u8]) -> Self {
+    pub(super) fn new(
+        nodes: &'a StoppedNodes,
+        consistency: Consistency,
+        args: &'a ExportArgs,
+    ) -> Self {
         let buckets = scan_rows::<BucketRow>(&nodes.replicas, key::ALL)
             .filter(|(_, row)| !row.deleted)
             .filter_map(|(id, row)| Some((BucketId::from_slice(&id)?, row)));
         let keys = scan_rows::<AccessKeyRow>(&nodes.replicas, key::ALL)
             .filter(|(_, row)| !row.deleted)
             .map(|(id, row)| (String::from_utf8_lossy(&id).into_owned(), row));
-        let buckets = buckets.collect();
-        let keys = keys.collect();
-        Self { nodes, consistency, prefix, buckets, keys, has_reported_gap: AtomicBool::new(false) }
+        let held = list_held_buckets(&nodes.replicas);
+        let is_held = |name: &String| {
+            held.values().any(|bucket| bucket.row.global_aliases().any(|alias| alias == name))
+        };
+        Self {
+            nodes,
+            consistency,
+            prefix: args.prefix.as_deref().unwrap_or_default().as_bytes(),
+            buckets: buckets.chain(held.iter().map(|(id, it)| (*id, it.row.clone()))).collect(),
+            has_only_held: !args.bucket.is_empty() && args.bucket.iter().all(is_held),
+            held,
+            keys: keys.collect(),
+            has_reported_gap: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn describe_buckets(&self) -> Result<Vec<BucketRecord>, String> {
@@ -80,7 +100,12 @@ impl<'a> ExportSource<'a> {
         if self.has_reported_gap.load(Relaxed) {
             return None;
         }
-        let gap = prove_complete(&self.nodes.list_facts(), self.consistency).err();
+        let gap = if self.has_only_held {
+            let is_damaged = self.nodes.replicas.iter().any(|it| !it.list_damage().is_empty());
+            is_damaged.then(|| "held objects may be missing; see the warnings".to_owned())
+        } else {
+            prove_complete(&self.nodes.list_facts(), self.consistency).err()
+        };
         self.has_reported_gap.store(gap.is_some(), Relaxed);
         gap
     }
@@ -97,8 +122,11 @@ impl<'a> ExportSource<'a> {
         bucket: (BucketId, &'b BucketRow),
     ) -> impl Iterator<Item = KeyRows> + 'b {
         let prefix: &'b [u8] = self.prefix;
-        rows::list_keys(&self.nodes.replicas, bucket)
-            .skip_while(move |it| it.key.as_slice() < prefix)
+        let keys: Box<dyn Iterator<Item = KeyRows>> = match self.held.get(&bucket.0) {
+            Some(held) => Box::new(held.list_keys(&self.nodes.replicas)),
+            None => Box::new(rows::list_keys(&self.nodes.replicas, bucket)),
+        };
+        keys.skip_while(move |it| it.key.as_slice() < prefix)
             .take_while(move |it| it.key.starts_with(prefix))
     }
 
@@ -112,13 +140,16 @@ impl<'a> ExportSource<'a> {
         &self,
         bucket: &BucketRecord,
         record: &ObjectRecord,
-    ) -> Result<(Position, ObjectRow), ReadError> {
+    ) -> Result<StoredVersion, ReadError> {
         let bucket = self.find_bucket(bucket);
         let key = record.key.as_bytes();
         let version = record.version_id.as_deref().map_or(Some(Version::Null), Version::parse);
-        version
-            .and_then(|version| rows::find_version(&self.nodes.replicas, bucket, key, version))
-            .ok_or_else(|| ReadError::Failed("its metadata is unreadable".to_owned()))
+        let replicas = &self.nodes.replicas;
+        let found = version.and_then(|version| match self.held.get(&bucket.0) {
+            Some(held) => held.find_version(replicas, key, version),
+            None => rows::find_version(replicas, bucket, key, version),
+        });
+        found.ok_or_else(|| ReadError::Failed("its metadata is unreadable".to_owned()))
     }
 }
 
@@ -150,7 +181,7 @@ impl ObjectReader for &ExportSource<'_> {
         bucket: &BucketRecord,
         version: &ObjectRecord,
     ) -> Result<Vec<u64>, ReadError> {
-        let (position, row) = self.find_version(bucket, version)?;
+        let StoredVersion { position, row, .. } = self.find_version(bucket, version)?;
         let parts = content::list_parts(&self.nodes.replicas, position, &row);
         Ok(parts.map_err(ReadError::Failed)?.iter().map(|part| part.size).collect())
     }
@@ -161,12 +192,12 @@ impl ObjectReader for &ExportSource<'_> {
         version: &ObjectRecord,
         into: &mut dyn Write,
     ) -> Result<(), ReadError> {
-        let (position, row) = self.find_version(bucket, version)?;
+        let stored = self.find_version(bucket, version)?;
         let replicas = &self.nodes.replicas;
         let keys = &self.nodes.keys;
         let reader =
             ContentReader { replicas, keys, load_block: &|hash| self.nodes.load_block(hash) };
         let mut write = |bytes: &[u8]| into.write_all(bytes).map_err(|error| error.to_string());
-        reader.read(position, &row, &mut write).map_err(ReadError::Failed)
+        reader.read(&stored, &mut write).map_err(ReadError::Failed)
     }
 }
