@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{HeldListRequest, HeldObject, LocalListHeldObjectsResponse, PerNode},
+    api::{HeldListRequest, HeldObject, HeldObstacle, LocalListHeldObjectsResponse, PerNode},
     call,
 };
+use mews_base::shell::quote;
 use serde::Serialize;
 use serde_json::json;
 
 use super::{
     Client, Failure, Output, find, format_node_errors,
-    value::{or_dash, shorten_id},
+    value::{format_count, or_dash, shorten_id},
 };
 use crate::page::Page;
 
@@ -34,6 +35,8 @@ struct HeldAtNode {
     /// Includes references to blocks.
     rows: u64,
     objects: Vec<HeldObject>,
+    /// The objects that are not listed, because the store has the same contents.
+    present: u64,
 }
 
 /// The answers of the selected nodes, each with at least `enough` objects if it has so many.
@@ -45,17 +48,19 @@ fn fetch_held(client: &Client, nodes: &str, enough: usize) -> Result<PerNode<Hel
     };
     let PerNode { success: first_pages, mut error } = ask(nodes, None)?;
     let mut success = BTreeMap::new();
-    for (node, LocalListHeldObjectsResponse { rows, mut objects, mut next }) in first_pages {
+    for (node, first_page) in first_pages {
+        let LocalListHeldObjectsResponse { rows, mut objects, mut present, mut next } = first_page;
         while next.is_some() && objects.len() < enough {
             let answer = ask(&node, next.take())?;
             error.extend(answer.error);
             for page in answer.success.into_values() {
                 objects.extend(page.objects);
+                present += page.present;
                 next = page.next;
             }
         }
         objects.sort_by(|a, b| (&a.bucket, &a.key).cmp(&(&b.bucket, &b.key)));
-        success.insert(node, HeldAtNode { rows, objects });
+        success.insert(node, HeldAtNode { rows, objects, present });
     }
     Ok(PerNode { success, error })
 }
@@ -66,17 +71,27 @@ pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
     let failure = format_node_errors(&held);
     let mut table = Vec::new();
     let mut notes = Page::new();
-    for (node, HeldAtNode { rows, objects }) in held.success {
+    for (node, HeldAtNode { rows, objects, present }) in held.success {
         let node = shorten_id(&node);
-        let others = rows.saturating_sub(objects.len() as u64);
+        let others = rows.saturating_sub(objects.len() as u64 + present);
         if others > 0 {
             notes = notes.line(format!(
                 "{node} holds back {others} rows without a name: blocks and parts of held objects, \
-                 also of other nodes, and objects of deleted buckets."
+                 also of other nodes."
             ));
         }
+        if present > 0 {
+            notes = notes.line(format!(
+                "{node} holds back {} that the store already has with the same contents.",
+                format_count(present, "object", "objects")
+            ));
+        }
+        if let Some(commands) = describe_export(&node, &objects) {
+            notes = notes.blank_line().append(commands);
+        }
         table.extend(objects.into_iter().map(|it| {
-            [node.clone(), it.bucket, it.key, or_dash(it.version_id), or_dash(it.upload_id)]
+            let state = describe_obstacle(it.obstacle.as_ref()).to_owned();
+            [node.clone(), it.bucket, it.key, or_dash(it.version_id), or_dash(it.upload_id), state]
         }));
     }
     let page = match table.len() {
@@ -85,10 +100,83 @@ pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
         }
         0 => notes,
         _ => Page::new()
-            .table(["node", "bucket", "object", "version", "upload"], table)
+            .table(["node", "bucket", "object", "version", "upload", "in the store"], table)
             .append(notes),
     };
     Ok(Output::with_page(json, page).with_failure(failure))
+}
+
+fn describe_obstacle(obstacle: Option<&HeldObstacle>) -> &str {
+    match obstacle {
+        None => "missing",
+        Some(HeldObstacle::Replaced) => "replaced",
+        Some(HeldObstacle::Deleted) => "deleted",
+        Some(HeldObstacle::BucketDeleted) => "bucket deleted",
+        Some(HeldObstacle::BucketResharded) => "bucket resharded",
+        Some(HeldObstacle::DataDeleted) => "data deleted",
+        Some(HeldObstacle::Other(word)) => word,
+    }
+}
+
+/// The answer `export` of `mews fix`: the commands for the held objects of one node.
+pub fn show_export(client: &Client, node: &str) -> Result<Output, Failure> {
+    let held = fetch_held(client, node, usize::MAX)?;
+    if let Some(reason) = format_node_errors(&held) {
+        return Err(Failure::failed(reason));
+    }
+    let objects = held.success.values().next().map_or(&[][..], |it| &it.objects);
+    let page = describe_export(&shorten_id(node), objects).unwrap_or_else(|| {
+        Page::new().line(
+            "This node has no object to export. Its held data may belong to the held objects of \
+             other nodes, so export those first.",
+        )
+    });
+    Ok(Output::with_page(json!(held), page))
+}
+
+/// The commands that bring the held objects of a node back. `None` if it has only uploads.
+fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
+    const FOLDER: &str = "held-objects";
+    let objects = Vec::from_iter(held.iter().filter(|it| it.upload_id.is_none()));
+    if objects.is_empty() {
+        return None;
+    }
+    // For each bucket of the export: its target, and whether that has other contents for a key.
+    let mut buckets = BTreeMap::<&str, (&str, bool)>::new();
+    for object in &objects {
+        let Some(name) = &object.export_bucket else {
+            return Some(Page::new().line(format!("Upgrade {node} to export these objects.")));
+        };
+        let (_, must_overwrite) = buckets.entry(name).or_insert((&object.bucket, false));
+        *must_overwrite |= object.obstacle == Some(HeldObstacle::Replaced);
+    }
+    let selection: String = buckets.keys().map(|it| format!(" --bucket {}", quote(it))).collect();
+    let restores = buckets.iter().map(|(name, (target, must_overwrite))| {
+        let overwrite = if *must_overwrite { " --overwrite" } else { "" };
+        let buckets = format!("--bucket {} --to {}", quote(name), quote(target));
+        format!("  mews restore {FOLDER} {buckets} --objects-only{overwrite}")
+    });
+    let mut page = Page::new()
+        .line(format!("To bring back the objects of {node}, take a snapshot:"))
+        .line(format!("  mews meta snapshot --node {node}"))
+        .line(format!(
+            "Export them on {node}, to a new folder. Add --dir or --config unless the node uses \
+             the default folder:"
+        ))
+        .line(format!("  mewsd export {FOLDER} --at 0s{selection}"))
+        .line("Check the files, and restore them:")
+        .lines(restores);
+    if buckets.values().any(|(_, must_overwrite)| *must_overwrite) {
+        page = page.line(
+            "--overwrite replaces the present contents. To keep both, pass another name to --to.",
+        );
+    }
+    if objects.iter().any(|it| it.obstacle == Some(HeldObstacle::BucketDeleted)) {
+        page = page.line(
+            "A bucket that the restore creates is private until you run `mews bucket allow`.",
+        );
+    }
+    Some(page.line("Finally, run `mews fix` and discard the held copies."))
 }
 
 /// Names the data that `mews node confirm deletion` destroys, in sentences without the last full stop.
@@ -129,4 +217,45 @@ pub fn describe_deletion(client: &Client, nodes: &str) -> String {
         "This deletes {all}. They may be the last copies, also of blocks of objects that other \
          nodes hold back; `mews node held` lists all"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::page::Screen;
+
+    fn build_held(bucket: &str, obstacle: Option<HeldObstacle>) -> HeldObject {
+        HeldObject {
+            bucket: bucket.to_owned(),
+            key: "k".to_owned(),
+            version_id: None,
+            upload_id: None,
+            obstacle,
+            export_bucket: Some(format!("{bucket}-held-1")),
+        }
+    }
+
+    fn render_export(held: &[HeldObject]) -> String {
+        describe_export("office", held).expect("a page").render(Screen::default())
+    }
+
+    #[test]
+    fn restore_overwrites_only_in_buckets_with_replaced_objects() {
+        let text = render_export(&[
+            build_held("photos", None),
+            build_held("photos", Some(HeldObstacle::Replaced)),
+            build_held("scans", Some(HeldObstacle::BucketDeleted)),
+        ]);
+        assert!(text.contains("--at 0s --bucket photos-held-1 --bucket scans-held-1\n"), "{text}");
+        assert!(text.contains("photos-held-1 --to photos --objects-only --overwrite\n"), "{text}");
+        assert!(text.contains("scans-held-1 --to scans --objects-only\n"), "{text}");
+    }
+
+    #[test]
+    fn export_is_not_advised_for_uploads_or_an_earlier_release() {
+        let of_old_node = HeldObject { export_bucket: None, ..build_held("photos", None) };
+        let upload = HeldObject { upload_id: Some("1".to_owned()), ..build_held("photos", None) };
+        assert_eq!(render_export(&[of_old_node]), "Upgrade office to export these objects.\n");
+        assert!(describe_export("office", &[upload]).is_none());
+    }
 }

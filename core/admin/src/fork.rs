@@ -86,7 +86,9 @@ pub(super) fn plan_continuation(
              writes are not readable.",
             format_ids(&Vec::from_iter(yielding))
         ),
-        "If both groups have written the same key, the later write wins.".to_owned(),
+        "If both groups have written the same key, the later write wins. `mews fix` then lists the \
+         writes of the other group that have lost."
+            .to_owned(),
     ];
     if !down.is_empty() {
         let down = format_ids(&Vec::from_iter(down));

@@ -1,9 +1,13 @@
 //! Warnings that do not end by themselves: the objects that a node holds back, and the operator's answers.
 
-use mews_admin_api::api::{self, Confirmation, HeldListRequest, Warning};
+use mews_admin_api::api::{self, Confirmation, HeldListRequest, HeldObstacle, Warning};
 use mews_cluster::task::Cx;
 use mews_domain::clock;
-use mews_job::{facts::offload_progress, sync::doubtful_rows, watch};
+use mews_job::{
+    facts::offload_progress,
+    sync::{doubtful_rows, visibility::Obstacle},
+    watch,
+};
 
 use crate::{error::AdminError, row, unclaimed::DISCARD_ADVICE};
 
@@ -45,14 +49,28 @@ pub(super) async fn list_held(
 ) -> Result<api::LocalListHeldObjectsResponse, AdminError> {
     let from = row::parse_after(request.unwrap_or_default().after)?;
     let page = doubtful_rows::list_held(cx, &from).await?;
-    let objects =
-        page.objects.into_iter().map(|doubtful_rows::HeldObject { name, .. }| api::HeldObject {
-            bucket: name.bucket,
-            key: name.key,
-            version_id: name.version.map(|version| version.to_string()),
-            upload_id: name.upload.map(|upload| upload.to_string()),
-        });
-    let rows = doubtful_rows::count_rows(cx).await?;
-    let next = page.next.map(hex::encode);
-    Ok(api::LocalListHeldObjectsResponse { rows, objects: objects.collect(), next })
+    Ok(api::LocalListHeldObjectsResponse {
+        rows: doubtful_rows::count_rows(cx).await?,
+        objects: page.objects.into_iter().map(describe_held).collect(),
+        present: page.present,
+        next: page.next.map(hex::encode),
+    })
+}
+
+fn describe_held(held: doubtful_rows::HeldObject) -> api::HeldObject {
+    let doubtful_rows::HeldObject { name, export_name, obstacle } = held;
+    api::HeldObject {
+        bucket: name.bucket,
+        key: name.key,
+        version_id: name.version.map(|version| version.to_string()),
+        upload_id: name.upload.map(|upload| upload.to_string()),
+        obstacle: obstacle.map(|obstacle| match obstacle {
+            Obstacle::Replaced => HeldObstacle::Replaced,
+            Obstacle::Deleted => HeldObstacle::Deleted,
+            Obstacle::BucketDeleted => HeldObstacle::BucketDeleted,
+            Obstacle::BucketResharded => HeldObstacle::BucketResharded,
+            Obstacle::DataDropped => HeldObstacle::DataDeleted,
+        }),
+        export_bucket: name.upload.is_none().then_some(export_name),
+    }
 }

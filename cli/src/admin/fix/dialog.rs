@@ -17,7 +17,7 @@ use crate::{
     admin::{
         Client, Failure, Output,
         address::ask_for_new_address,
-        confirm, fetch_status,
+        confirm, fetch_status, held,
         node_change::{parse_away_time, set_away_time},
         status::Cause,
         trust::describe_invited_machine,
@@ -79,6 +79,9 @@ impl Dialog<'_> {
             Some(choice) if choice.kind == ChoiceKind::NewAddress => {
                 Ok(self.find_moved_node(choice))
             }
+            Some(choice) if choice.kind == ChoiceKind::Export => {
+                self.show_export(choice).map(|()| false)
+            }
             // The repairs may take hours, and may free too little to end the problem.
             Some(choice) if choice.kind == ChoiceKind::FreeUnclaimed => {
                 self.apply_choice(remedy, choice).map(|_| false)
@@ -114,6 +117,13 @@ impl Dialog<'_> {
                 }
                 Err(failure) => terminal::print_message(&format!("mews: {failure}")),
             }
+        }
+        Ok(())
+    }
+
+    fn show_export(&self, choice: &ChoiceResp) -> Result<(), Failure> {
+        for node in &choice.nodes {
+            terminal::print_to_stderr(&held::show_export(self.client, node)?.page);
         }
         Ok(())
     }

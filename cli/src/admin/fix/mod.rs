@@ -15,7 +15,7 @@ use mews_admin_api::{
 use serde_json::{Value, json};
 
 use super::{
-    Client, Failure, Json, Output, address, confirm,
+    Client, Failure, Json, Output, address, confirm, held,
     plan::{Action, Plan, require_destroyed, show_result},
     status::{Cause, describe_accepted, has_remedies, is_deliberate, list_causes},
     trust,
@@ -67,7 +67,7 @@ pub fn run_fix(client: &Client, args: &FixArgs, as_json: bool) -> Result<Output,
         Some(_) if !has_remedies(&json) => Err(Failure::failed(NO_REMEDIES)),
         Some((problem, choice)) => apply_answer(client, &json.parse()?, problem, choice, args),
         None if has_remedies(&json) && confirm::can_ask() && !as_json => dialog::run(client, args),
-        None => report_problems(&json),
+        None => report_problems(&json, &|node| held::show_export(client, node)),
     }
 }
 
@@ -84,7 +84,10 @@ fn is_change_under_way(status: &GetClusterStatusResponse) -> bool {
 }
 
 /// Prints the problems with their commands, and changes nothing.
-fn report_problems(json: &Json<GetClusterStatusResponse>) -> Result<Output, Failure> {
+fn report_problems(
+    json: &Json<GetClusterStatusResponse>,
+    show_export: &dyn Fn(&str) -> Result<Output, Failure>,
+) -> Result<Output, Failure> {
     let status = json.parse()?;
     let is_cause = |problem: &&Value| problem["remedy"]["causedBy"].is_null();
     let causes: Vec<&Value> = as_list(&json.raw()["problems"]).iter().filter(is_cause).collect();
@@ -107,13 +110,27 @@ fn report_problems(json: &Json<GetClusterStatusResponse>) -> Result<Output, Fail
         );
     }
     let page = list_open_causes(&status).fold(Page::new(), |page, cause| {
-        page.append(explain_cause(cause)).append(show_commands(&cause.remedy.choices)).blank_line()
+        let page = page.append(explain_cause(cause)).append(show_commands(&cause.remedy.choices));
+        match find_node_to_export(&cause.remedy.choices).map(show_export) {
+            Some(Ok(commands)) => page.blank_line().append(commands.page).blank_line(),
+            Some(Err(failure)) => page.line(format!("Cannot list them: {failure}")).blank_line(),
+            None => page.blank_line(),
+        }
     });
     let has_question = list_open_causes(&status).any(|it| it.remedy.kind == RemedyKind::Question);
     let hint = has_question.then_some(
         "Nothing was changed. Run one of these commands, or run `mews fix` in a terminal.",
     );
     Ok(finish_output(&status, document, page.lines(hint)))
+}
+
+/// The node whose held objects only an export can bring back.
+fn find_node_to_export(choices: &[ChoiceResp]) -> Option<&str> {
+    if choices.iter().any(|it| it.kind == ChoiceKind::Restore) {
+        return None;
+    }
+    let export = choices.iter().find(|it| it.kind == ChoiceKind::Export)?;
+    export.nodes.first().map(String::as_str)
 }
 
 /// Ends a run: it fails if a problem is left.
@@ -178,6 +195,9 @@ fn apply_answer(
     }
     if choice.kind == ChoiceKind::RestoreBackup {
         return backup::restore_lost_objects(client, choice, args.yes);
+    }
+    if let (ChoiceKind::Export, [node]) = (&choice.kind, &choice.nodes[..]) {
+        return held::show_export(client, node);
     }
     if let (ChoiceKind::NewAddress, [node]) = (&choice.kind, &choice.nodes[..]) {
         let missing = || Failure::usage("give the node's new address with --address HOST");

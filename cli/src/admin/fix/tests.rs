@@ -19,7 +19,9 @@ fn build_problem(id: &str, kind: &str, choices: &[&str]) -> Value {
 }
 
 fn render_ending(status: Value) -> (String, Option<String>) {
-    report_problems(&Json::new(status)).expect("a status").render(false, Screen::default())
+    let show_export = |node: &str| Ok(Output::with_line(Value::Null, format!("Export {node}.")));
+    let output = report_problems(&Json::new(status), &show_export).expect("a status");
+    output.render(false, Screen::default())
 }
 
 /// Presents what is due, and acts on each question. Returns the turns up to the first that presents nothing.
@@ -124,4 +126,15 @@ fn an_earlier_daemon_gets_its_advice_printed_and_the_upgrade_named() {
     let (text, failure) = render_ending(json!({ "problems": [problem] }));
     assert_eq!(text, "Seen. Advice.\n");
     assert!(failure.is_some_and(|reason| reason.contains("upgrade it")));
+}
+
+#[test]
+fn export_is_printed_at_once_if_no_restoration_is_offered() {
+    let render_choices = |choices| {
+        let mut problem = build_problem("held-rows", "question", choices);
+        problem["remedy"]["choices"][0]["nodes"] = json!(["office"]);
+        render_ending(json!({ "problems": [problem] })).0
+    };
+    assert!(render_choices(&["export", "discard"]).contains("Export office."));
+    assert!(!render_choices(&["export", "restore"]).contains("Export office."));
 }

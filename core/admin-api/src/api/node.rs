@@ -215,6 +215,9 @@ pub struct LocalListHeldObjectsResponse {
     /// All rows that the node holds back, including references to blocks.
     pub rows: u64,
     pub objects: Vec<HeldObject>,
+    /// The objects of this page that are not listed, because the store has the same contents.
+    #[serde(default)]
+    pub present: u64,
     pub next: Option<String>,
 }
 
@@ -226,6 +229,12 @@ pub struct HeldObject {
     pub key: String,
     pub version_id: Option<String>,
     pub upload_id: Option<String>,
+    /// Null if no obstacle to its restoration is known.
+    #[serde(default)]
+    pub obstacle: Option<super::HeldObstacle>,
+    /// The bucket in which `mewsd export` on its node has the object. Null for an upload.
+    #[serde(default)]
+    pub export_bucket: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -126,6 +126,8 @@ words! {
         Restore = "restore",
         /// The operator restores the lost objects from a backup, with `mews restore --lost`.
         RestoreBackup = "restoreBackup",
+        /// The operator brings held objects back with `mewsd export` and `mews restore`.
+        Export = "export",
         Discard = "discard",
         AcceptLoss = "acceptLoss",
         /// Delete the objects whose data no node has.
@@ -142,6 +144,19 @@ words! {
         TurnsOver = "turnsOver",
         /// Runs the repairs that free unclaimed data, on all storage nodes.
         FreeUnclaimed = "freeUnclaimed",
+    }
+
+    /// Why a held object can come back only through an export.
+    HeldObstacle {
+        /// The store has later contents under its key.
+        Replaced = "replaced",
+        /// Its key was deleted later, also as a lost object.
+        Deleted = "deleted",
+        BucketDeleted = "bucketDeleted",
+        /// Its bucket has moved to other shards without it.
+        BucketResharded = "bucketResharded",
+        /// The other nodes took its upload for interrupted, and have deleted its data.
+        DataDeleted = "dataDeleted",
     }
 
     ClusterLayoutVersionStatus {

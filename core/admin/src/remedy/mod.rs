@@ -4,6 +4,7 @@ mod action;
 mod backups;
 mod cause;
 pub(crate) mod copies;
+mod held;
 mod machine;
 #[cfg(test)]
 mod manual_tests;

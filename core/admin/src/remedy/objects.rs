@@ -15,7 +15,10 @@ use mews_job::block::purge;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::action::{Operation, Plan};
+use super::{
+    action::{Operation, Plan},
+    held,
+};
 use crate::{error::AdminError, lost, per_node, undo};
 
 /// The objects that a plan lists. It names a command for the rest.
@@ -26,6 +29,10 @@ const BLOCKS_PER_CALL: usize = 4;
 
 /// The pages of all objects that a plan searches for lost ones.
 const LOST_PAGES_MAX: usize = 4;
+
+pub(super) const RESTORED: &str =
+    "These objects will be restored, even if they were deleted on purpose:";
+pub(super) const DISCARDED: &str = "These objects will be deleted for good:";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
@@ -92,22 +99,22 @@ impl NodeRequest {
 
 /// Objects by their names.
 #[derive(Default)]
-struct Listing {
-    names: Vec<String>,
-    has_more: bool,
+pub(super) struct Listing {
+    pub names: Vec<String>,
+    pub has_more: bool,
     /// Changes with the objects, also with those that are not named.
-    count: u64,
+    pub count: u64,
 }
 
 impl Listing {
     /// `rest` says how to find the objects that are not listed.
-    fn describe(&self, heading: String, rest: &str) -> Vec<String> {
+    pub fn describe(&self, heading: String, rest: &str) -> Vec<String> {
         let shown = self.names.iter().take(NAMES_MAX).map(|name| format!("  {name}"));
         let more = (self.has_more || self.names.len() > NAMES_MAX).then(|| rest.to_owned());
         [heading].into_iter().chain(shown).chain(more).collect()
     }
 
-    fn identify(&self) -> Vec<String> {
+    pub fn identify(&self) -> Vec<String> {
         self.names.iter().cloned().chain([self.count.to_string()]).collect()
     }
 }
@@ -124,32 +131,29 @@ pub(super) async fn plan_decision(
         Plan::new(lines, Operation::Call(request), result)
     };
     let confirm = |warning| json!(api::Confirmation { warning });
-    let restored =
-        "These objects will be restored, even if they were deleted on purpose:".to_owned();
-    let discarded = "These objects will be deleted for good:".to_owned();
-    let held_rest = format!("There are more; `mews node held --node {name}` lists them all.");
     let kept_rest = "There are more; `mews kept list` lists them all.";
     Ok(match decision {
         Decision::RestoreHeld => {
-            let lines = list_held(cx, node).await?.describe(restored, &held_rest);
+            let (lines, result) =
+                held::describe_restoration(node, &held::fetch_page(cx, node).await?);
             let repair_type = api::RepairType::HandOver;
             let body = json!(api::RepairRequest::start(repair_type));
-            build_plan(lines, body, "The objects are being restored.")
+            build_plan(lines, body, result)
         }
         Decision::DiscardHeld => {
-            let held = list_held(cx, node).await?;
-            let lines = held.describe(discarded, &held_rest);
+            let (lines, given_up) =
+                held::describe_discard(node, &held::fetch_page(cx, node).await?);
             let result = format!("The objects are deleted. {}", crate::unclaimed::DISCARD_ADVICE);
             let plan = build_plan(lines, confirm(api::Warning::Deletion), &result);
-            Plan { loses_data: true, given_up: held.identify(), ..plan }
+            Plan { loses_data: true, given_up, ..plan }
         }
         Decision::RestoreKept => {
-            let lines = list_kept(cx, node).await?.describe(restored, kept_rest);
+            let lines = list_kept(cx, node).await?.describe(RESTORED.to_owned(), kept_rest);
             build_plan(lines, Value::Null, "The objects are being restored.")
         }
         Decision::DiscardKept => {
             let kept = list_kept(cx, node).await?;
-            let lines = kept.describe(discarded, kept_rest);
+            let lines = kept.describe(DISCARDED.to_owned(), kept_rest);
             let plan = build_plan(lines, Value::Null, "The objects are being deleted.");
             Plan { loses_data: true, given_up: kept.identify(), ..plan }
         }
@@ -193,17 +197,6 @@ pub(super) async fn plan_decision(
             build_plan(vec![line], confirm(api::Warning::Clock), "The node now trusts its clock.")
         }
     })
-}
-
-async fn list_held(cx: &Cx, node: NodeId) -> Result<Listing, AdminError> {
-    let held: api::LocalListHeldObjectsResponse =
-        NodeRequest::new(node, Call::ListHeldObjects, ()).send(cx).await?;
-    let mut names =
-        Vec::from_iter(held.objects.iter().map(|it| format!("{}/{}", it.bucket, it.key)));
-    if held.rows > names.len() as u64 {
-        names.push("(and data whose objects only other nodes can name)".to_owned());
-    }
-    Ok(Listing { names, has_more: held.next.is_some(), count: held.rows })
 }
 
 async fn list_kept(cx: &Cx, node: NodeId) -> Result<Listing, AdminError> {

@@ -115,9 +115,19 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
                 (Kind::RepeatBan, "Yes: repeat the ban so that it keeps {node}"),
             ],
         ),
-        Question::Held | Question::Kept => {
-            ("Restore or discard them?", vec![RESTORE, DISCARD, LATER])
-        }
+        Question::Held => (
+            "Restore or discard them?",
+            vec![
+                RESTORE,
+                (
+                    Kind::Export,
+                    "Show how to bring them back with `mewsd export` and `mews restore`",
+                ),
+                DISCARD,
+                LATER,
+            ],
+        ),
+        Question::Kept => ("Restore or discard them?", vec![RESTORE, DISCARD, LATER]),
         Question::Remains => (
             "Discard what is left of them?",
             vec![DISCARD, (Kind::Leave, "No: a lost node may return with the rest")],
@@ -228,19 +238,27 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
         Question::Fork => return ask_about_fork(status, problem, texts),
         Question::Held => {
             let discard = decide(ChoiceKind::Discard, Decision::DiscardHeld);
+            let command = Some(format!("mews node held --node {}", format_id(node)));
+            let export =
+                Offer { nodes: vec![node], command, ..Offer::new(ChoiceKind::Export, None) };
             match read_doubt(status, node) {
                 DoubtState::Open => {
-                    vec![decide(ChoiceKind::Restore, Decision::RestoreHeld), discard]
+                    vec![decide(ChoiceKind::Restore, Decision::RestoreHeld), export, discard]
                 }
                 DoubtState::Growing => {
                     let step = "Keep all nodes running while it searches for more.";
                     return Remedy::wait(texts.summary, step);
                 }
                 DoubtState::Unrestorable => {
-                    let remedy = offer_answers(question, texts, problem.node, vec![discard]);
-                    let question = "They cannot be restored because the other nodes have erased \
-                        their data. Discard them?";
-                    return Remedy { question: Some(question.to_owned()), ..remedy };
+                    let remedy =
+                        offer_answers(question, texts, problem.node, vec![export, discard]);
+                    let question = format!(
+                        "The other nodes have replaced or deleted these objects, their bucket or \
+                         their data, so only `mewsd export` on {} can bring them back. Export \
+                         them first, or discard them?",
+                        format_id(node)
+                    );
+                    return Remedy { question: Some(question), ..remedy };
                 }
             }
         }

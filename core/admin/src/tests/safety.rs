@@ -150,9 +150,9 @@ fn held_rows_are_offered_for_restoration_only_if_that_can_work() {
     let mut status = build_three_copies("abc");
     status.nodes[1].unconfirmed_rows = 1;
     let cases: [(DoubtState, &[&str]); 3] = [
-        (DoubtState::Open, &["restore", "discard", "leave"]),
+        (DoubtState::Open, &["restore", "export", "discard", "leave"]),
         (DoubtState::Growing, &[]),
-        (DoubtState::Unrestorable, &["discard", "leave"]),
+        (DoubtState::Unrestorable, &["export", "discard", "leave"]),
     ];
     for (doubt, choices) in cases {
         status.nodes[1].notices.doubt = doubt;

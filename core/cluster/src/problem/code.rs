@@ -147,8 +147,9 @@ codes! {
         meaning: "Recent writes exist in one zone only.",
         way: Wait("The other zones catch up automatically while they are connected.");
     HELD_ROWS = "held-rows": Error, Soon, Own, InDoubt,
-        meaning: "A node holds objects that exist on no other node, and Mews cannot tell whether \
-            the other nodes lost them or deleted them.",
+        meaning: "A node holds objects that are not in the store. Either Mews cannot tell whether \
+            the other nodes lost them or deleted them, or the other nodes never received them and \
+            have replaced or deleted them since.",
         summary: "{node} has found objects that are no longer in the store.",
         way: Ask(Question::Held, "Run `mews fix`.");
     KEPT_DATA = "kept-data": Warning, Hours, Outage, Sound,

@@ -201,6 +201,8 @@ impl Operator<'_> {
                 vec![ChoiceKind::Leave, ChoiceKind::NewAddress, ChoiceKind::DeleteObjects];
             // Its plan names the nodes whose objects it may destroy.
             avoided.push(ChoiceKind::FreeUnclaimed);
+            // No node carries it out.
+            avoided.push(ChoiceKind::Export);
             let can_restore = remedy.choices.iter().any(|it| it.kind == ChoiceKind::Restore);
             if can_restore || problem.code != code::HELD_ROWS.name {
                 avoided.push(ChoiceKind::Discard);

@@ -17,7 +17,7 @@ const KEY: &str = "cat.jpg";
 static BODY: [u8; 100_000] = [7; 100_000];
 
 /// The nodes `home`, `parents` and `office`, as the tutorial makes them, with three copies of an object.
-fn start_three_homes() -> [CliRunner; 3] {
+pub(super) fn start_three_homes() -> [CliRunner; 3] {
     let home = CliRunner::start(&programs::mewsd());
     assert_eq!(signed::put(&home.daemon, KEY, &BODY).status, 200);
     let token = home.create_token();
@@ -53,7 +53,7 @@ fn find_token(text: &str) -> &str {
 }
 
 impl CliRunner {
-    fn read_status(&self) -> GetClusterStatusResponse {
+    pub(super) fn read_status(&self) -> GetClusterStatusResponse {
         read_answer(&self.json(&["status"])).expect("a status")
     }
 
@@ -64,7 +64,7 @@ impl CliRunner {
             && status.problems.is_empty()
     }
 
-    fn wait_until_down(&self, name: &str) {
+    pub(super) fn wait_until_down(&self, name: &str) {
         wait_until("the node is down", || {
             let nodes = self.read_status().nodes;
             nodes.iter().any(|it| it.hostname.as_deref() == Some(name) && !it.is_up)
@@ -72,7 +72,7 @@ impl CliRunner {
     }
 
     /// The choices of these kinds in the open questions, the preferred kind first.
-    fn list_choices(&self, kinds: &[ChoiceKind]) -> Vec<ChoiceResp> {
+    pub(super) fn list_choices(&self, kinds: &[ChoiceKind]) -> Vec<ChoiceResp> {
         let remedies = self.read_status().problems.into_iter().filter_map(|it| it.remedy);
         let questions =
             remedies.filter(|it| it.kind == RemedyKind::Question && it.caused_by.is_none());

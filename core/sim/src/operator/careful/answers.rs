@@ -171,6 +171,7 @@ impl CarefulOperator<'_> {
             | ChoiceKind::NewAddress
             | ChoiceKind::RestoreBackup
             | ChoiceKind::FreeUnclaimed
+            | ChoiceKind::Export
             | ChoiceKind::Other(_) => 0,
         }
     }
