@@ -3,17 +3,22 @@
 use mews_admin_api::api::{self, RecoverRequest};
 use mews_base::id::NodeId;
 use mews_cluster::{
-    node::status::{NodeStatus, Status},
+    effect::PeerError,
+    node::{
+        control,
+        status::{NodeStatus, Status},
+    },
     placement::{lineage::Draft, survivors::Survivors},
     task::Cx,
     view::Consistency,
 };
 use mews_job::{facts::loss, watch};
+use mews_store::redb::is_page_damage;
 
 use crate::{
     cluster::{self, parse_node_id},
     error::AdminError,
-    kept, layout,
+    kept, keyring, layout,
 };
 
 pub(super) async fn recover_layout(
@@ -52,21 +57,72 @@ pub(super) async fn recover_layout(
         applied: recover.version.is_some(),
     };
     if recover.version.is_some() {
-        layout::apply_draft(cx, draft).await?;
-        cluster::wait_for_save(cx).await?;
         if answer.partitions_lost + answer.partitions_stale > 0 {
-            record_given_up(cx, answer.partitions_lost > 0).await?;
+            give_up_nodes(cx, draft, answer.partitions_lost > 0).await?;
+        } else {
+            layout::apply_draft(cx, draft).await?;
+            cluster::wait_for_save(cx).await?;
         }
         kept::wait_for_restoration(cx, &lost, answer.version).await;
     }
     Ok(answer)
 }
 
-/// Records that writes are lost, or may be. The next status shows it.
-pub(super) async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), AdminError> {
-    loss::record_given_up(cx, is_certain).await?;
+/// Applies a draft that loses writes, or may lose some.
+///
+/// The record of the loss comes first. A crash or a full disk between the two steps can therefore
+/// leave a warning without a loss, but never a loss without a warning.
+pub(super) async fn give_up_nodes(
+    cx: &Cx,
+    draft: Draft,
+    is_certain: bool,
+) -> Result<(), AdminError> {
+    // A declaration that the node refuses must leave no warning.
+    cx.ask(control::CheckApply(draft.clone())).await?;
+    record_loss(cx, is_certain).await?;
+    layout::apply_draft(cx, draft).await?;
+    cluster::wait_for_save(cx).await?;
+    // The next status must show the warning.
     watch::run(cx).await?;
     Ok(())
+}
+
+async fn record_loss(cx: &Cx, is_certain: bool) -> Result<(), AdminError> {
+    let earlier_progress = cx.take_progress();
+    let recorded = loss::record_given_up(cx, is_certain).await;
+    // The record alone declares nothing, so its failure leaves no doubt about the outcome.
+    cx.take_progress();
+    cx.note_progress(earlier_progress);
+    let Err(error) = recorded else { return Ok(()) };
+    let advice = if matches!(error, PeerError::MetadataFull) {
+        "free space on that disk"
+    } else if matches!(&error, PeerError::Store(error) if is_page_damage(error)) {
+        // The automatic salvage may be waiting for the nodes that are destroyed.
+        "stop this node, run `mewsd salvage`, start it again"
+    } else {
+        "check its metadata disk with `mews status`"
+    };
+    Err(AdminError::internal(format!(
+        "the layout is unchanged, because this node cannot record the loss ({error}); {advice}, \
+         then repeat the command"
+    )))
+}
+
+/// Refuses while a declaration waits for its save. Its warning is already raised, but requests
+/// still use the old layout, so the operator cannot know yet what is lost.
+pub(super) async fn check_declarations_saved(cx: &Cx) -> Result<(), AdminError> {
+    let Status { lineage, pending_save, .. } = cluster::read_status(cx).await;
+    let version_in_use = cx.view().ring.version();
+    let is_pending = |node| lineage.lost_since(node) > Some(version_in_use);
+    if !lineage.list_left_out().into_iter().any(is_pending)
+        || keyring::wait_until(cx, |status, _| status.last_save >= pending_save).await?
+    {
+        return Ok(());
+    }
+    Err(AdminError::invalid(
+        "this node has not yet saved that nodes are gone, so the loss cannot be checked; free \
+         space on its metadata disk or see its log, then retry",
+    ))
 }
 
 /// The replicas that have their rows. They may still lack blocks.

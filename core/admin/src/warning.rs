@@ -9,7 +9,7 @@ use mews_job::{
     watch,
 };
 
-use crate::{error::AdminError, row, unclaimed::DISCARD_ADVICE};
+use crate::{error::AdminError, recovery, row, unclaimed::DISCARD_ADVICE};
 
 pub(super) async fn confirm_warning(
     cx: &Cx,
@@ -20,10 +20,13 @@ pub(super) async fn confirm_warning(
             clock::confirm_clock(cx).await?;
             "The node trusts its clock.".to_owned()
         }
-        Warning::Loss if watch::confirm_loss(cx).await? => {
-            "The node no longer reports the loss.".to_owned()
+        Warning::Loss => {
+            recovery::check_declarations_saved(cx).await?;
+            match watch::confirm_loss(cx).await? {
+                true => "The node no longer reports the loss.".to_owned(),
+                false => "The node knows of no loss.".to_owned(),
+            }
         }
-        Warning::Loss => "The node knows of no loss.".to_owned(),
         // The operator has not seen the rows that are yet to be held back.
         Warning::Deletion
             if cx.view().recovering || offload_progress::has_unjudged_rows(cx).await? =>

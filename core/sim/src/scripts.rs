@@ -5,6 +5,8 @@ pub(crate) mod alerts;
 pub(crate) mod bans;
 pub(crate) mod cut_off;
 pub(crate) mod damaged_rows;
+#[cfg(test)]
+mod declarations;
 pub(crate) mod disks;
 pub(crate) mod forks;
 pub(crate) mod growth;

@@ -74,8 +74,9 @@ pub(crate) enum Operation {
         members: BTreeSet<NodeId>,
     },
     Apply(Box<Draft>),
-    /// Records that writes may be lost, or are for certain.
+    /// Applies a draft by which writes may be lost, or are for certain, and records that.
     GiveUp {
+        draft: Box<Draft>,
         is_certain: bool,
     },
     Forget(NodeId),
@@ -352,7 +353,9 @@ async fn perform_operation(
             layout::apply_draft(cx, *draft).await?;
             cluster::wait_for_save(cx).await?;
         }
-        Operation::GiveUp { is_certain } => recovery::record_given_up(cx, is_certain).await?,
+        Operation::GiveUp { draft, is_certain } => {
+            recovery::give_up_nodes(cx, *draft, is_certain).await?;
+        }
         Operation::Forget(node) => {
             cluster::forget_node(cx, api::NodeRequest { node: node.to_string() }).await?;
         }

@@ -210,8 +210,10 @@ pub(crate) struct Loss {
     pub lines: Vec<String>,
     /// See [`Draft::is_forced`](mews_cluster::placement::lineage::Draft::is_forced).
     pub is_forced: bool,
-    /// The record of lost writes, if there may be any.
-    record: Option<Operation>,
+    /// Some partitions have no other replica.
+    is_certain: bool,
+    /// Some partitions may lack recent writes.
+    is_stale: bool,
 }
 
 pub(crate) fn assess_loss(status: &Status, node: NodeId) -> Loss {
@@ -257,7 +259,8 @@ pub(crate) fn assess_loss(status: &Status, node: NodeId) -> Loss {
     Loss {
         lines: losses,
         is_forced: is_certain || is_stale || lacks_blocks || lacks_quorum,
-        record: (is_certain || is_stale).then_some(Operation::GiveUp { is_certain }),
+        is_certain,
+        is_stale,
     }
 }
 
@@ -289,7 +292,7 @@ pub(super) fn plan_awaited_successor(status: &Status, node: NodeId) -> Result<Pl
 /// The plan without a node that is gone for good. It begins with what that loses.
 async fn plan_loss(cx: &Cx, status: &Status, removal: Removal) -> Result<Plan, AdminError> {
     let node = removal.node;
-    let Loss { lines: mut losses, is_forced, record } = assess_loss(status, node);
+    let Loss { lines: mut losses, is_forced, is_certain, is_stale } = assess_loss(status, node);
     let mut draft = status.lineage.draft_change(&choose_change(status, removal));
     draft.iter_mut().for_each(|draft| draft.is_forced = is_forced);
     let mut plan = copies::plan_layout(cx, status, draft).await?;
@@ -300,7 +303,13 @@ async fn plan_loss(cx: &Cx, status: &Status, removal: Removal) -> Result<Plan, A
             format_id(node),
         ));
     }
-    plan.operations.extend(record);
+    if is_certain || is_stale {
+        for operation in &mut plan.operations {
+            if let Operation::Apply(draft) = operation {
+                *operation = Operation::GiveUp { draft: draft.clone(), is_certain };
+            }
+        }
+    }
     plan.loses_data = !losses.is_empty();
     plan.given_up.clone_from(&losses);
     let mut others = status.list_down_members();

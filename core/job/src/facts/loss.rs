@@ -17,11 +17,14 @@ pub(crate) fn record_loss(at: Timestamp, cause: &str) -> Op {
     meta::LOSS.set_op(&Loss::new(at, cause))
 }
 
-/// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
+/// Records that destroyed nodes take rows along: whole partitions, or perhaps recent writes.
 pub async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), PeerError> {
     let now = cx.own_time().date();
     let op = match is_certain {
-        true => record_loss(now, "`mews layout recover` gave up the only copies of some data"),
+        true => record_loss(
+            now,
+            "the nodes that were declared destroyed had the only copies of some data",
+        ),
         false => GIVEN_UP_ROW.set_op(&now),
     };
     commit_local(cx, vec![op]).await

@@ -411,3 +411,27 @@ fn running_node_is_removed_by_one_command() {
     assert_eq!(code, Some(0), "{shown}");
     wait_for_copies(2, &[&home, &parents]);
 }
+
+#[test]
+#[ignore = "runs a cluster"]
+fn declaration_that_cannot_be_saved_still_raises_its_warning() {
+    let [home, mut parents, mut office] = start_three_homes();
+    parents.daemon.kill();
+    office.daemon.kill();
+    home.wait_until_down("parents");
+    home.wait_until_down("office");
+    home.run_ok(&["node", "remove", "parents", "--destroyed", "--yes"]);
+    // No file can replace a directory, so each save fails as on a full disk.
+    let layout = home.daemon.dir().join("meta/cluster_layout");
+    wait_until("the directory is in place", || {
+        fs::remove_file(&layout).is_ok() && fs::create_dir(&layout).is_ok()
+    });
+    home.expect_err(&["node", "remove", "office", "--destroyed", "--yes"], 1, "cannot be saved");
+    home.expect_err(&["node", "confirm", "loss"], 1, "has not yet saved");
+    fs::remove_dir(&layout).expect("it can be removed");
+    wait_until("requests work", || signed::get(&home.daemon, KEY).status == 200);
+    wait_until("the warning is raised", || {
+        home.read_status().problems.iter().any(|problem| problem.code == "recent-writes-lost")
+    });
+    home.expect(&["node", "confirm", "loss"], "no longer reports the loss");
+}

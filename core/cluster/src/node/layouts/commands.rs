@@ -184,12 +184,31 @@ impl Command for Apply {
 
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
         let Self(draft) = self;
-        check_unreachable(&node.cluster, &draft.lost)?;
-        // The level may have risen since the roles were staged.
-        draft.layout.roles.keys().try_for_each(|id| check_may_get_role(&node.cluster, *id))?;
+        check_draft(&node.cluster, &draft)?;
         let new_cluster = ClusterId(node.cluster.seed.bytes());
         Ok(node.change_layout(now, |lineage| lineage.apply(draft, new_cluster, now.wall))?)
     }
+}
+
+/// Fails if [`Apply`] would refuse this draft now. It changes nothing.
+#[derive(Debug)]
+pub struct CheckApply(pub Draft);
+
+impl Command for CheckApply {
+    type Answer = Result<(), CommandError>;
+
+    fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
+        let Self(draft) = self;
+        check_draft(&node.cluster, &draft)?;
+        node.lineage().clone().apply(draft, ClusterId::default(), now.wall)?;
+        Ok(())
+    }
+}
+
+fn check_draft(cluster: &ClusterState, draft: &Draft) -> Result<(), CommandError> {
+    check_unreachable(cluster, &draft.lost)?;
+    // The level may have risen since the roles were staged.
+    draft.layout.roles.keys().try_for_each(|id| check_may_get_role(cluster, *id))
 }
 
 /// Ends a fork. The caller has [computed](crate::placement::lineage::Fork::resolve) this from the status.
