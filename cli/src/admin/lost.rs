@@ -30,6 +30,8 @@ pub struct LostArgs {}
 #[derive(Default)]
 struct Summary {
     lost: u64,
+    /// The lost objects whose bucket has no metadata.
+    without_bucket: u64,
     checked: u64,
     unreachable_nodes: BTreeSet<String>,
     doubts: BTreeSet<String>,
@@ -51,6 +53,7 @@ pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
         for object in &page.objects {
             text.push_str(&format_object(object, as_json, summary.lost == 0));
             summary.lost += 1;
+            summary.without_bucket += u64::from(object.lacks_bucket());
         }
         terminal::clear_status_line();
         print(&text)?;
@@ -115,6 +118,7 @@ impl Summary {
                 "{lost} of {checked} objects and versions cannot be read, and others may be lost"
             ),
         }];
+        lines.extend(LostObject::describe_missing_buckets(self.without_bucket));
         lines.extend(self.doubts.iter().cloned());
         let nodes: Vec<&str> = self.unreachable_nodes.iter().map(String::as_str).collect();
         if !nodes.is_empty() {
@@ -134,6 +138,15 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+
+    #[test]
+    fn summary_explains_objects_without_a_bucket() {
+        let describe = |without_bucket| {
+            Summary { lost: 3, checked: 3, without_bucket, ..Summary::default() }.describe()
+        };
+        assert!(describe(2).contains("\nObjects whose bucket has lost its metadata: 2. "));
+        assert_eq!(describe(0), "3 of 3 objects and versions cannot be read");
+    }
 
     #[test]
     fn the_streamed_pieces_form_one_json_document() {

@@ -34,7 +34,9 @@ pub(super) async fn list_objects(
     } else {
         cx.now().mono.since(began).min(undo::RESCUE_TIME)
     };
-    let names: Vec<_> = page.objects.iter().map(|(name, _)| name.clone()).collect();
+    // No undo reaches into a bucket without a row.
+    let reachable = page.objects.iter().filter(|(_, loss)| *loss != Loss::Bucket);
+    let names: Vec<_> = reachable.map(|(name, _)| name.clone()).collect();
     let undo = undo::find_offers(cx, &names, undo_time).await;
     let status = cluster::read_status(cx).await;
     let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
@@ -48,6 +50,7 @@ pub(super) async fn list_objects(
         missing: match loss {
             Loss::Blocks => "blocks".to_owned(),
             Loss::List => "list".to_owned(),
+            Loss::Bucket => api::LostObject::MISSING_BUCKET.to_owned(),
         },
     });
     Ok(api::ListLostObjectsResponse {

@@ -18,6 +18,7 @@ mod key_sessions;
 mod keys;
 mod limits;
 mod listings;
+mod losses;
 mod many_nodes;
 mod names;
 mod objects;

@@ -59,6 +59,13 @@ pub(crate) async fn name_version(
     Ok(Some(build_version_name(bucket, table, row_key, &key)))
 }
 
+/// The name of a row of objects whose bucket has no row, and therefore only its ID.
+pub(crate) fn name_without_bucket(id: BucketId, row_key: &[u8]) -> Result<VersionName, PeerError> {
+    let place = key::parse_shard_and_key(Table::Object, row_key);
+    let (_, key) = place.ok_or_else(|| malformed_key(Table::Object, row_key))?;
+    Ok(build_version_name(id.to_string(), Table::Object, row_key, &key))
+}
+
 /// The name of a row of objects or uploads with the S3 key `key`.
 pub(crate) fn build_version_name(
     bucket: String,

@@ -109,6 +109,9 @@ pub struct SalvageRow {
     /// Whether the search for unreadable objects was launched.
     #[serde(rename = "c")]
     pub is_checked: bool,
+    /// The time of the first salvage whose loss is still open. Absent before 0.10.0.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub began_at: Option<Timestamp>,
 }
 
 crate::impl_decode!(Vec<OwnSnapshot>, HoldRow, SalvageRow);
@@ -117,7 +120,20 @@ impl SalvageRow {
     /// The row for a salvage that has just lost some of these rows.
     pub fn begin(rows: &dyn Snapshot) -> Result<Self, StoreError> {
         let own: Option<Vec<OwnSnapshot>> = read_sound(rows, Table::Meta, OWN_SNAPSHOTS_KEY)?;
-        Ok(Self { snapshots: own.iter().flatten().map(|own| own.at).collect(), is_checked: false })
+        let open: Option<Self> = read_sound(rows, Table::Meta, SALVAGED_KEY)?;
+        Ok(Self {
+            snapshots: own.iter().flatten().map(|own| own.at).collect(),
+            is_checked: false,
+            began_at: open.and_then(|open| open.began_at),
+        })
+    }
+
+    /// Dates the row, unless an earlier salvage has done so. The clock may be behind just after a
+    /// boot, so the date is not before any snapshot.
+    #[must_use]
+    pub fn with_date(self, now: Timestamp) -> Self {
+        let date = self.snapshots.iter().copied().fold(now, Timestamp::max);
+        Self { began_at: self.began_at.or(Some(date)), ..self }
     }
 }
 

@@ -476,9 +476,30 @@ pub struct LostObject {
     pub bucket: String,
     pub key: String,
     pub version_id: Option<String>,
-    /// Some of its blocks, or the list of its blocks or parts.
-    #[cfg_attr(test, schemars(extend("enum" = ["blocks", "list"])))]
+    /// Some of its blocks, the list of its blocks or parts, or the metadata of its bucket.
+    #[cfg_attr(test, schemars(extend("enum" = ["blocks", "list", "bucket"])))]
     pub missing: String,
+}
+
+impl LostObject {
+    pub const MISSING_BUCKET: &str = "bucket";
+
+    pub fn lacks_bucket(&self) -> bool {
+        self.missing == Self::MISSING_BUCKET
+    }
+
+    /// What to do about this number of objects that [lack their bucket](Self::lacks_bucket).
+    pub fn describe_missing_buckets(count: u64) -> Option<String> {
+        if count == 0 {
+            return None;
+        }
+        Some(format!(
+            "Objects whose bucket has lost its metadata: {count}. They are listed under the \
+             bucket's ID, and no client can reach them. Before you accept the loss, recover them \
+             with `mewsd export` or `mewsd restore` from a snapshot that still has the bucket, or \
+             restore a backup."
+        ))
+    }
 }
 
 impl GetClusterHealthResponse {

@@ -159,14 +159,15 @@ pub(super) async fn plan_decision(
         }
         Decision::AcceptLoss => {
             let mut lines = describe_lost(cx).await;
+            // The answer to any other question of a loss ends this one too, and with it its undo.
+            let mut problems = status.list_problems().into_iter();
+            let data_loss = problems.find(|it| it.is(code::DATA_LOSS) && it.node == Some(node));
+            let frees_data = data_loss.is_some();
+            lines.extend(data_loss.map(|problem| problem.seen));
             lines.push(format!(
                 "Objects that have left no trace cannot be listed. {name} will stop warning about \
                  the loss."
             ));
-            let frees_data = status
-                .list_problems()
-                .iter()
-                .any(|it| it.is(code::DATA_LOSS) && it.node == Some(node));
             let freed = "It will resume cleaning up unfinished uploads, so restore any snapshots \
                 first. Data that no object claims is kept until you free it.";
             lines.extend(frees_data.then(|| freed.to_owned()));
@@ -216,6 +217,7 @@ async fn list_kept(cx: &Cx, node: NodeId) -> Result<Listing, AdminError> {
 async fn describe_lost(cx: &Cx) -> Vec<String> {
     let mut lost = Listing::default();
     let mut offers = api::UndoOffers::default();
+    let mut without_bucket = 0;
     let mut after = None;
     for _ in 0..LOST_PAGES_MAX {
         let page = match lost::list_objects(cx, Some(api::LostListRequest { after })).await {
@@ -223,6 +225,7 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
             Err(error) => return vec![format!("Cannot list the lost objects: {}.", error.message)],
         };
         lost.names.extend(page.objects.iter().map(|it| format!("{}/{}", it.bucket, it.key)));
+        without_bucket += page.objects.iter().filter(|it| it.lacks_bucket()).count() as u64;
         offers.add_page(page.undo);
         after = page.next;
         if after.is_none() {
@@ -237,6 +240,7 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
     };
     let mut lines =
         lost.describe(heading.to_owned(), "There may be more; `mews lost` checks all objects.");
+    lines.extend(api::LostObject::describe_missing_buckets(without_bucket));
     lines.extend(offers.describe());
     lines
 }

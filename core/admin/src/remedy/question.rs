@@ -267,7 +267,15 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
             decide(ChoiceKind::Discard, Decision::DiscardKept),
         ],
         Question::Remains => vec![decide(ChoiceKind::Discard, Decision::DiscardKept)],
-        Question::Loss => vec![decide(ChoiceKind::AcceptLoss, Decision::AcceptLoss)],
+        Question::Loss => {
+            let offers = vec![decide(ChoiceKind::AcceptLoss, Decision::AcceptLoss)];
+            let mut remedy = offer_answers(question, texts, problem.node, offers);
+            // Only the node's report has the cause, and the undo after a salvage.
+            if problem.is(code::DATA_LOSS) {
+                remedy.question = remedy.question.map(|text| format!("{} {text}", problem.seen));
+            }
+            return remedy;
+        }
         // Further references arrive, so the answer would leave some of the missing blocks out.
         Question::LostObjects if is_syncing(status, node) => {
             return Remedy::wait(

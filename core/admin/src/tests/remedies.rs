@@ -14,8 +14,8 @@ use mews_cluster::{
 use super::{problems::three_nodes, *};
 use crate::remedy::{self, removal::assess_loss};
 
-const CELLAR: NodeId = NodeId([8; 32]);
-const SHED: NodeId = NodeId([9; 32]);
+pub(super) const CELLAR: NodeId = NodeId([8; 32]);
+pub(super) const SHED: NodeId = NodeId([9; 32]);
 const NEW: [NodeId; 2] = [NodeId([20; 32]), NodeId([21; 32])];
 
 pub(super) fn change_lineage(status: &mut Status, change: impl FnOnce(&mut Lineage)) {
@@ -31,7 +31,7 @@ pub(super) fn finish_change(lineage: &mut Lineage) {
     lineage.retire_versions();
 }
 
-fn build_cluster(down: &[NodeId]) -> Status {
+pub(super) fn build_cluster(down: &[NodeId]) -> Status {
     let mut status = three_nodes();
     change_lineage(&mut status, |lineage| lineage.raise_level(Level::CURRENT));
     status.nodes.iter_mut().for_each(|node| node.up = !down.contains(&node.id));

@@ -83,7 +83,8 @@ impl Subject {
 }
 
 impl Code {
-    /// A problem of this kind. `seen` is whole sentences, and gives no advice.
+    /// A problem of this kind. `seen` is whole sentences, and gives no advice, except for a
+    /// command that only the reporting node can know.
     pub fn report(self, subject: Subject, seen: impl Into<String>) -> Problem {
         let mut problem = Problem {
             code: self.name.to_owned(),

@@ -52,7 +52,8 @@ impl Planner<'_> {
 
     /// Call it after the replay of the journal, which may change the same rows.
     pub(super) fn record_salvage(&mut self, loss: SalvageLoss, row: &SalvageRow, rows: &RowFacts) {
-        self.steps.push(Step::WriteRow { key: SALVAGED_KEY, value: table::encode(row) });
+        let row = row.clone().with_date(self.facts.now);
+        self.steps.push(Step::WriteRow { key: SALVAGED_KEY, value: table::encode(&row) });
         self.steps.push(Step::RemoveRow { key: WITNESS_KEY });
         if rows.has_damage_count {
             // The journal may have brought back a count of the old file's damaged rows. Zero launches a new repair of tables.
@@ -94,9 +95,9 @@ pub fn describe_salvage(report: &SalvageReport, kept: &str) -> String {
     let outlook = if report.damaged_tables.is_empty() {
         ""
     } else {
-        "It fetches the unreadable records from other nodes, if they have copies. Otherwise they \
-         are lost.\nIf too much is missing then, you can still restore a snapshot with `mewsd \
-         restore`.\n"
+        "It fetches the unreadable records from other nodes, if they have copies. Otherwise, run \
+         `mews fix`, which prints the undo that brings back lost objects, if there is one.\nIf \
+         too much is missing then, you can still restore a snapshot with `mewsd restore`.\n"
     };
     format!(
         "Salvaged the metadata database: {}.\n\

@@ -3,10 +3,13 @@
 //! It asks the nodes for each block's file. Their lists of failed fetches would miss the blocks that they have not tried
 //! yet, and those whose references are lost too.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    time::Duration,
+};
 
-use mews_base::id::{Hash, NodeId, Position};
-use mews_cluster::{effect::PeerError, flow::Window, task::Cx};
+use mews_base::id::{BucketId, Hash, NodeId, Position};
+use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx};
 use mews_domain::{
     object::{
         manifest::Manifest,
@@ -24,8 +27,8 @@ use mews_store::{
 
 use crate::{
     file_presence::ask_for_files,
-    rows::parse_position,
-    version_name::{VersionName, name_version},
+    rows::{get_value, malformed_key, parse_position},
+    version_name::{VersionName, name_version, name_without_bucket},
 };
 
 /// A call begins no further page after this time, so that it delays no layout change.
@@ -40,6 +43,8 @@ pub enum Loss {
     Blocks,
     /// The list of its blocks or parts.
     List,
+    /// The row of its bucket, without which no request finds the object.
+    Bucket,
 }
 
 /// The result of one call. It has at most two pages of objects.
@@ -116,21 +121,51 @@ async fn check_rows(views: [&Cx; 2], rows: Rows, found: &mut LostPage) -> Result
     while let Some(result) = window.next().await {
         results.push(result);
     }
+    let mut known_buckets = BTreeMap::new();
     for (row_key, checked, failed_nodes) in results {
         found.failed_nodes.extend(failed_nodes);
-        match checked {
-            Ok(Verdict::NoObject) => {}
-            Ok(Verdict::Complete) => found.checked += 1,
-            Ok(Verdict::Lost(loss)) => {
+        let loss = match checked {
+            Ok(Verdict::NoObject) => continue,
+            Ok(Verdict::Complete) => None,
+            Ok(Verdict::Lost(loss)) => Some(loss),
+            Err(error) => {
+                found.error = Some(error);
+                continue;
+            }
+        };
+        let bucket = key::bucket_of(&row_key);
+        let bucket = bucket.ok_or_else(|| malformed_key(Table::Object, &row_key))?;
+        let has_bucket = match known_buckets.entry(bucket) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(has_bucket_row(views[1], bucket).await),
+        };
+        match (has_bucket, loss) {
+            (Ok(true), None) => found.checked += 1,
+            (Ok(true), Some(loss)) => {
                 let name = name_version(views[1], Table::Object, &row_key).await?;
                 found.has_unnamed |= name.is_none();
                 found.checked += u64::from(name.is_some());
                 found.objects.extend(name.map(|name| (name, loss)));
             }
-            Err(error) => found.error = Some(error),
+            (Ok(false), _) => {
+                found.checked += 1;
+                found.objects.push((name_without_bucket(bucket, &row_key)?, Loss::Bucket));
+            }
+            (Err(error), _) => found.error = Some(error.clone()),
         }
     }
     Ok(())
+}
+
+/// Whether the bucket has a row, even a deleted one. This node may lag, so only a quorum proves
+/// that it has none.
+async fn has_bucket_row(cx: &Cx, bucket: BucketId) -> Result<bool, PeerError> {
+    if get_value(cx, Table::Bucket, &bucket.0).await?.is_some() {
+        return Ok(true);
+    }
+    let keys = vec![(Table::Bucket, bucket.0.to_vec())];
+    let values = quorum::get_confirmed(&cx.for_deletion(), keys).await?;
+    Ok(values.iter().any(Option::is_some))
 }
 
 enum Verdict {

@@ -42,6 +42,11 @@ pub async fn list_offered(cx: &Cx) -> Result<(Vec<OfferedSnapshot>, bool), PeerE
     cx.ask(control::ReportUndo).await;
     // Before the snapshots: once the request is gone, its snapshot is in the list, unless it has failed.
     let is_requested = meta::SNAPSHOT_REQUEST.exists(cx).await?;
+    Ok((list_lasting(cx).await?, is_requested))
+}
+
+/// The snapshots for an undo, oldest first. Unlike [`list_offered`], it lets held blocks yield.
+pub(crate) async fn list_lasting(cx: &Cx) -> Result<Vec<OfferedSnapshot>, PeerError> {
     let (own, _) = own::load_own(cx).await?;
     let mut offered = Vec::new();
     for hold in hold::list_holds(cx).await? {
@@ -58,7 +63,7 @@ pub async fn list_offered(cx: &Cx) -> Result<(Vec<OfferedSnapshot>, bool), PeerE
         }
     }
     sort::by_key(&mut offered, |snapshot| snapshot.number);
-    Ok((offered, is_requested))
+    Ok(offered)
 }
 
 /// The time up to which an undo may miss deletions, because a daily snapshot is unreadable, or was removed for room. The

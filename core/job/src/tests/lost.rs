@@ -2,6 +2,7 @@
 
 use mews_core::testing::Req;
 use mews_domain::loss::Witness;
+use mews_store::Writer as _;
 
 use super::{
     objects::{ENABLE_VERSIONING, lose_rows, send_expecting_success},
@@ -131,4 +132,42 @@ fn references_of_young_objects_are_restored_at_once_and_once_for_each_loss() {
     lose_rows(&mut cluster, Table::BlockRef, |_, _| true);
     run_jobs(&mut cluster);
     assert_eq!(cluster.hosts[0].count(Table::BlockRef), 0);
+}
+
+/// Three hosts with an inline object and a large one. Returns the ID of their bucket too.
+fn store_two_objects() -> (Cluster, String) {
+    let mut cluster = Cluster::replicated(3);
+    send_expecting_success(&mut cluster, Req::put("/bucket/large", vec![7; 9000]));
+    send_expecting_success(&mut cluster, Req::put("/bucket/small", "x"));
+    let ids = cluster.hosts[0].store.rows(Table::Bucket).map(|(key, _)| hex::encode(key));
+    let [id] = ids.collect::<Vec<_>>().try_into().expect("one bucket");
+    (cluster, id)
+}
+
+fn lose_bucket_row(host: &mut Host, id: &str) {
+    host.store.delete(Table::Bucket, &hex::decode(id).unwrap()).unwrap();
+}
+
+#[test]
+fn objects_of_a_bucket_without_a_row_are_lost() {
+    let (mut cluster, id) = store_two_objects();
+    cluster.hosts.iter_mut().for_each(|host| lose_bucket_row(host, &id));
+    let expected = ["large", "small"].map(|key| (format!("\"{id}/{key}\""), Loss::Bucket));
+    for _ in ["with their blocks", "without"] {
+        let (names, page) = list_lost(&mut cluster, 0);
+        assert_eq!((names, page.checked, page.error), (expected.to_vec(), 2, None));
+        cluster.hosts.iter().for_each(|host| host.lose_blocks());
+    }
+}
+
+#[test]
+fn only_a_quorum_proves_that_a_bucket_has_no_row() {
+    let (mut cluster, id) = store_two_objects();
+    lose_bucket_row(&mut cluster.hosts[0], &id);
+    cluster.set_down(&[1, 2]);
+    let (names, page) = list_lost(&mut cluster, 0);
+    assert_eq!((names, page.checked, page.error.is_some()), (vec![], 0, true));
+    cluster.set_down(&[]);
+    let (names, page) = list_lost(&mut cluster, 0);
+    assert_eq!((names, page.checked, page.error), (vec![], 2, None));
 }

@@ -293,7 +293,7 @@ fn a_salvage_keeps_blocks_and_earlier_snapshots_until_its_loss_is_confirmed() {
     let mut host = host_without_holds(21);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
     let earlier = run_job_after(&mut host, Duration::ZERO)[0];
-    let salvage = snapshots::SalvageRow { snapshots: vec![earlier.at], is_checked: false };
+    let salvage = snapshots::SalvageRow { snapshots: vec![earlier.at], ..Default::default() };
     let loss = facts::loss::record_loss(host.now.wall, "a part of the database was unreadable");
     host.apply_ops(vec![meta::SALVAGED.set_op(&salvage), loss]);
     drop_data(&mut host, test_id(1));

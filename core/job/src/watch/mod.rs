@@ -65,13 +65,14 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut notices = Notices::default();
     let mut problems = Vec::new();
     let loss = meta::LOSS.read(cx).await?;
-    let keeps_blocks = salvage::follow_salvage(cx, loss.is_some()).await?;
+    let open_salvage = salvage::follow_salvage(cx, loss.is_some()).await?;
     if let Some(loss) = loss {
         let unreadable = || Loss { at: None, text: "Data loss; see the log.".to_owned() };
         let Loss { at, text: mut seen } = loss.sound().unwrap_or_else(unreadable);
-        if keeps_blocks {
+        if let Some(row) = &open_salvage {
             seen += " Until you accept the loss, the node keeps its earlier snapshots, and \
                      deletions free no space on it.";
+            seen.extend(salvage::offer_undo(cx, row).await.map(|offer| format!(" {offer}")));
         } else {
             seen += " Until you accept the loss, unfinished uploads stay on \
                      the disks. Deletions still free space.";
@@ -79,7 +80,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         problems.push(code::DATA_LOSS.report(Subject::Node, seen).since(at));
     }
     if let Some(since) = GIVEN_UP_ROW.read(cx).await? {
-        let seen = "The nodes that `mews layout recover` gave up may have held the only copies of \
+        let seen = "The nodes that were declared destroyed may have held the only copies of \
             recent writes.";
         problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen).since(since.sound()));
     }
