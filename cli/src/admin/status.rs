@@ -61,6 +61,7 @@ pub(super) fn show_summary(
         .blank_line()
         .append(show_last_backup(&status.backups))
         .lines(super::undo::describe_reach(status))
+        .lines(super::undo::describe_pause(status))
         .lines(deleted_data)
         .lines(removed.map(|node| {
             advise_switching_off(&label_node(&names, node)) + advise_wiping(status, node)

@@ -97,6 +97,8 @@ pub enum Feature {
     Trash,
     /// Gossip about deletions that the trash has dropped early.
     DroppedDeletions,
+    /// Gossip about deleted data that is kept while data is in doubt.
+    ExpiryPause,
     /// Calls for the trace of a node. They depend on the level of that node, not of the cluster.
     Trace,
     /// Nodes restore their references when another node asks for that.
@@ -159,7 +161,7 @@ impl Feature {
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
             Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
-            Self::AgreedPromotions => Level(10),
+            Self::AgreedPromotions | Self::ExpiryPause => Level(10),
         }
     }
 }

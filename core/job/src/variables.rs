@@ -15,7 +15,7 @@ use mews_cluster::{
 use mews_domain::meta::MetaRow;
 use mews_store::{Snapshot, StoreError, Table, table::names::MetaKey};
 
-use crate::{Job, block::scrub, rows::commit_if, snapshot};
+use crate::{Job, block::scrub, gc::pause::prepare_end_of_pause, rows::commit_if, snapshot};
 
 pub use self::shared::{adopt_shared_values, share_value};
 
@@ -218,10 +218,15 @@ async fn store_value(
         let stamp = stamps.entry(variable.name().to_owned()).or_default();
         let Some(chosen) = choose_stamp(*stamp) else { return Ok(None) };
         *stamp = chosen;
-        let ops = vec![VARIABLES_ROW.set_op(&row), STAMPS_ROW.set_op(&stamps)];
+        let mut ops = vec![VARIABLES_ROW.set_op(&row), STAMPS_ROW.set_op(&stamps)];
+        let mut changed = tuning;
+        apply_saved(&row, &mut changed);
+        if variable == Variable::SnapshotHold && changed.snapshot_hold < tuning.snapshot_hold {
+            ops.extend(prepare_end_of_pause(cx, chosen.wall()).await?);
+        }
         // It is refused if another variable was set concurrently.
         if commit_if(cx, ops, VARIABLES_ROW.guard_encoded(before)).await? {
-            apply_saved(&row, &mut tuning);
+            tuning = changed;
             break;
         }
     }

@@ -11,7 +11,7 @@ use super::{Variables, fetch_variables, send_variable};
 use crate::{
     admin::{
         Client, Failure, Output, confirm::require_confirmation, find, format_node_errors,
-        value::shorten_id,
+        undo::describe_pause, value::shorten_id,
     },
     page::Page,
     times,
@@ -84,7 +84,10 @@ pub(super) fn set_undo(
     if !hold.is_zero() {
         check_daily_snapshots(&before)?;
     }
+    let mut pause = Ok(None);
     if let Some(effect) = describe_shortening(&before, hold) {
+        pause = find::fetch_status(client).map(|status| describe_pause(&status));
+        let effect = warn_of_pause(&pause) + &effect;
         require_confirmation(yes, &client.name_nodes(&effect))?;
     }
     let json = send_variable(client, node, HOLD, &span::format_duration(hold))?;
@@ -92,6 +95,10 @@ pub(super) fn set_undo(
     let mut page = Page::new();
     if !answers.success.is_empty() {
         let nodes = join_ids(&answers.success);
+        // With `--yes`, no plan has named the problem.
+        if let (Ok(Some(pause)), true) = (&pause, yes) {
+            page = page.line(format!("{pause} This change ends that protection on {nodes}."));
+        }
         page = page.line(format!("Set {NAME} to {} on {nodes}.", format_hold(hold)));
         if before.success.values().any(|variables| find_obstacle(variables).is_none()) {
             page = page.line(describe_snapshots(hold, fetch_snapshot_bytes(client, node)));
@@ -99,6 +106,18 @@ pub(super) fn set_undo(
         page = page.lines(describe_side_effect(hold));
     }
     Ok(Output::with_page(json, page).with_failure(format_node_errors(&answers)))
+}
+
+/// The sentences that begin the plan of a shorter undo.
+fn warn_of_pause(pause: &Result<Option<String>, Failure>) -> String {
+    match pause {
+        Ok(None) => String::new(),
+        Ok(Some(pause)) => format!(
+            "{pause} This change ends that protection, so run `mews lost` and any undo that you \
+             need first. "
+        ),
+        Err(reason) => format!("Cannot check whether data is in doubt: {reason}. "),
+    }
 }
 
 fn join_ids<T>(by_node: &BTreeMap<String, T>) -> String {

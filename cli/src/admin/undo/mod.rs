@@ -9,6 +9,7 @@ mod deletions;
 mod former_bucket;
 mod gaps;
 mod pages;
+mod pause;
 mod plan;
 mod question;
 mod reversal;
@@ -23,6 +24,7 @@ use mews_admin_api::{
 };
 use mews_base::date;
 use pages::{Printer, Sums, read_pages};
+pub(super) use pause::describe_pause;
 use question::{Answer, confirm_plan};
 use reversal::Reversal;
 use serde_json::json;

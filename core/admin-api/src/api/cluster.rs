@@ -76,6 +76,26 @@ pub struct UndoResp {
     /// Some deletions from before `trashSince` were dropped early, for lack of room or after damage.
     #[serde(default)]
     pub has_dropped_early: bool,
+    /// Null unless deleted data is kept from expiring because data is in doubt, or recently was.
+    #[serde(default)]
+    pub pause: Option<UndoPauseResp>,
+    /// The IDs of the nodes whose recovery keeps deleted data from expiring.
+    #[serde(default)]
+    pub recovering_nodes: Vec<String>,
+}
+
+/// Why deleted data does not expire, and until when.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct UndoPauseResp {
+    /// The end of the pause. It moves closer when the doubt ends. Null until the nodes agree on
+    /// the time.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub until: Option<String>,
+    /// The code of a problem that has put data in doubt. Null if nodes were declared lost without
+    /// such a problem.
+    pub problem: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

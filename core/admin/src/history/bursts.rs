@@ -36,7 +36,7 @@ pub(super) async fn list_bursts(
         return search_bursts(cx, &request).await;
     }
     // The history reaches back months. Its largest bursts must not displace those that can still be undone.
-    let horizon = find_horizon(cx);
+    let horizon = find_horizon(cx).await;
     let since = Some(date::to_iso8601(horizon));
     let mut recent = search_bursts(cx, &ListHistoryRequest { since, ..request.clone() }).await?;
     if recent.bursts.is_empty() {

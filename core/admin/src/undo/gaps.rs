@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_admin_api::api::{UndoGap, UndoGapKind};
 use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
-use mews_cluster::{task::Cx, view::Ring};
+use mews_cluster::{node::control, task::Cx, view::Ring};
 use mews_store::table::access::BucketRow;
 
 /// A new store creates its first bucket a moment before its trash begins. That is not worth a gap in each plan.
@@ -37,10 +37,18 @@ impl TrashSource {
 }
 
 /// The time up to which the trash has expired. 0 without a trash, or without an agreed time.
-pub(crate) fn find_horizon(cx: &Cx) -> Timestamp {
+/// While nodes keep their deleted data, it is the earliest of their times.
+pub(crate) async fn find_horizon(cx: &Cx) -> Timestamp {
     let view = cx.view();
+    let status = cx.ask(control::ReadStatus).await;
+    let running = status.nodes.iter().filter(|node| node.up);
+    let stops = running.filter_map(|node| node.notices.holds.stopped_at);
+    // The unknown time of a new node counts only if no node knows its time.
+    let stopped_at = stops.min_by_key(|at| (*at == Timestamp(0), *at));
     match (view.agreed_time(cx.now()), view.config.tuning.trash_lifetime()) {
-        (Some(now), Some(lifetime)) if view.supports(Feature::Trash) => now.before(lifetime),
+        (Some(now), Some(lifetime)) if view.supports(Feature::Trash) => {
+            stopped_at.map_or(now.date(), |at| at.min(now.date())).before(lifetime)
+        }
         _ => Timestamp(0),
     }
 }

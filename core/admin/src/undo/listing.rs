@@ -173,10 +173,12 @@ impl KeyPage {
     ) -> Vec<NodeId> {
         let reads =
             offered.iter().map(|trash| list_trash(cx, trash.node, query.clone(), until)).collect();
+        let answers = join_all(reads).await;
+        let horizon = find_horizon(cx).await;
         let mut silent_nodes = Vec::new();
-        for (trash, answer) in offered.into_iter().zip(join_all(reads).await) {
+        for (trash, answer) in offered.into_iter().zip(answers) {
             match answer {
-                Ok(listed) => self.add_trash(trash, listed, since..find_horizon(cx)),
+                Ok(listed) => self.add_trash(trash, listed, since..horizon),
                 Err(error) => {
                     if error.is_temporary() {
                         silent_nodes.push(trash.node);

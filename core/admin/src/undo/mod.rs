@@ -91,7 +91,7 @@ async fn undo_page(
         until,
         as_deleted: request.as_deleted,
         now,
-        horizon: gaps::find_horizon(cx),
+        horizon: gaps::find_horizon(cx).await,
         node: cx.view().node,
         bucket: &source.row,
         snapshots: &snapshots,

@@ -26,7 +26,27 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         trash_since: trash_since.map(date::to_iso8601),
         trash_bytes: trash_sizes.fold(0, u64::saturating_add),
         has_dropped_early: !dropping.is_empty(),
+        pause: describe_pause(status),
+        recovering_nodes: list_awaited_nodes(status),
     }
+}
+
+/// The pause that ends last. One without an end counts only if no node knows an end.
+fn describe_pause(status: &Status) -> Option<api::UndoPauseResp> {
+    let running = status.nodes.iter().filter(|node| node.up);
+    let pauses = running.filter_map(|node| node.notices.holds.pause.as_ref());
+    let pause = pauses.max_by_key(|pause| pause.until)?;
+    let until = pause.until.map(date::to_iso8601);
+    Some(api::UndoPauseResp { until, problem: pause.problem.clone() })
+}
+
+/// The nodes whose recovery keeps deleted data from expiring.
+fn list_awaited_nodes(status: &Status) -> Vec<String> {
+    let running = || status.nodes.iter().filter(|node| node.up);
+    if running().all(|node| node.notices.holds.stopped_at.is_none()) {
+        return Vec::new();
+    }
+    running().filter(|node| node.recovering).map(|node| node.id.to_string()).collect()
 }
 
 /// An undo needs one source for each partition.

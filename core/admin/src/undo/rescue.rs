@@ -90,6 +90,7 @@ async fn find_offer(cx: &Cx, name: &VersionName) -> Result<Option<UndoOffer>, Ad
     if since > cx.now().wall {
         return Err(AdminError::unavailable("its date is in the future"));
     }
+    let horizon = gaps::find_horizon(cx).await;
     for _ in 0..VERSIONS_MAX {
         let mut page = Box::pin(read_prefix(cx, &source, key, since)).await?;
         let has_longer_keys = page.records.len() > 1 || page.last_key.is_some();
@@ -101,7 +102,7 @@ async fn find_offer(cx: &Cx, name: &VersionName) -> Result<Option<UndoOffer>, Ad
             until: None,
             as_deleted: false,
             now: cx.now().wall,
-            horizon: gaps::find_horizon(cx),
+            horizon,
             node: cx.view().node,
             bucket: &source.row,
             snapshots: &page.snapshots,

@@ -63,7 +63,7 @@ fn run_job_after(host: &mut Host, time: Duration) -> Vec<SnapshotId> {
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);
     // Ends the holds that are over, and removes their snapshots.
     host.run_flow(|cx| async move {
-        let review = review_holds(&cx).await.unwrap();
+        let review = review_holds(&cx, gc::pause::OwnFindings::default()).await.unwrap();
         review.end_withdrawn(&cx).await.unwrap();
     });
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);

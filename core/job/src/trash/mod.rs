@@ -37,6 +37,7 @@ use self::{
 use crate::{
     JobOutcome,
     facts::released::list_released_ranges,
+    gc::pause::read_expiry_time,
     pacing::{TimeSlice, yield_to_requests},
     rows::{commit_local, remove_op},
     snapshot::offer,
@@ -83,7 +84,7 @@ async fn read_switch(cx: &Cx) -> Result<Option<(TrashSwitch, u64)>, PeerError> {
 #[derive(Clone, Copy)]
 struct Times {
     now: Timestamp,
-    /// Earlier dates have expired. It is 0 without an agreed time.
+    /// Earlier dates have expired. It is 0 without an agreed time, and while data is in doubt.
     horizon: Timestamp,
     /// `None` if this node's clock is behind.
     latest: Option<LatestTime>,
@@ -93,14 +94,12 @@ impl Times {
     async fn read(cx: &Cx, lifetime: Duration) -> Result<Self, PeerError> {
         let view = cx.view();
         let now = view.corrected_time(cx.now()).date();
-        let agreed = match assess_clock(cx).await? {
-            ClockState::Behind(known) => {
-                return Ok(Self { now: now.max(known), horizon: Timestamp(0), latest: None });
-            }
-            ClockState::Ahead(_) => None,
-            ClockState::Trusted(trusted) => trusted.agreed(),
-        };
-        let horizon = agreed.map_or(Timestamp(0), |agreed| agreed.before(lifetime));
+        let clock = assess_clock(cx).await?;
+        if let ClockState::Behind(known) = clock {
+            return Ok(Self { now: now.max(known), horizon: Timestamp(0), latest: None });
+        }
+        let expiry_time = read_expiry_time(cx, clock).await;
+        let horizon = expiry_time.map_or(Timestamp(0), |time| time.before(lifetime));
         Ok(Self { now, horizon, latest: Some(view.latest_time(cx.now())) })
     }
 

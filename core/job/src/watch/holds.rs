@@ -19,6 +19,7 @@ use crate::{
         hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
         trashed::{TrashLedger, is_metadata_disk_full, read_evicted_until},
     },
+    gc::pause::{OwnFindings, PauseReview, review_pause},
     snapshot::{SnapshotKind, own::list_own, unreadable::list_unreadable, wants_daily_holds},
     trash,
 };
@@ -90,7 +91,10 @@ impl HoldReview {
 }
 
 /// Decides which daily holds have ended, and summarizes the others.
-pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
+pub(crate) async fn review_holds(
+    cx: &Cx,
+    findings: OwnFindings<'_>,
+) -> Result<HoldReview, PeerError> {
     let view = cx.view();
     let holds = list_daily_holds(cx).await?;
     if !wants_daily_holds(view.config.tuning) {
@@ -100,6 +104,7 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
     let newest_complete = holds.iter().rposition(|hold| is_complete(&own, hold.at)).unwrap_or(0);
     // Read the stored time, because the view does not know of a jump of the clock in the first run after a start.
     let clock = assess_clock(cx).await?;
+    let PauseReview { stopped_at, pause } = review_pause(cx, clock, findings).await?;
     let corrected_time = view.corrected_time(cx.now());
     let now = corrected_time.date();
     let unreadable = list_unreadable(cx).await;
@@ -121,6 +126,8 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
                 edit_daily(cx, hold.at, |daily| daily.replaced_at = Some(now)).await?;
                 daily.replaced_at = Some(now);
             }
+            // Not part of the verdict, which also chooses the holds that end for a tight disk.
+            HoldVerdict::Ended if stopped_at.is_some() => {}
             HoldVerdict::Ended => {
                 withdrawn.push(hold);
                 continue;
@@ -132,6 +139,8 @@ pub(crate) async fn review_holds(cx: &Cx) -> Result<HoldReview, PeerError> {
         lasting.push(LastingHold { at: hold.at, daily, has_file, is_lost });
     }
     let mut summary = summarize_holds(&lasting, view.ring.version(), now);
+    summary.stopped_at = stopped_at;
+    summary.pause = pause;
     add_trash(cx, &mut summary, now).await?;
     for lost in lasting.iter().filter(|hold| hold.is_lost) {
         // The trash has skipped the rows of the lost snapshot, so its promise begins with the next snapshot.
@@ -159,12 +168,14 @@ async fn add_trash(cx: &Cx, summary: &mut HoldSummary, now: Timestamp) -> Result
     summary.bytes = summary.bytes.saturating_add(block_bytes);
     summary.trash_bytes = rows.bytes.saturating_add(block_bytes);
     let evicted_until = read_evicted_until(cx).await?.max(rows.evicted_until).unwrap_or_default();
-    summary.has_dropped_early = evicted_until > now.before(window);
+    let stopped_at = summary.stopped_at.filter(|at| *at != Timestamp(0));
+    let horizon = stopped_at.map_or(now, |at| at.min(now)).before(window);
+    summary.has_dropped_early = evicted_until > horizon;
     if is_metadata_disk_full(cx).await? {
         return Ok(());
     }
     let Some(complete_since) = rows.complete_since else { return Ok(()) };
-    let expired_until = Timestamp(now.before(window).0.next_multiple_of(WINDOW_STEP_MILLIS));
+    let expired_until = Timestamp(horizon.0.next_multiple_of(WINDOW_STEP_MILLIS));
     summary.trash_since = Some(complete_since.max(expired_until).max(evicted_until).min(now));
     Ok(())
 }

@@ -5,7 +5,8 @@
 //!
 //! * It stores the errors of the disks, and the mark of a ban.
 //! * It adopts the values of variables that were set for all nodes.
-//! * It ends the holds of daily snapshots. The job `snapshot` may be copying the database for a long time.
+//! * It ends the holds of daily snapshots, and lets the trash expire, unless data is in doubt. The
+//!   job `snapshot` may be copying the database for a long time.
 
 mod access;
 mod disks;
@@ -32,6 +33,7 @@ use mews_store::{Op, Table, claim, key_use, table::names::MetaKey};
 use crate::{
     JobOutcome,
     facts::{loss::GIVEN_UP_ROW, offload_progress::assess_doubt},
+    gc::pause::OwnFindings,
     keep,
     repair::{self, Repair},
     rows::{commit_local, scan_meta},
@@ -106,7 +108,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let held_rows = doubtful_rows::count_rows(cx).await?;
     notices.doubt = assess_doubt(cx, held_rows).await?;
     // A failure must not hide the other findings.
-    let holds = review_holds(cx).await;
+    let holds = review_holds(cx, OwnFindings { problems: &problems, held_rows }).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();
     cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
     // A failure must not keep the other steps from running.

@@ -101,6 +101,8 @@ key_table! {
         KeepCatchUp = "keep-catch-up",
         /// The weight of all entries that were added to the trash.
         TrashAdded = "trash-added",
+        /// Whether daily holds and the trash are kept from expiring, and since when.
+        ExpiryPause = "expiry-pause",
         /// The period that the trash covers.
         TrashState = "trash-state",
         /// Exists while replaced rows go to the trash.

@@ -208,6 +208,10 @@ impl Membership {
         if level < Feature::DoubtStates.level() {
             info.notices.doubt = DoubtState::default();
         }
+        if level < Feature::ExpiryPause.level() {
+            info.notices.holds.stopped_at = None;
+            info.notices.holds.pause = None;
+        }
         if level < Feature::DroppedDeletions.level() {
             info.notices.holds.has_dropped_early = false;
         }

@@ -253,6 +253,23 @@ pub struct HoldSummary {
     /// The node has dropped deletions that have not expired yet, for lack of room or after damage.
     #[serde(rename = "d", default, skip_serializing_if = "is_default")]
     pub has_dropped_early: bool,
+    /// Set while nothing expires on the node, for any reason: the time by which data has last
+    /// expired, or 0 if that is unknown.
+    #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<Timestamp>,
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseSummary>,
+}
+
+/// A node keeps its deleted data because data is in doubt, or was within the last day.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PauseSummary {
+    /// The end of the pause, which moves closer when the doubt ends. `None` until a time is agreed.
+    #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Timestamp>,
+    /// The code of a problem. `None` if only the layouts show a loss.
+    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 mews_base::named_enum! {

@@ -8,9 +8,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::{id::Hash, time::Timestamp};
-use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::CorrectedTime};
+use mews_cluster::{
+    effect::PeerError,
+    node::control,
+    quorum,
+    task::Cx,
+    view::{AgreedTime, CorrectedTime},
+};
 use mews_domain::{
-    clock::{TrustedTime, assess_clock},
+    clock::assess_clock,
     meta::{self, MetaRow},
 };
 use mews_store::{
@@ -26,7 +32,7 @@ use super::{
     hold::list_daily_holds,
     unlink::ReapEntry,
 };
-use crate::rows::commit_if;
+use crate::{gc::pause::read_expiry_time, rows::commit_if};
 
 /// Only the job `queue` changes a sound ledger, so it needs no guard.
 pub(crate) const LEDGER_ROW: MetaRow<TrashLedger> = MetaRow::new(MetaKey::TrashBlocks);
@@ -40,8 +46,8 @@ pub(super) struct TrashWindow {
     /// The trash takes further blocks. A missing switch, as after a restore, is no reason to delete the present ones.
     pub(super) is_open: bool,
     duration: Duration,
-    /// `None` while the clocks are in doubt. Nothing expires then.
-    trusted_time: Option<TrustedTime>,
+    /// `None` while the clocks or data are in doubt. Nothing expires then.
+    expiry_time: Option<AgreedTime>,
     corrected_time: CorrectedTime,
 }
 
@@ -51,15 +57,15 @@ impl TrashWindow {
         let view = cx.view();
         let Some(duration) = view.config.tuning.trash_lifetime() else { return Ok(None) };
         let is_open = meta::TRASH_SWITCH.exists(cx).await?;
-        let trusted_time = assess_clock(cx).await?.trusted_time();
+        let expiry_time = read_expiry_time(cx, assess_clock(cx).await?).await;
         let corrected_time = view.corrected_time(cx.now());
-        Ok(Some(Self { is_open, duration, trusted_time, corrected_time }))
+        Ok(Some(Self { is_open, duration, expiry_time, corrected_time }))
     }
 
     /// `snapshot_at` is the time of the last daily snapshot before the deletion, while its hold lasts. Epochs find that
     /// snapshot, so it bounds a date from a wrong clock.
     pub(super) fn keeps(self, deleted_at: Timestamp, snapshot_at: Option<Timestamp>) -> bool {
-        if self.trusted_time.and_then(TrustedTime::agreed).is_none() {
+        if self.expiry_time.is_none() {
             return true;
         }
         let deleted_at = match snapshot_at {
@@ -71,8 +77,7 @@ impl TrashWindow {
     }
 
     pub(super) fn has_expired(self, deleted_at: Timestamp) -> bool {
-        let agreed = self.trusted_time.and_then(TrustedTime::agreed);
-        agreed.is_some_and(|now| now.has_reached(deleted_at.after(self.duration)))
+        self.expiry_time.is_some_and(|now| now.has_reached(deleted_at.after(self.duration)))
     }
 }
 
@@ -227,7 +232,7 @@ mod tests {
         let window = TrashWindow {
             is_open: true,
             duration: 4 * DAY,
-            trusted_time: Some(times::trusted(day(10))),
+            expiry_time: times::trusted(day(10)).agreed(),
             corrected_time: times::corrected(day(10)),
         };
         for (deleted, snapshot, is_kept) in [
@@ -242,6 +247,6 @@ mod tests {
             let keeps = window.keeps(day(deleted), snapshot.map(day));
             assert_eq!(keeps, is_kept, "day {deleted}, after {snapshot:?}");
         }
-        assert!(TrashWindow { trusted_time: None, ..window }.keeps(day(0), None));
+        assert!(TrashWindow { expiry_time: None, ..window }.keeps(day(0), None));
     }
 }

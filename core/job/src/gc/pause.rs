@@ -1,0 +1,319 @@
+//! Keeps daily holds and the trash from expiring while data is in doubt, or a node recovers.
+//!
+//! **Invariant:** only [`review_pause`] advances the time by which deleted data expires. It reads
+//! the agreed time first, and then looks for doubts. So no job acts on a time for which nobody has
+//! looked, whichever event has brought the agreed time back.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use mews_base::time::{Instant, Timestamp};
+use mews_cluster::{
+    effect::PeerError,
+    node::{
+        control,
+        gossip::PauseSummary,
+        status::{NodeStatus, Status},
+    },
+    problem::{DataState, Problem, code},
+    task::Cx,
+    view::AgreedTime,
+};
+use mews_domain::{
+    clock::{ClockState, TrustedTime},
+    meta::MetaRow,
+};
+use mews_store::{Op, table::names::MetaKey};
+use serde::{Deserialize, Serialize};
+
+use crate::rows::commit_if;
+
+const PAUSE_ROW: MetaRow<PauseRow> = MetaRow::new(MetaKey::ExpiryPause);
+
+/// A warning that nobody answers must not keep deleted data for ever.
+const PAUSE_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// The pause outlasts the last problem by this time.
+const AFTER_DOUBT: Duration = Duration::from_secs(24 * 3600);
+
+/// A peer reports a loss up to one run of its job `watch` after the end of its recovery.
+const AFTER_RECOVERY: Duration = Duration::from_secs(15);
+
+/// The interval between writes of the row while data expires. Each wakes the disk.
+const SAVE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// A shortening of the undo that arrives later than this was not meant for an undated pause.
+const SHORTENING_AGE_MAX: Duration = Duration::from_secs(3600);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct PauseRow {
+    /// Nothing has expired by a later time. 0 if unknown.
+    #[serde(rename = "t")]
+    expiry_bound: Timestamp,
+    /// The last layout version without lost nodes that this node has seen.
+    #[serde(rename = "v")]
+    loss_version: Option<u64>,
+    #[serde(rename = "d")]
+    doubt: Option<DoubtPeriod>,
+    /// The operator has shortened the undo during the present recovery, or a peer's present pause.
+    #[serde(rename = "w")]
+    skips_wait: bool,
+}
+
+mews_store::impl_decode!(PauseRow);
+
+/// Lasts from the first doubt until a day without one, so it can outlast its pause.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct DoubtPeriod {
+    /// The first agreed time in the period.
+    #[serde(rename = "s")]
+    since: Option<Timestamp>,
+    /// The first agreed time after the last problem.
+    #[serde(rename = "c")]
+    clear_since: Option<Timestamp>,
+    /// The codes of its problems, each once, in the order of their appearance.
+    #[serde(rename = "p")]
+    problems: Vec<String>,
+    /// The operator has ended the pause by shortening the undo.
+    #[serde(rename = "e")]
+    is_cut_short: bool,
+}
+
+/// The findings of one review.
+#[derive(Clone, Debug, Default)]
+struct Facts {
+    /// The agreed time.
+    now: Option<Timestamp>,
+    /// The codes of the problems that put data in doubt.
+    problems: Vec<String>,
+    /// The dates of the reported losses.
+    loss_dates: Vec<Timestamp>,
+    /// `None` before the first layout.
+    loss_version: Option<u64>,
+    is_recovering: bool,
+    is_peer_paused: bool,
+}
+
+impl DoubtPeriod {
+    /// `None` until a time is agreed.
+    fn find_pause_end(&self) -> Option<Timestamp> {
+        let latest = self.since?.after(PAUSE_MAX);
+        Some(self.clear_since.map_or(latest, |clear| latest.min(clear.after(AFTER_DOUBT))))
+    }
+
+    fn is_pausing(&self, now: Option<Timestamp>) -> bool {
+        !self.is_cut_short && self.find_pause_end().zip(now).is_none_or(|(end, now)| now < end)
+    }
+
+    fn has_new_loss(&self, facts: &Facts) -> bool {
+        let (Some(since), Some(now)) = (self.since, facts.now) else { return false };
+        // A date in the future would otherwise begin a new period with each review.
+        let has_later_date = facts.loss_dates.iter().any(|date| since < *date && *date <= now);
+        // Unreadable objects have no date. During the pause, they count as part of its incident.
+        let has_unreadable =
+            |codes: &[String]| codes.iter().any(|it| it == code::UNREADABLE_OBJECTS.name);
+        let is_first_finding = has_unreadable(&facts.problems) && !has_unreadable(&self.problems);
+        has_later_date || (is_first_finding && !self.is_pausing(facts.now))
+    }
+
+    fn record_facts(&mut self, facts: &Facts) {
+        self.since = self.since.or(facts.now);
+        self.clear_since =
+            if facts.problems.is_empty() { self.clear_since.or(facts.now) } else { None };
+        for problem in &facts.problems {
+            if !self.problems.contains(problem) {
+                self.problems.push(problem.clone());
+            }
+        }
+    }
+}
+
+impl PauseRow {
+    /// Returns whether deleted data may expire by the time of these facts.
+    fn advance(&mut self, facts: &Facts) -> bool {
+        self.advance_doubt(facts);
+        // A wait is not stored, so a restart adds no time. A peer's pause binds only a node that
+        // has missed the doubt, so a node that has learned of it late extends no other pause.
+        let must_wait = facts.is_recovering || (facts.is_peer_paused && self.doubt.is_none());
+        let Some(now) = facts.now else { return false };
+        self.skips_wait &= must_wait;
+        let is_paused = self.doubt.as_ref().is_some_and(|doubt| doubt.is_pausing(facts.now));
+        if is_paused || (must_wait && !self.skips_wait) {
+            self.expiry_bound = self.expiry_bound.min(now);
+            return false;
+        }
+        if !self.expiry_bound.is_pending(now, SAVE_INTERVAL) {
+            self.expiry_bound = now.after(SAVE_INTERVAL);
+        }
+        true
+    }
+
+    fn advance_doubt(&mut self, facts: &Facts) {
+        if let (Some(doubt), Some(now)) = (&mut self.doubt, facts.now) {
+            // Dates from clocks that were ahead would prolong the pause.
+            for date in [&mut doubt.since, &mut doubt.clear_since].into_iter().flatten() {
+                if date.is_ahead_of(now) {
+                    *date = now;
+                }
+            }
+            if doubt.clear_since.is_some_and(|clear| clear.after(AFTER_DOUBT) <= now) {
+                self.doubt = None;
+            }
+        }
+        // The layout that declares nodes lost can bring the agreed time back, and it may arrive
+        // long before the problem, which only the declaring node reports.
+        let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
+        self.loss_version = facts.loss_version.or(self.loss_version);
+        let has_new_doubt = match &self.doubt {
+            Some(doubt) => doubt.has_new_loss(facts),
+            None => !facts.problems.is_empty(),
+        };
+        if has_lost_nodes || has_new_doubt {
+            self.doubt = Some(DoubtPeriod::default());
+            self.skips_wait = false;
+        }
+        if let Some(doubt) = &mut self.doubt {
+            doubt.record_facts(facts);
+        }
+    }
+
+    fn summarize_pause(&self, facts: &Facts) -> Option<PauseSummary> {
+        let doubt = self.doubt.as_ref().filter(|doubt| doubt.is_pausing(facts.now))?;
+        let problem = facts.problems.first().or(doubt.problems.first()).cloned();
+        Some(PauseSummary { until: doubt.find_pause_end(), problem })
+    }
+}
+
+/// The result of the last review. A start forgets it, so nothing expires before the first one.
+#[derive(Clone, Copy, Debug, Default)]
+struct PauseMemory {
+    expiry_time: Option<AgreedTime>,
+    /// When a peer was last seen recovering.
+    peer_recovery_at: Option<Instant>,
+    is_paused: bool,
+}
+
+/// The findings of the present run of the job `watch`, which the status does not have yet.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OwnFindings<'a> {
+    pub problems: &'a [Problem],
+    pub held_rows: u64,
+}
+
+pub(crate) struct PauseReview {
+    /// Set while nothing may expire: the time by which data has last expired, or 0 if unknown.
+    pub stopped_at: Option<Timestamp>,
+    pub pause: Option<PauseSummary>,
+}
+
+/// Decides whether deleted data may expire by the time of `clock`, and tells the other jobs.
+pub(crate) async fn review_pause(
+    cx: &Cx,
+    clock: ClockState,
+    own: OwnFindings<'_>,
+) -> Result<PauseReview, PeerError> {
+    let agreed = clock.trusted_time().and_then(TrustedTime::agreed);
+    let status = cx.ask(control::ReadStatus).await;
+    let mut memory = cx.ask(control::Recall::<PauseMemory>::default()).await;
+    let mono = cx.now().mono;
+    if list_running_peers(&status).any(|peer| peer.recovering) {
+        memory.peer_recovery_at = Some(mono);
+    }
+    let is_recovering = cx.view().recovering
+        || memory.peer_recovery_at.is_some_and(|at| mono.since(at) < AFTER_RECOVERY);
+    let facts = collect_facts(&status, own, agreed.map(AgreedTime::date), is_recovering);
+    let (row, may_expire) = advance_stored_row(cx, &facts).await?;
+    let pause = row.summarize_pause(&facts);
+    match (memory.is_paused, pause.is_some()) {
+        (false, true) => log::info!("keeping deleted data, because data is in doubt"),
+        (true, false) => log::info!("no longer keeping deleted data for a doubt"),
+        (false, false) | (true, true) => {}
+    }
+    memory.is_paused = pause.is_some();
+    memory.expiry_time = if may_expire { agreed } else { None };
+    cx.ask(control::Remember(memory)).await;
+    let stopped_at = if may_expire { None } else { Some(row.expiry_bound) };
+    Ok(PauseReview { stopped_at, pause })
+}
+
+/// Returns the new row, and whether deleted data may expire. A damaged row counts as missing.
+async fn advance_stored_row(cx: &Cx, facts: &Facts) -> Result<(PauseRow, bool), PeerError> {
+    loop {
+        let encoded = PAUSE_ROW.read_encoded(cx).await?;
+        let before = encoded.as_ref().and_then(|value| PAUSE_ROW.decode(value).ok());
+        let mut row = before.clone().unwrap_or_default();
+        let may_expire = row.advance(facts);
+        // A shortening, or a review by an admin call, may have changed the row since the read.
+        if before.as_ref() == Some(&row)
+            || commit_if(cx, vec![PAUSE_ROW.set_op(&row)], PAUSE_ROW.guard_encoded(encoded)).await?
+        {
+            return Ok((row, may_expire));
+        }
+    }
+}
+
+fn list_running_peers(status: &Status) -> impl Iterator<Item = &NodeStatus> {
+    status.nodes.iter().filter(|node| node.up && node.id != status.node)
+}
+
+fn collect_facts(
+    status: &Status,
+    own: OwnFindings<'_>,
+    now: Option<Timestamp>,
+    is_recovering: bool,
+) -> Facts {
+    // A single node reports a jump after each long outage, and an outage must add no time. No
+    // time is agreed during a jump, so nothing expires anyway.
+    let casts_doubt = |problem: &&Problem| {
+        problem.kind().is_some_and(|kind| kind.data != DataState::Sound)
+            && !problem.is(code::CLOCK_JUMP)
+    };
+    let listed = status.list_problems();
+    let doubts = listed.iter().chain(own.problems).filter(casts_doubt);
+    let mut problems: Vec<String> = doubts.map(|problem| problem.code.clone()).collect();
+    if own.held_rows > 0 {
+        problems.push(code::HELD_ROWS.name.to_owned());
+    }
+    // The reports themselves, because the list replaces a date in the future by the present time.
+    let reporters = status.nodes.iter().filter(|node| !status.is_locked_out(node.id));
+    let reports = reporters.flat_map(|node| &node.problems).chain(own.problems);
+    let losses = reports.filter(|problem| problem.is(code::DATA_LOSS));
+    let mut peer_ends =
+        list_running_peers(status).filter_map(|peer| peer.notices.holds.pause.as_ref()?.until);
+    let has_layout = status.lineage.version() > 0;
+    Facts {
+        now,
+        problems,
+        loss_dates: losses.filter_map(|loss| loss.since).collect(),
+        loss_version: if has_layout { Some(status.lineage.last_loss_version()) } else { None },
+        is_recovering,
+        is_peer_paused: now.is_some_and(|now| peer_ends.any(|end| end.is_pending(now, PAUSE_MAX))),
+    }
+}
+
+/// The time by which the trash expires. `None` during a pause, and while no time is agreed.
+pub(crate) async fn read_expiry_time(cx: &Cx, clock: ClockState) -> Option<AgreedTime> {
+    let agreed = clock.trusted_time()?.agreed()?;
+    let reviewed = cx.ask(control::Recall::<PauseMemory>::default()).await.expiry_time?;
+    Some(if agreed.has_reached(reviewed.date()) { reviewed } else { agreed })
+}
+
+/// The change that ends the pause, for a shortening of the undo at `set_at`. `None` if that was
+/// before the pause: a restored node adopts old settings, and must keep its deleted data.
+pub(crate) async fn prepare_end_of_pause(
+    cx: &Cx,
+    set_at: Timestamp,
+) -> Result<Option<Op>, PeerError> {
+    let mut row = PAUSE_ROW.read_sound(cx).await?.unwrap_or_default();
+    let since = row.doubt.as_ref().and_then(|doubt| doubt.since);
+    if set_at < since.unwrap_or(cx.own_time().date().before(SHORTENING_AGE_MAX)) {
+        return Ok(None);
+    }
+    row.skips_wait = true;
+    if let Some(doubt) = &mut row.doubt {
+        doubt.is_cut_short = true;
+    }
+    Ok(Some(PAUSE_ROW.set_op(&row)))
+}

@@ -1,0 +1,1 @@
+//! The rule of the pause, day by day.
