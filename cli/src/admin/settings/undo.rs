@@ -230,6 +230,14 @@ mod tests {
     }
 
     #[test]
+    fn plan_of_a_shorter_undo_names_the_doubt_first() {
+        let warning = warn_of_pause(&Ok(Some("Data is in doubt.".to_owned())));
+        assert!(warning.starts_with("Data is in doubt. This change ends that"), "{warning}");
+        assert!(warn_of_pause(&Err(Failure::failed("denied"))).starts_with("Cannot check"));
+        assert_eq!(warn_of_pause(&Ok(None)), "");
+    }
+
+    #[test]
     fn each_day_of_the_hold_keeps_a_snapshot() {
         for (hours, count) in [(0, 1), (36, 2), (192, 8)] {
             let line = describe_snapshots(DAY / 24 * hours, Ok(Some(100)));

@@ -104,6 +104,31 @@ fn the_first_undo_in_a_new_bucket_lists_and_returns_each_kind_of_object() {
 }
 
 #[test]
+fn deletions_of_eight_days_ago_return_while_data_is_in_doubt() {
+    let mut store = Store::with_trash(1);
+    store.put("old", build_body(1, 3000));
+    store.pass_hours(2);
+    store.put("young", build_body(2, 3000));
+    store.mark_time();
+    ["old", "young"].into_iter().for_each(|key| store.delete(key));
+    let host = &mut store.cluster.hosts[0];
+    let loss = mews_domain::loss::Loss::new(host.now.wall, "a disk has failed");
+    host.apply_ops(vec![mews_domain::meta::LOSS.set_op(&loss)]);
+    store.pass_hours(8 * 24);
+    // A test host does not add the report of the job `watch` to its status.
+    let host = &mut store.cluster.hosts[0];
+    let read_status = mews_cluster::node::control::ReadStatus;
+    let mut status = host.run_flow(|cx| async move { cx.ask(read_status).await });
+    status.nodes[0].notices = host.watch_report.clone().unwrap().notices;
+    let pause = crate::undo::describe_reach(&status).pause.unwrap();
+    assert_eq!(pause.problem.as_deref(), Some("data-loss"));
+    host.status = Some(status);
+    assert_eq!(store.list_gaps(), []);
+    assert_eq!(store.undo(json!({})), (2, Vec::new()));
+    assert!(store.get("/bucket/young") == Some(build_body(2, 3000)));
+}
+
+#[test]
 fn a_document_returns_with_todays_edit_also_on_a_public_site() {
     let mut store = Store::with_trash(3);
     publish_bucket(&mut store);

@@ -19,6 +19,7 @@ mod objects;
 mod offload;
 mod origin;
 mod passes;
+mod pause;
 mod presence;
 mod proof;
 mod proof_cost;

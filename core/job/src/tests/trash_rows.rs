@@ -29,7 +29,23 @@ fn create_host() -> Host {
 
 fn run_after(host: &mut Host, time: Duration) {
     host.elapse(time);
-    assert_eq!(host.run(Job::Trash), JobOutcome::Done);
+    advance_expiry_time(host);
+    run_job(host);
+}
+
+/// `Host::run` uses another build of this crate, which does not share the time of expiry.
+fn run_job(host: &mut Host) {
+    let (task, slot) = crate::create_task(Job::Trash, host.view.clone(), host.seed.child());
+    host.run_task(task);
+    assert_eq!(slot.get().unwrap().outcome, JobOutcome::Done);
+}
+
+/// Does the part of the job `watch` that lets entries expire.
+fn advance_expiry_time(host: &mut Host) {
+    host.run_flow(|cx| async move {
+        let clock = mews_domain::clock::assess_clock(&cx).await.unwrap();
+        gc::pause::review_pause(&cx, clock, gc::pause::OwnFindings::default()).await.unwrap();
+    });
 }
 
 /// Writes an object of one part. Returns its ID, which is also its key and the ID of its part.
@@ -99,8 +115,10 @@ fn list_trash_keys(host: &Host) -> Vec<Vec<u8>> {
 }
 
 fn assert_idle_after(host: &mut Host, time: Duration) {
+    host.elapse(time);
+    advance_expiry_time(host);
     host.trace.clear();
-    run_after(host, time);
+    run_job(host);
     assert!(!host.trace.iter().any(|line| line.contains("Commit")), "{:?}", host.trace);
 }
 
@@ -381,6 +399,7 @@ fn sweep_pauses_after_one_page_for_a_layout_change_and_continues_there() {
                 trash_object(&mut host, BUSY);
             }
             cause(&mut host);
+            advance_expiry_time(&mut host);
             host
         });
         for _ in 0..pauses {

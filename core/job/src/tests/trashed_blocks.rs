@@ -40,14 +40,14 @@ fn host_with_trash(count: u8) -> Host {
 }
 
 /// Like [`host_after_days`], with block 99 in the trash.
-fn host_with_holds_and_trash(days: u8) -> Host {
+pub(super) fn host_with_holds_and_trash(days: u8) -> Host {
     let mut host = host_after_days(days);
     write_and_delete(&mut host, test_id(99), &[test_block(99)]);
     pass_time(&mut host, HOUR);
     host
 }
 
-fn list_block_numbers(host: &Host) -> Vec<u64> {
+pub(super) fn list_block_numbers(host: &Host) -> Vec<u64> {
     let stored = host.blocks();
     (0..100).filter(|number| stored.contains(&test_block(*number).hash())).collect()
 }

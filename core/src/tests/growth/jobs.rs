@@ -325,6 +325,7 @@ fn empty_trash(store: &mut Store) {
     store.delete_all();
     store.repeat_job(Job::Queue, 1, HOUR);
     assert!(store.count_meta_rows(trash::PREFIX) >= store.contents.objects.len());
-    store.measure("all expires", Flat, |store| store.repeat_job(Job::Trash, 1, 10 * DAY));
+    store.repeat_job(Job::Watch, 1, 10 * DAY);
+    store.measure("all expires", Flat, |store| store.repeat_job(Job::Trash, 1, HOUR));
     assert_eq!(store.count_meta_rows(trash::PREFIX), 0);
 }

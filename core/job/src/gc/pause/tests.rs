@@ -1,1 +1,95 @@
 //! The rule of the pause, day by day.
+
+use super::*;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+fn day(number: u32) -> Timestamp {
+    Timestamp(1_700_000_000_000).after(DAY * number)
+}
+
+fn clear(number: u32) -> Facts {
+    Facts { now: Some(day(number)), loss_version: Some(0), ..Facts::default() }
+}
+
+fn doubt(number: u32) -> Facts {
+    Facts { problems: vec![code::DATA_LOSS.name.to_owned()], ..clear(number) }
+}
+
+/// Each review comes with whether data may expire afterwards.
+#[track_caller]
+fn check_reviews(reviews: &[(Facts, bool)]) {
+    let mut row = PauseRow::default();
+    for (index, (facts, may_expire)) in reviews.iter().enumerate() {
+        assert_eq!(row.advance(facts), *may_expire, "review {index}: {row:?}");
+    }
+}
+
+#[test]
+fn second_pause_needs_a_whole_day_without_doubt() {
+    check_reviews(&[
+        (doubt(0), false),
+        (doubt(13), false),
+        (doubt(14), true),
+        (clear(15), true),
+        (doubt(15), true),
+        (clear(16), true),
+        (doubt(17), false),
+        (clear(18), false),
+        (clear(19), true),
+    ]);
+}
+
+#[test]
+fn new_loss_begins_another_pause_once() {
+    let dated = |number| Facts { loss_dates: vec![day(20)], ..doubt(number) };
+    let declared = |number| Facts { loss_version: Some(7), ..doubt(number) };
+    let unreadable = |number| Facts {
+        problems: vec![code::UNREADABLE_OBJECTS.name.to_owned()],
+        ..clear(number)
+    };
+    let losses: [fn(u32) -> Facts; 3] = [dated, declared, unreadable];
+    for loss in losses {
+        let before = [(doubt(0), false), (doubt(19), true)];
+        let after = [(loss(20), false), (loss(33), false), (loss(34), true), (loss(60), true)];
+        check_reviews(&[&before[..], &after[..]].concat());
+    }
+    // Neither a finding during the pause nor a date in the future extends it.
+    check_reviews(&[(doubt(0), false), (unreadable(5), false), (unreadable(14), true)]);
+    check_reviews(&[(dated(0), false), (dated(5), false), (dated(14), true)]);
+}
+
+#[test]
+fn declaration_that_brings_the_agreed_time_back_pauses_before_any_problem_is_reported() {
+    let declared = |version, now| Facts { now, loss_version: Some(version), ..Facts::default() };
+    check_reviews(&[
+        (clear(0), true),
+        (declared(2, None), false),
+        (declared(3, Some(day(7))), false),
+        (declared(3, Some(day(8))), true),
+    ]);
+    // A loss from before the first review is no news.
+    check_reviews(&[(Facts::default(), false), (declared(3, Some(day(7))), true)]);
+}
+
+#[test]
+fn pause_counts_only_agreed_time() {
+    let undated = Facts { now: None, ..doubt(0) };
+    check_reviews(&[(undated, false), (doubt(30), false), (doubt(43), false), (doubt(44), true)]);
+    // The clocks were a year ahead at first.
+    check_reviews(&[(doubt(365), false), (doubt(1), false), (doubt(15), true)]);
+}
+
+#[test]
+fn recovery_stops_expiry_at_any_time_but_adds_none() {
+    let recovering = |facts| Facts { is_recovering: true, ..facts };
+    check_reviews(&[(recovering(clear(0)), false), (clear(0), true)]);
+    check_reviews(&[(doubt(0), false), (recovering(doubt(20)), false), (doubt(20), true)]);
+}
+
+#[test]
+fn pause_of_a_peer_binds_only_a_node_that_has_missed_the_doubt() {
+    let beside_pause = |facts| Facts { is_peer_paused: true, ..facts };
+    check_reviews(&[(beside_pause(clear(0)), false), (clear(0), true)]);
+    check_reviews(&[(doubt(0), false), (beside_pause(doubt(14)), true)]);
+}
