@@ -140,6 +140,12 @@ function describeCopies({ wanted, complete, beingChecked, reachable }) {
   ];
 }
 
+function describePause(pause) {
+  if (!pause) return false;
+  const end = pause.until ? `until ${time(pause.until)} at the latest` : "for now";
+  return ` Deleted data is kept ${end} because ${pause.problem ? `of a doubt about data (${pause.problem})` : "nodes were lost"}.`;
+}
+
 function describeUndo(undo, nameOf) {
   const full = (undo?.nearlyFullNodes ?? []).map((id) => nameOf(id)).join(", ");
   const since = undo?.trashSince ?? undo?.since;
@@ -148,7 +154,7 @@ function describeUndo(undo, nameOf) {
   const earlier = undo.since && undo.since < since ? ` Daily snapshots go back to ${time(undo.since)}.` : "";
   const trash = undo.trashSince ? earlier : " Objects that were less than a day old may not be recoverable.";
   const dropped = undo.hasDroppedEarly && " Some deleted objects were purged early because space ran out or their records were damaged.";
-  return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone`, way, full ? ` This period is shorter than usual because a disk on ${full} is nearly full.` : dropped, trash);
+  return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone`, way, full ? ` This period is shorter than usual because a disk on ${full} is nearly full.` : dropped, trash, describePause(undo.pause));
 }
 
 function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo }, stored, context) {
