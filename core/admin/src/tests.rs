@@ -195,6 +195,7 @@ fn single_node_status_has_the_expected_json() {
         "undo": {
             "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true,
             "trashSince": null, "trashBytes": 0, "hasDroppedEarly": false,
+            "pause": null, "recoveringNodes": [],
         },
         "wantedCopies": 1, "goneNodes": [],
         "problems": [], "acceptedProblems": [],
