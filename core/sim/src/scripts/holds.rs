@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use mews_core::time::Instant;
+use mews_core::{admin_api::call::Call, date::to_iso8601, node::control, time::Instant};
+use serde_json::json;
 
 use super::{SECOND, Script, ScriptFn, content_of_blocks, replace_host, sites::wait};
 use crate::{
-    client::{ClientRequest, TestContent},
+    client::{BUCKET, ClientRequest, TestContent},
     export::export_objects,
     host::{Crash, Host},
     planted::{EXPORTS_WHOLE, FITS_WITH_HOLDS},
@@ -40,6 +41,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     match name {
         "undo-a-deletion" => Some(undo_deletion),
         "fill-small-disks" => Some(fill_small_disks),
+        "declare-a-week-late" => Some(declare_a_week_late),
         _ => None,
     }
 }
@@ -73,6 +75,42 @@ fn undo_deletion(stress: &mut Stress) -> Result<(), String> {
     check_export(stress, &objects, written_at..deleted_at)?;
     stress.wait_for_end_of_holds()?;
     stress.check_offers();
+    Ok(())
+}
+
+/// Two of three hosts burn after an overwrite. A week later, the layout that declares them lost
+/// brings the agreed time back, and no node reports a problem yet. The earlier contents must stay.
+fn declare_a_week_late(stress: &mut Stress) -> Result<(), String> {
+    stress.waits_for_days = true;
+    write_objects(stress, 0, Duration::ZERO)?;
+    wait(stress, SYNC_TIME)?;
+    pass_time(stress, DAY)?;
+    let since = to_iso8601(stress.cluster.world.true_time());
+    wait(stress, SECOND)?;
+    write_objects(stress, 1, Duration::ZERO)?;
+    wait(stress, SYNC_TIME)?;
+    pass_time(stress, DAY)?;
+    for host in [1, 2] {
+        stress.stop_host(host, Crash::Kill);
+    }
+    for _ in 0..7 {
+        pass_time(stress, DAY)?;
+    }
+    let files = stress.cluster.hosts[0].list_block_files(None).len();
+    let status = stress.cluster.hosts[0].status(&stress.cluster.world).ok_or("it is down")?;
+    let lost = [1, 2].map(|host| stress.cluster.hosts[host].node);
+    let draft = status.lineage.draft_without(lost.into_iter().collect());
+    stress.cluster.control(0, control::Apply(draft.map_err(|error| error.to_string())?))?;
+    wait(stress, SYNC_TIME)?;
+    let left = stress.cluster.hosts[0].list_block_files(None).len();
+    if left < files {
+        return Err(format!("the declaration has left {left} of {files} block files"));
+    }
+    let request = json!({ "bucket": BUCKET, "since": since, "dryRun": true });
+    let plan = stress.call_admin(0, Call::UndoDeletions, "", &request)?;
+    if plan["overwritten"]["objects"] != KEYS {
+        return Err(format!("the undo lacks earlier contents: {plan}"));
+    }
     Ok(())
 }
 

@@ -23,6 +23,9 @@ const SNAPSHOTS_PER_HOST: u64 = 3;
 /// A hold ends five days after its snapshot. A wrong clock may cost a day, and so may each wait for a daily job.
 const HOLD_DAYS_MAX: u32 = 9;
 
+/// Nothing expires for this long while data is in doubt.
+const PAUSE_DAYS_MAX: u32 = 14;
+
 impl RunPlan {
     /// Lets the daily snapshots hold their blocks, and checks that.
     pub fn enable_holds(&mut self) {
@@ -132,14 +135,26 @@ impl Stress {
         self.waits_for_days = true;
         let what = format!("{FREES_HELD_BLOCKS}: no deletion after {days_max} days and");
         let mut days = 0;
+        let mut paused_days = 0;
         loop {
             let deleted = self.wait_until(&what, SYNC_TIME, SYNC_TIME / 15, find_leftover);
             if deleted.is_ok() || days == days_max {
                 return deleted;
             }
+            if paused_days < PAUSE_DAYS_MAX && self.is_expiry_paused() {
+                paused_days += 1;
+            } else {
+                days += 1;
+            }
             self.cluster.skip_time(DAY);
-            days += 1;
         }
+    }
+
+    /// Whether any host keeps deleted data because data is in doubt.
+    fn is_expiry_paused(&self) -> bool {
+        let statuses = self.cluster.hosts.iter().filter_map(|it| it.status(&self.cluster.world));
+        let mut nodes = statuses.flat_map(|status| status.nodes);
+        nodes.any(|node| node.up && node.notices.holds.pause.is_some())
     }
 }
 

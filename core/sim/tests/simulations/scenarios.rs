@@ -38,6 +38,7 @@ test_scenarios! {
     completed_twice,
     damaged_row_on_a_slow_disk,
     damaged_row_repair_timed_out,
+    declared_a_week_late,
     degraded_reads,
     deleted_at_a_replaced_node,
     deleted_before_a_long_cut,
