@@ -68,6 +68,9 @@ pub struct View {
     pub complete_version: u64,
     /// A recovery has called this node lost, and it has had no role since. It erases none of its copies.
     pub is_left_out: bool,
+    /// The database is older than the cluster, and still has its own drops of data. None of these
+    /// may reach another node.
+    pub must_forget_drops: bool,
     /// The level of the cluster.
     pub level: Level,
     /// Why the cluster's level is below that of this node, and what to do about it.
@@ -105,6 +108,7 @@ impl View {
             ban_mark: None,
             complete_version: 1,
             is_left_out: false,
+            must_forget_drops: false,
             level,
             level_obstacle,
             trusted_clock: None,

@@ -9,7 +9,7 @@ use crate::{
     block::{LoadForm, Payload, encoding, pieces::LoadedRange},
     effect::PeerError,
     id::{Hash, NodeId},
-    job::facts::damage,
+    job::{facts::damage, gc::own_drops},
     quorum,
     rpc::{BlockHead, Reply, ReplySlot, Request, decode_request, encode_reply},
     seed::Seed,
@@ -108,8 +108,13 @@ async fn handle_request(
                 return Err(PeerError::Syncing);
             }
             let wanted = find_synced_rows(&read);
-            let answer = cx.read(at, read).await?;
+            let table = wanted.as_ref().map(|(table, _)| *table);
+            let mut answer = cx.read(at, read).await?;
             record_sent(cx, wanted, &answer).await?;
+            if let (Some(table), Answer::Compared(CompareResult::Rows(rows))) = (table, &mut answer)
+            {
+                own_drops::hide_drops(cx, table, rows);
+            }
             Reply::Answer(answer)
         }
         // A former holder and a recovering node answer too: an absent row of a snapshot proves nothing anyway.

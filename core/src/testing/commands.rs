@@ -91,6 +91,7 @@ impl Host {
             |HasCurrentRows| !self.view.recovering,
             |MayLackWrites| self.faults.has_missed_writes,
             |ReportQuorumSync| self.faults.has_missed_writes = false,
+            |ReportForgottenDrops| self.view_mut().must_forget_drops = false,
             |ReportMissing(_)| (),
             |ReportWithheldRow| (),
             |StartJob(_)| (),

@@ -130,7 +130,7 @@ impl Node {
         let peers = peers.as_deref();
         let seed = setup.seed.child();
         let membership = Membership::new(setup.id, info, setup.bootstrap, peers, seed, now);
-        let jobs = Jobs::new(now.mono, &setup.config);
+        let jobs = Jobs::new(now.mono, &setup.config, has_lost_rows);
         // Until the stored time is known, any time is a jump ahead.
         let trusted_clock = Some(PeerClock::new(Timestamp(0), now.mono));
         let view = View { trusted_clock, ..View::single(setup.id, setup.boot, setup.config) };
@@ -566,9 +566,9 @@ impl Node {
         if watch_access_rows(now.mono, &mut self.cluster) {
             self.jobs.schedule.make_due(now.mono, Job::Access);
         }
-        self.jobs
-            .schedule
-            .set_rows_current(self.jobs.has_synced && !self.cluster.layouts.is_recovering());
+        self.jobs.watch_drops(now, &mut self.cluster);
+        let has_current_rows = self.jobs.has_current_rows(&self.cluster);
+        self.jobs.schedule.set_rows_current(has_current_rows);
     }
 
     /// The next effect to perform. Poll until `None` after every call that changes the node.

@@ -106,6 +106,13 @@ impl OffloadRow {
         self.restore || self.follows_restoration
     }
 
+    /// Whether this hand-over brings rows after a loss. The repeated pass over the spare copies of
+    /// a left-out node, after each later layout, brings none.
+    pub(crate) fn follows_loss(&self, view: &View, is_clean: bool) -> bool {
+        let is_forced = view.is_left_out || view.ring.forced_version() > self.clean_version;
+        self.has_restored() || (is_forced && !is_clean && self.judged_since.is_none())
+    }
+
     pub(crate) fn phase(&self) -> Phase {
         let pass = &self.hand_over;
         if self.ended.is_some() {

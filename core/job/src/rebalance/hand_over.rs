@@ -53,6 +53,7 @@ use crate::{
         offload_progress::{HandOverProgress, ResumePoint},
         references::request_restoration_op,
     },
+    gc::own_drops::forget_drops,
     gc::remains::is_listed,
     pacing::{TimeSlice, rest_after_page},
     repair,
@@ -200,8 +201,10 @@ impl HandOver<'_> {
         );
         let mut page_start = first.max(progress.after.clone());
         let mut pager = Pager::local(self.cx, table, (page_start.clone(), until.clone()));
-        while let Some(rows) = pager.next_page().await? {
-            let rows = super::left_out::forget_drops(self.cx, table, rows).await?;
+        while let Some(mut rows) = pager.next_page().await? {
+            if self.cx.view().is_left_out {
+                rows = forget_drops(self.cx, table, rows).await?;
+            }
             self.hand_over_page(table, &sets, rows, progress).await?;
             let page_end = pager.next.clone().or_else(|| until.clone());
             if is_incomplete {

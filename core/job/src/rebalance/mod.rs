@@ -1,7 +1,6 @@
 //! Moves rows and blocks to their new holders after a change of the layout.
 
 pub(super) mod hand_over;
-mod left_out;
 mod named_data;
 pub mod offload;
 mod open_uploads;

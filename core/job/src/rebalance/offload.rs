@@ -11,6 +11,7 @@
 //! A node that a recovery has called lost removes nothing: its disks may have data whose rows are lost. Neither does
 //! a node that [withholds](damage) damaged rows: a salvage restores a reference from the list of its data.
 
+use mews_base::id::Position;
 use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
@@ -32,13 +33,14 @@ use crate::{
             HandOverProgress, OffloadRow, PROGRESS_ROW, Phase, ResumePoint, load_progress,
             read_clean_version,
         },
+        recheck::record_recovery_op,
         references::is_restoring_anywhere,
         released::{has_released_rows, list_released_ranges},
     },
     gc::blocks::holders::release_page,
     outcome::wait_or_fail,
     pacing::{TimeSlice, rest_after_page},
-    rows::commit_local,
+    rows::{commit_local, commit_quorum},
     sync::{doubtful_rows, judge::Judge},
 };
 
@@ -102,6 +104,9 @@ async fn run_phases(
                     return Ok(JobOutcome::Paused);
                 }
                 debug_assert_ne!(row.phase(), Phase::Comparing);
+                if row.phase().has_judged_all() && row.follows_loss(cx.view(), is_clean) {
+                    schedule_recheck(cx, row).await?;
+                }
             }
             Phase::AwaitingHolders => {
                 let waiting = row.hand_over.waiting;
@@ -159,6 +164,16 @@ async fn compare_rows(cx: &Cx, slice: TimeSlice, row: &mut OffloadRow) -> Result
     let hand_over =
         HandOver { cx, slice, judge, restore: row.restore, judged_since: row.judged_since };
     hand_over.run(&mut row.hand_over).await
+}
+
+/// Stores the time of this hand-over on storage nodes, because this node may be switched off next.
+/// If that fails, the next run repeats the last table of the pass, and then this step.
+async fn schedule_recheck(cx: &Cx, row: &mut OffloadRow) -> Result<(), PeerError> {
+    let result = commit_quorum(cx, Position(0), vec![record_recovery_op(cx)]).await;
+    if result.is_err() {
+        row.hand_over.tables_done -= 1;
+    }
+    result
 }
 
 /// Removes all rows at positions that this node does not hold, references last.

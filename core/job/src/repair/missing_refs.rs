@@ -43,8 +43,12 @@ pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {
         return Ok(());
     }
     let row = RepairRow { pass: REQUESTED_PASS, ..RepairRow::new(now) };
-    commit_local(cx, vec![Repair::References.progress_row().set_op(&row), DUE_ROW.remove_op()])
-        .await
+    let mut ops = vec![Repair::References.progress_row().set_op(&row), DUE_ROW.remove_op()];
+    if due == AT_ONCE {
+        // A loss that takes references can take lists too, and no fetch misses an unlisted block.
+        ops.push(Repair::Objects.progress_row().set_op(&RepairRow::new(now)));
+    }
+    commit_local(cx, ops).await
 }
 
 /// A dropped reference can be restored only after its tombstone is collected.

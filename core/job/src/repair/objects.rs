@@ -5,27 +5,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Position, VersionId};
-use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_domain::{
     meta,
     object::{
         manifest::Manifest,
         slices::{BlockSlices, DataSource},
     },
-    pager::PAGE_ROWS,
+    pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
     Op, Read, StoreError, Stored, Table,
     key_use::{self, KeyId},
     table::{
-        self, key,
+        self,
+        block::BlockListRow,
+        key,
         object::{Content, ObjectRow},
         queue::QueueItem,
         upload::{ManifestRow, UploadRow},
     },
 };
 
-use super::{RepairRun, is_first_holder};
+use super::RepairRun;
 use crate::{
     facts::damage::read_damage_count,
     rows::{commit_if, commit_local, parse_position, scan_from, scan_meta},
@@ -84,7 +86,7 @@ impl RepairRun<'_> {
         let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
         for (row_key, row) in objects {
             let position = parse_position(Table::Object, row_key)?;
-            if !is_first_holder(cx.view(), position) || row.content == Content::Deleted {
+            if !is_first_running_holder(cx.view(), position) || row.content == Content::Deleted {
                 continue;
             }
             if let Some(current) =
@@ -108,6 +110,12 @@ impl RepairRun<'_> {
         self.row.repaired += queue_promotions(cx, newest.into_keys().collect()).await?;
         Ok(())
     }
+}
+
+/// One holder is enough to check a position. After a disaster, the first one may be down for long.
+fn is_first_running_holder(view: &View, position: Position) -> bool {
+    let running = view.ring.holders(position).into_iter().filter(|node| view.is_up(*node));
+    running.min() == Some(view.node)
 }
 
 /// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
@@ -137,12 +145,15 @@ async fn queue_promotions(cx: &Cx, row_keys: Vec<Vec<u8>>) -> Result<u64, PeerEr
     commit_local(cx, ops).await.map(|()| count)
 }
 
-/// Whether this node has the object's own manifest and a block list for all its data. This spares the questions to a quorum.
+/// Whether this node has the object's own manifest and the whole block lists of its data. This
+/// spares the questions to a quorum.
 async fn has_local_lists(cx: &Cx, position: Position, row: &ObjectRow) -> Result<bool, PeerError> {
     let mut data = Vec::new();
     match &row.content {
         Content::Deleted | Content::Marker | Content::Inline(_) => return Ok(true),
-        Content::Blocks(meta, listed) => data.extend((meta.size > 0).then_some(listed.data)),
+        Content::Blocks(meta, listed) => {
+            data.extend((meta.size > 0).then_some((listed.data, meta.size)))
+        }
         Content::Parts(_, parts) => {
             let pages = parts.page_keys(position).map(|key| (Table::Manifest, key)).collect();
             for value in quorum::get_local(cx, pages).await? {
@@ -152,13 +163,34 @@ async fn has_local_lists(cx: &Cx, position: Position, row: &ObjectRow) -> Result
                     return Ok(false);
                 };
                 let parts = page.parts.iter().filter(|part| part.part.size > 0);
-                data.extend(parts.map(|part| part.part.data));
+                data.extend(parts.map(|part| (part.part.data, part.part.size)));
             }
         }
     }
-    let firsts =
-        data.into_iter().map(|data| (Table::BlockList, key::block_list(position, data, 0)));
-    Ok(quorum::get_local(cx, firsts.collect()).await?.iter().all(Option::is_some))
+    let firsts = data.iter().map(|(id, _)| (Table::BlockList, key::block_list(position, *id, 0)));
+    let firsts = quorum::get_local(cx, firsts.collect()).await?;
+    for ((id, size), first) in data.into_iter().zip(firsts) {
+        let Some(first) = first else { return Ok(false) };
+        if measure_line(&first) < size && measure_list(cx, position, id).await? < size {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The bytes of the data that the local lines of its list cover.
+async fn measure_list(cx: &Cx, position: Position, data: VersionId) -> Result<u64, PeerError> {
+    let mut pager = Pager::local(cx, Table::BlockList, key::data_range(position, data));
+    let mut size = 0;
+    while let Some((_, line)) = pager.next_row().await? {
+        size += measure_line(&line);
+    }
+    Ok(size)
+}
+
+/// A damaged line covers nothing, so that a quorum decides.
+fn measure_line(line: &Stored) -> u64 {
+    table::decode::<BlockListRow>(Table::BlockList, line).map_or(0, |row| row.len.into())
 }
 
 /// Whether a quorum lists all blocks of a version, or has another one by now.

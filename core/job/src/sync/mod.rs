@@ -18,6 +18,7 @@ mod deleted;
 pub mod doubtful_rows;
 pub(super) mod judge;
 mod objects;
+mod old_drops;
 mod origin;
 mod pending_markers;
 mod positions;
@@ -49,7 +50,12 @@ use mews_store::{
 };
 use positions::FIRST_WINDOW;
 
-use crate::{Job, JobOutcome, facts::catch_up, outcome::wait_or_fail, pacing::yield_to_requests};
+use crate::{
+    Job, JobOutcome,
+    facts::{catch_up, recheck::LAST_RECOVERY_ROW},
+    outcome::wait_or_fail,
+    pacing::yield_to_requests,
+};
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
 /// 12 KiB.
@@ -71,6 +77,9 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         return Ok(wait_or_fail(cx).await);
     }
     origin::record_cluster(cx).await?;
+    if view.must_forget_drops {
+        Box::pin(old_drops::forget_all(cx)).await?;
+    }
     let round = catch_up::Step::begin_sync(cx).await?;
     let mut run = SyncRun::new(cx);
     let copies = run.sync_full_copies().await?;
@@ -185,6 +194,8 @@ struct SyncRun<'a> {
     began: Timestamp,
     /// Peers that have all rows that they should have, and since when they have lost nothing.
     complete_peers: BTreeMap<NodeId, Option<Witness>>,
+    /// The latest recovery that each of those peers knows of.
+    last_recoveries: BTreeMap<NodeId, Timestamp>,
     /// Peers that have lacked rows at some time of this run.
     incomplete_peers: BTreeSet<NodeId>,
     /// Peers with damaged rows that this node lacks. Other replicas may have sound ones.
@@ -210,6 +221,7 @@ impl<'a> SyncRun<'a> {
             cx,
             began: cx.own_time().date(),
             complete_peers: BTreeMap::new(),
+            last_recoveries: BTreeMap::new(),
             incomplete_peers: BTreeSet::new(),
             damaged_peers: BTreeSet::new(),
             failed_peers: BTreeSet::new(),
@@ -329,11 +341,17 @@ impl<'a> SyncRun<'a> {
 
     /// Whether a peer has all rows that it should have. Only then does it answer reads.
     async fn is_peer_complete(&mut self, peer: NodeId) -> Result<bool, PeerError> {
-        let read = Read::Get(vec![(Table::Meta, WITNESS_KEY.to_vec())]);
+        let keys = [WITNESS_KEY.to_vec(), LAST_RECOVERY_ROW.key().to_vec()];
+        let read = Read::Get(keys.map(|key| (Table::Meta, key)).to_vec());
         match self.cx.read(peer, read).await {
             Ok(answer) => {
-                let value = answer.into_values().into_iter().next().flatten();
-                self.complete_peers.insert(peer, Witness::decode(value.as_ref()));
+                let mut values = answer.into_values().into_iter();
+                self.complete_peers.insert(peer, Witness::decode(values.next().flatten().as_ref()));
+                if let Some(value) = values.next().flatten()
+                    && let Ok(time) = LAST_RECOVERY_ROW.decode(&value)
+                {
+                    self.last_recoveries.insert(peer, time);
+                }
                 Ok(true)
             }
             Err(PeerError::Syncing) => {

@@ -10,7 +10,10 @@ use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
 use super::{Coverage, SyncRun, doubtful_rows, origin};
 use crate::{
-    facts::{loss::record_loss, offload_progress::read_clean_version, references::follow_loss_ops},
+    facts::{
+        loss::record_loss, offload_progress::read_clean_version, recheck,
+        references::follow_loss_ops,
+    },
     rows::{commit_local, merge_op},
 };
 
@@ -70,7 +73,17 @@ impl SyncRun<'_> {
             (lost && coverage < Coverage::Quorum).then(|| record_loss(self.now(), LOSS_CAUSE));
         let mut ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
         ops.extend(self.request_restoration_after_loss(witness).await?);
+        ops.extend(self.schedule_recheck().await?);
         commit_local(self.cx, ops).await
+    }
+
+    async fn schedule_recheck(&self) -> Result<Option<Op>, PeerError> {
+        let view = self.cx.view();
+        // After a mere restart, the node is complete.
+        if view.recovering && view.complete_version < view.ring.version() {
+            return Ok(Some(recheck::record_recovery_op(self.cx)));
+        }
+        recheck::follow_peers_op(self.cx, self.last_recoveries.values().copied()).await
     }
 
     /// The losses of other nodes count too, because the block lists of their references may be here.

@@ -223,7 +223,10 @@ fn recovery_waits_until_peers_report_deletions() {
     cluster.hosts[2].store = snapshot;
     cluster.hosts[2].view_mut().recovering = true;
     // A question about several rows asks which of them were deleted.
-    let is_late = |call: &PeerCall| call.to == 0 && call.effect.starts_with("Read meta ");
+    let is_late = |call: &PeerCall| {
+        let is_about_rows = !call.effect.starts_with("Read meta meta");
+        call.to == 0 && call.effect.starts_with("Read meta ") && is_about_rows
+    };
     cluster
         .set_network(move |call| if is_late(call) { Delivery::Lost } else { Delivery::Answered });
     assert_eq!(cluster.run(2, Job::Sync), JobOutcome::Failed);

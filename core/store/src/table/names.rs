@@ -63,6 +63,8 @@ key_table! {
         RecountDue = "recount-due",
         /// The time at which the references of all block lists are to be restored.
         RestorationDue = "restoration-due",
+        /// The time of the latest recovery, or hand-over after a loss, on any node.
+        LastRecovery = "last-recovery",
         /// The size of the orphaned files in quarantine.
         QuarantinedBytes = "quarantined",
         /// Exists if a layout change has continued without a damaged row that no other node has.

@@ -71,6 +71,18 @@ impl Command for ReportQuorumSync {
     }
 }
 
+/// Says that the running [`Job::Sync`] has forgotten the drops of an old database.
+#[derive(Debug)]
+pub struct ReportForgottenDrops;
+
+impl Command for ReportForgottenDrops {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        node.jobs.record_forgotten_drops(&mut node.cluster);
+    }
+}
+
 /// Asks whether this node was cut off or has missed a write, and no later sync has reached read quorums.
 #[derive(Debug)]
 pub struct MayLackWrites;
@@ -92,7 +104,7 @@ impl Command for HasCurrentRows {
     type Answer = bool;
 
     fn execute(self, node: &mut Node, _: Now) -> bool {
-        node.jobs.has_synced && !node.cluster.layouts.is_recovering()
+        node.jobs.has_current_rows(&node.cluster)
     }
 }
 

@@ -3,6 +3,7 @@
 mod block_check;
 pub mod commands;
 mod lag;
+mod old_drops;
 mod schedule;
 
 use std::{
@@ -28,6 +29,7 @@ use crate::{
     view::Config,
 };
 pub(super) use lag::CatchUpState;
+use old_drops::DropState;
 pub(super) use schedule::Schedule;
 
 /// How long a job may continue with an outdated view before it is aborted. The whole cluster waits for it, several
@@ -37,6 +39,9 @@ pub(super) const STALE_JOB_GRACE: Duration = Duration::from_secs(2);
 /// The minimum time between syncs that are started because of a missed write. A sync costs every replica a fingerprint
 /// for each partition, and an unstable line must not keep the node busy with nothing else.
 const SYNC_INTERVAL_MIN: Duration = Duration::from_secs(30);
+
+/// How often a sync checks whether the cancelled jobs have ended.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The error in the status for a run that has finished with work remaining.
 const INCOMPLETE_MESSAGE: &str = "incomplete; see the log of the node";
@@ -67,6 +72,10 @@ pub(super) struct Jobs {
     /// Whether a sync has ended since the start of the process.
     pub(super) has_synced: bool,
     pub(super) catch_up: CatchUpState,
+    drops: DropState,
+    /// The start has found a restored database, and no sync has ended since. Without a role, such a
+    /// node does not count as recovering.
+    began_with_lost_rows: bool,
     has_unchecked_blocks: bool,
     /// See [`FetchProgress::owes_references`].
     owes_references: bool,
@@ -75,7 +84,7 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
-    pub(super) fn new(now: Instant, config: &Config) -> Self {
+    pub(super) fn new(now: Instant, config: &Config, has_lost_rows: bool) -> Self {
         Self {
             schedule: Schedule::new(now, config),
             running: BTreeMap::new(),
@@ -83,6 +92,8 @@ impl Jobs {
             synced_at: now,
             has_synced: false,
             catch_up: CatchUpState::default(),
+            drops: DropState::Trusted,
+            began_with_lost_rows: has_lost_rows,
             has_unchecked_blocks: false,
             owes_references: false,
             memories: BTreeMap::new(),
@@ -109,6 +120,10 @@ impl Jobs {
                 && let Some(due) = find_recovery_start(cluster).filter(|due| now.mono < *due)
             {
                 self.schedule.postpone_run(due, job);
+                continue;
+            }
+            if job == Job::Sync && self.may_write_old_drop() {
+                self.schedule.postpone_run(now.mono.after(CANCEL_POLL_INTERVAL), job);
                 continue;
             }
             if job == Job::Sync && std::mem::take(&mut cluster.membership.needs_sync) {
@@ -187,7 +202,7 @@ impl Jobs {
     /// that delete once this node has found out that it lacks rows.
     pub(super) fn cancel_stale_jobs(&mut self, now: Now, cluster: &mut ClusterState) {
         let is_late = now.mono >= cluster.epoch_start().after(STALE_JOB_GRACE);
-        let recovering = cluster.layouts.is_recovering();
+        let recovering = cluster.layouts.is_recovering() || cluster.view.must_forget_drops;
         for (id, running) in &mut self.running {
             let reason = if is_late && cluster.layouts.is_stale(running.origin) {
                 "the layout changed"
@@ -218,6 +233,12 @@ impl Jobs {
         self.synced_at = now.mono;
         self.early_sync_version = 0;
         self.has_synced = true;
+        self.began_with_lost_rows = false;
+    }
+
+    /// Whether the jobs that await the first sync may run.
+    pub(super) fn has_current_rows(&self, cluster: &ClusterState) -> bool {
+        self.has_synced && !cluster.layouts.is_recovering() && !cluster.view.must_forget_drops
     }
 
     fn record_interim_count(

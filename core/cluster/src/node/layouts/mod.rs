@@ -414,6 +414,13 @@ impl Layouts {
             || self.has_regained_role()
     }
 
+    /// Whether a recovery has called this node lost, and it has a role again but has not synced
+    /// since. That includes the role of a gateway, which starts no recovery.
+    pub(super) fn is_back_after_loss(&self) -> bool {
+        self.saved.lost_since(self.me).is_some_and(|since| self.complete_version < since)
+            && !self.saved.is_left_out(self.me)
+    }
+
     /// Whether this node has regained a role after a time without one, and has not compared its rows since.
     fn has_regained_role(&self) -> bool {
         let holds = |layout: &&Arc<Layout>| layout.storage.contains(&self.me);

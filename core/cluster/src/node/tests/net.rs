@@ -564,6 +564,9 @@ impl Net {
             NetEvent::Synced { host, version, acknowledged } => {
                 self.machines[host].saved.synced_version = version;
                 self.with_node(host, |node, now| {
+                    if node.view().must_forget_drops {
+                        node.control(now, crate::node::control::ReportForgottenDrops);
+                    }
                     node.jobs.record_sync(now, version, acknowledged, &mut node.cluster);
                     node.handle_timeout(now);
                 });

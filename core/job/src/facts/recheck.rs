@@ -1,0 +1,62 @@
+//! Repeats the repairs `references` and `objects` on all nodes, an hour after a recovery of lost
+//! rows or a hand-over after a loss. A wrong drop then becomes a problem while its files exist.
+//!
+//! Each sync adopts the latest such time of its peers, so a node that was down follows by itself.
+
+use std::time::Duration;
+
+use mews_base::time::Timestamp;
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_domain::meta::{MetaRow, MetaRows};
+use mews_store::{
+    Op,
+    table::names::{MetaKey, MetaPrefix},
+};
+
+use super::references::request_restoration_op;
+use crate::rows::commit_local;
+
+/// Long enough for a drop to spread by anti-entropy, and for its cleanup to run.
+const RECHECK_DELAY: Duration = Duration::from_secs(3600);
+
+/// The time of the latest recovery, or hand-over after a loss, on any node.
+pub(crate) const LAST_RECOVERY_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::LastRecovery);
+
+/// The value of [`LAST_RECOVERY_ROW`] for which this node has requested the repairs.
+fn handled_row() -> MetaRow<Timestamp> {
+    MetaRows::new(MetaPrefix::Repaired).named("recheck")
+}
+
+fn read_time(cx: &Cx) -> Timestamp {
+    cx.view().corrected_time(cx.now()).date()
+}
+
+/// Makes the node that commits this change, and then its peers, repeat the repairs in an hour.
+pub(crate) fn record_recovery_op(cx: &Cx) -> Op {
+    LAST_RECOVERY_ROW.set_op(&read_time(cx))
+}
+
+/// The change that adopts the latest of the peers' times, if it is news. A time in the future is
+/// from a wrong clock, and would hide later recoveries.
+pub(crate) async fn follow_peers_op(
+    cx: &Cx,
+    times: impl Iterator<Item = Timestamp>,
+) -> Result<Option<Op>, PeerError> {
+    let now = read_time(cx);
+    let Some(latest) = times.filter(|time| !time.is_ahead_of(now)).max() else { return Ok(None) };
+    let own = LAST_RECOVERY_ROW.read_sound(cx).await?;
+    if own.is_some_and(|own| own >= latest && !own.is_ahead_of(now)) {
+        return Ok(None);
+    }
+    Ok(Some(LAST_RECOVERY_ROW.set_op(&latest)))
+}
+
+pub(crate) async fn request_if_due(cx: &Cx) -> Result<(), PeerError> {
+    let Some(last) = LAST_RECOVERY_ROW.read_sound(cx).await? else { return Ok(()) };
+    if last.after(RECHECK_DELAY).is_pending(read_time(cx), RECHECK_DELAY)
+        || handled_row().read_sound(cx).await? == Some(last)
+    {
+        return Ok(());
+    }
+    commit_local(cx, vec![request_restoration_op(), handled_row().set_op(&last)]).await
+}

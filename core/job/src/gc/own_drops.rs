@@ -1,0 +1,47 @@
+//! Keeps the drops of data in an outdated database from reaching other nodes.
+//!
+//! A restored image, or one side of a fork, has dropped data on proofs from its own rows. These may
+//! have missed an object that names the data, and that the present holders have acknowledged. The
+//! holders drop data themselves when they get the tombstone of its object. The rows are forgotten,
+//! not only skipped, because anti-entropy would spread them later.
+
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_store::{
+    Encoded, Op, Rows, Table,
+    digest::FullRow,
+    table::{self, block::BlockRefRow, upload::IntentRow},
+};
+
+use crate::rows::commit_local;
+
+/// Forgets those of these local rows that say that data is dropped. Returns the others.
+pub(crate) async fn forget_drops(cx: &Cx, table: Table, rows: Rows) -> Result<Rows, PeerError> {
+    let (drops, others): (Rows, Rows) =
+        rows.into_iter().partition(|(_, value)| is_drop(table, value));
+    let ops = drops.into_iter().map(|(key, _)| Op::Forget { table, key });
+    commit_local(cx, ops.collect()).await?;
+    Ok(others)
+}
+
+/// Takes the drops out of an answer to a peer's sync, if this node has yet to forget them.
+/// Recovering nodes fetch from each other, and a peer may know of a new role before this node does.
+pub fn hide_drops(cx: &Cx, table: Table, rows: &mut [Option<FullRow>]) {
+    if !cx.view().must_forget_drops && !cx.view().is_left_out {
+        return;
+    }
+    for row in rows {
+        row.take_if(|(value, _)| is_drop(table, &value[..]));
+    }
+}
+
+/// Done intents and closed uploads are tombstones too, but they must stay. So do rows that do not
+/// decode: a repair or the hand-over reports them.
+fn is_drop(table: Table, value: impl Encoded) -> bool {
+    if table == Table::Intent {
+        matches!(table::decode(table, value), Ok(IntentRow::Dropped))
+    } else if table == Table::BlockRef {
+        matches!(table::decode(table, value), Ok(BlockRefRow::Dropped))
+    } else {
+        false
+    }
+}

@@ -1,0 +1,161 @@
+//! Forgets [the drops of an old database](crate::gc::own_drops) before a recovery fetches rows.
+//!
+//! A dropped intent would refuse the fetched rows under its ID, and a queued drop would write that
+//! intent again without a check. The fetch brings back the drops that other nodes have.
+//!
+//! The rows of a queued drop stay as unclaimed data, because they may be the last ones of an
+//! object. They go only if the [judge](super::judge) proves that the others have erased them.
+//! Otherwise, a repair would restore their references, and report rightly deleted blocks as lost.
+
+use std::collections::BTreeMap;
+
+use mews_base::id::{Position, VersionId};
+use mews_cluster::{
+    effect::PeerError,
+    node::{control, pace::WorkKind},
+    task::Cx,
+};
+use mews_domain::pager::{Pager, page_limit};
+use mews_store::{
+    Rows, Table,
+    filter::list_named_ids,
+    table::{self, key, queue::QueueItem},
+};
+
+use super::judge::{self, Judge, Testimony, Verdict};
+use crate::{
+    facts::recheck::record_recovery_op,
+    gc::own_drops::forget_drops,
+    pacing::{rest_after_page, run_concurrently},
+    rows::{commit_local, remove_op},
+};
+
+/// Queued drops whose rows are judged concurrently.
+const CONCURRENT_CHECKS: usize = 16;
+
+/// Needs no other node to answer.
+pub(super) async fn forget_all(cx: &Cx) -> Result<(), PeerError> {
+    // Commits are applied in order, so the scans also see the last commit of a cancelled job.
+    commit_local(cx, vec![record_recovery_op(cx)]).await?;
+    // The queue comes first: a drop that a peer writes meanwhile is proven, and needs its cleanup.
+    let mut count = forget_queued_drops(cx).await?;
+    for table in [Table::Intent, Table::BlockRef] {
+        let mut pager = Pager::local(cx, table, key::ALL);
+        while let Some(rows) = pager.next_page().await? {
+            count += rows.len();
+            count -= forget_drops(cx, table, rows).await?.len();
+            rest_after_page(&pager, WorkKind::Recovery).await;
+        }
+    }
+    if count > 0 {
+        log::info!(
+            "sync: forgot {count} records of dropped data, because this database may be older \
+             than the cluster"
+        );
+    }
+    cx.ask(control::ReportForgottenDrops).await;
+    Ok(())
+}
+
+/// Returns their number. All other entries stay, because each asks the present holders before it
+/// drops data.
+async fn forget_queued_drops(cx: &Cx) -> Result<usize, PeerError> {
+    let judge = Judge::load(cx).await?;
+    let mut count = 0;
+    let entries = (Vec::new(), Some(key::queue_from(key::TRASHED_FROM)));
+    let mut pager = Pager::local(cx, Table::Queue, entries);
+    while let Some(rows) = pager.next_page().await? {
+        let mut checks = Vec::new();
+        let mut removals = Vec::new();
+        for (row_key, value) in rows {
+            if let Ok(QueueItem::DropData { position, data, unless: None }) =
+                table::decode(Table::Queue, &value)
+            {
+                checks.push(ForgottenDrop { cx, judge, position, id: data }.remove_erased_data());
+                removals.push(remove_op(Table::Queue, row_key));
+            }
+        }
+        run_concurrently(CONCURRENT_CHECKS, checks).await?;
+        count += removals.len();
+        commit_local(cx, removals).await?;
+        rest_after_page(&pager, WorkKind::Recovery).await;
+    }
+    Ok(count)
+}
+
+/// Data or an upload whose cleanup was queued.
+#[derive(Clone, Copy)]
+struct ForgottenDrop<'a> {
+    cx: &'a Cx,
+    judge: Judge,
+    position: Position,
+    id: VersionId,
+}
+
+impl ForgottenDrop<'_> {
+    /// Removes the local rows under the ID that the other holders have erased, and likewise the
+    /// lists of the parts. The recovery judges their references later.
+    async fn remove_erased_data(self) -> Result<(), PeerError> {
+        let Self { cx, position, id, .. } = self;
+        if !cx.view().ring.holds(cx.view().node, position) {
+            // The recovery and the hand-over judge each row there.
+            return Ok(());
+        }
+        for table in [Table::Part, Table::Manifest] {
+            let pager = Pager::local(cx, table, key::data_range(position, id));
+            let mut pager = pager.limit_at_most(page_limit(table));
+            while let Some(rows) = pager.next_page().await? {
+                for (row_key, value) in &rows {
+                    // The repair of tables replaces a damaged row.
+                    for part in list_named_ids(table, row_key, value).unwrap_or_default() {
+                        Self { id: part, ..self }.remove_erased_list().await?;
+                    }
+                }
+                self.remove_erased_rows(table, rows).await?;
+            }
+        }
+        self.remove_erased_list().await
+    }
+
+    async fn remove_erased_list(self) -> Result<(), PeerError> {
+        let list = key::data_range(self.position, self.id);
+        let mut pager = Pager::local(self.cx, Table::BlockList, list);
+        while let Some(rows) = pager.next_page().await? {
+            self.remove_erased_rows(Table::BlockList, rows).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_erased_rows(self, table: Table, mut rows: Rows) -> Result<(), PeerError> {
+        let Self { cx, judge, position, id } = self;
+        let view = cx.view();
+        let written = id.stamp().wall();
+        rows.retain(|(_, value)| !value.is_damaged());
+        // If the others have dropped young data, the fetch brings that drop.
+        if rows.is_empty() || judge::is_young(cx, written) {
+            return Ok(());
+        }
+        let read = Testimony::ask_about(table, rows.iter().map(|(row_key, _)| row_key.clone()));
+        let mut holders = view.ring.holders(position);
+        holders.retain(|node| *node != view.node && view.is_up(*node));
+        let calls: Vec<_> =
+            holders.into_iter().map(|node| (node, cx.read(node, read.clone()))).collect();
+        let mut answers = BTreeMap::new();
+        for (node, call) in calls {
+            match call.await {
+                Ok(answer) => drop(answers.insert(node, Testimony::from_answer(answer))),
+                Err(error) => log::debug!("sync: node {node} is no witness for {id}: {error}"),
+            }
+        }
+        if judge.judge_missing_row(view, position, written, &answers) == Verdict::InDoubt {
+            return Ok(());
+        }
+        let mut ops = Vec::new();
+        for (at, (row_key, _)) in rows.into_iter().enumerate() {
+            if answers.values().all(|answer| answer.values.get(at) == Some(&None)) {
+                ops.push(remove_op(table, row_key));
+            }
+        }
+        commit_local(cx, ops).await
+    }
+}
