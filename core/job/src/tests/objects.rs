@@ -31,7 +31,7 @@ pub(super) fn lose_rows(
     }
 }
 
-fn list_unreadable(cluster: &mut Cluster) -> Vec<String> {
+pub(super) fn list_unreadable(cluster: &mut Cluster) -> Vec<String> {
     let find = |at| {
         assert_eq!(cluster.run(at, Job::Watch), JobOutcome::Done);
         cluster.hosts[at].find_problem(code::UNREADABLE_OBJECTS)

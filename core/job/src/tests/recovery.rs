@@ -268,3 +268,47 @@ fn a_list_that_a_lost_node_hands_over_gets_its_references_at_once() {
     assert_eq!(cluster.hosts[1].count(Table::BlockRef), 1);
     assert_eq!(hand_over(&mut cluster).handed_over, 2);
 }
+
+#[test]
+fn deletions_that_only_a_returning_node_has_stay_in_force() {
+    let mut before = Cluster::replicated(3);
+    let paths = super::old_drops::delete_only_on(&mut before, 0);
+    let mut cluster = cluster_after_return();
+    for (host, earlier) in cluster.hosts.iter_mut().zip(before.hosts) {
+        host.store = earlier.store;
+    }
+    cluster.run_to_end(0, Job::Offload);
+    cluster.set_down(&[0, 2]);
+    super::old_drops::assert_deleted_on(&mut cluster, 1, &paths);
+}
+
+#[test]
+fn a_lost_node_that_becomes_a_gateway_hands_over_no_drop() {
+    let mut cluster = cluster_after_return();
+    let data = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
+    cluster.hosts[1].apply_ops(vec![block_list_op(POSITION, data, 0, &test_block(7))]);
+    cluster.hosts[0].apply_ops(vec![intent_op(POSITION, data, IntentRow::Dropped)]);
+    let view = cluster.hosts[0].view_mut();
+    view.is_left_out = false;
+    view.must_forget_drops = true;
+    for job in [Job::Sync, Job::Queue, Job::Offload] {
+        cluster.run(0, job);
+    }
+    assert_eq!([Table::Intent, Table::BlockList].map(|it| cluster.hosts[1].count(it)), [0, 1]);
+}
+
+#[test]
+fn a_hand_over_after_a_loss_schedules_a_check_on_the_holders() {
+    use super::recheck::read_last_recovery;
+    for is_left_out in [true, false] {
+        let mut cluster = cluster_after_return();
+        cluster.hosts[0].view_mut().is_left_out = is_left_out;
+        let object = super::returning_node::inline_object_op(b"key", cluster.now.wall);
+        cluster.hosts.iter_mut().for_each(|host| host.apply_ops(vec![object.clone()]));
+        refuse_commits_at(&mut cluster, 1);
+        assert_eq!(cluster.run(0, Job::Offload) == JobOutcome::Done, !is_left_out);
+        cluster.set_down(&[]);
+        assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+        assert_eq!(read_last_recovery(&mut cluster, 1).is_some(), is_left_out);
+    }
+}

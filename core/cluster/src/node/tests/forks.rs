@@ -48,7 +48,7 @@ pub(super) fn heal(net: &mut Net) {
     net.run_for(LONG);
 }
 
-fn start_fork() -> Net {
+pub(super) fn start_fork() -> Net {
     let mut net = start_cluster(3, 3);
     recover_during_cut(&mut net);
     heal(&mut net);
@@ -82,7 +82,7 @@ fn apply(net: &mut Net, at: usize, resolution: Resolution) -> Result<(), Command
     net.with_node(at, |node, now| node.control(now, command)).map(drop)
 }
 
-fn continue_with(net: &mut Net, at: usize, chosen: usize) {
+pub(super) fn continue_with(net: &mut Net, at: usize, chosen: usize) {
     let resolution = resolve(net, at, chosen).unwrap();
     apply(net, at, resolution).unwrap();
 }

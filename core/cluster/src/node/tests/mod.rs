@@ -14,6 +14,7 @@ mod mesh;
 mod missed_writes;
 mod missing;
 mod net;
+mod old_drops;
 mod options;
 mod paths;
 mod ready;
