@@ -22,6 +22,7 @@ use mews_store::{
 };
 
 use crate::{
+    facts::received::build_lost_id,
     rows::{malformed_key, parse_block_ref},
     version_name::{VersionName, name_version},
 };
@@ -317,7 +318,7 @@ async fn delete_version(
         let target = target.ok_or_else(|| malformed_key(Table::Object, &row_key))?;
         lock::delete_if_unlocked(cx, &target, Version::of(row)).await?
     } else {
-        let id = cx.new_version_after(row.stamp());
+        let id = build_lost_id(cx.new_version_after(row.stamp()).stamp(), row.version);
         // A plain tombstone would keep the object as a version if the bucket has versioning by now.
         let tombstone = match version_of {
             None => ObjectRow::self_copy(row, id, Content::Deleted),

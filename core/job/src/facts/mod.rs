@@ -7,6 +7,7 @@ pub(crate) mod catch_up;
 pub mod damage;
 pub mod loss;
 pub mod offload_progress;
+pub(crate) mod received;
 pub(crate) mod recheck;
 pub(crate) mod references;
 pub(crate) mod released;

@@ -68,7 +68,7 @@ pub(crate) struct OffloadRow {
     /// Whether the operator has published the held rows, so that the next hand-over sends them with all their data.
     #[serde(rename = "r", default)]
     pub restore: bool,
-    /// The number of rows that the last restoration has held back again, because their holders had dropped the data.
+    /// The number of held rows that a restoration could not make readable, as of the last look.
     #[serde(rename = "u", default)]
     pub unrestorable: u64,
     /// The beginning of an earlier hand-over of the rows that are still here; see `HandOver::judged_since`.
@@ -80,6 +80,10 @@ pub(crate) struct OffloadRow {
     /// Whether `restore` has ended early, because of a new layout or of rows that were held back again.
     #[serde(rename = "f", default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_restoration: bool,
+    /// The last forced layout version after which a pass has looked for hidden writes. A second
+    /// look would name the handed-over objects that clients have replaced since.
+    #[serde(rename = "n", default)]
+    pub examined_for: u64,
 }
 
 mews_store::impl_decode!(OffloadRow);
@@ -141,7 +145,8 @@ impl OffloadRow {
             oldest: view.ring.oldest(),
             restore: self.restore && self.version == view.ring.version(),
             clean_version: self.clean_version,
-            unrestorable: self.unrestorable,
+            unrestorable: self.unrestorable + self.hand_over.blocked,
+            examined_for: self.examined_for,
             follows_withholding: self.follows_withholding || self.hand_over.damaged > 0,
             follows_restoration: self.has_restored(),
             ..Self::default()
@@ -181,6 +186,15 @@ impl OffloadRow {
             self.hand_over.damaged = self.hand_over.damaged.max(1);
         }
         debug_assert!(held == 0 || self.phase() != Phase::Removing, "held rows keep their data");
+    }
+
+    /// Takes note of a pass that has judged all rows.
+    pub(crate) fn record_examination(&mut self, view: &View) {
+        self.unrestorable += std::mem::take(&mut self.hand_over.blocked);
+        // While an earlier layout is in force, the node may still hold some partitions.
+        if self.oldest >= view.ring.forced_version() {
+            self.examined_for = view.ring.forced_version();
+        }
     }
 
     /// Ends a restoration that has held rows back again. The other rows are restored, and still need their references.
@@ -228,6 +242,9 @@ pub(crate) struct HandOverProgress {
     /// The beginning of the pass, if the clocks of a majority were known.
     #[serde(rename = "b", default)]
     pub began: Option<Timestamp>,
+    /// Rows that this pass has held back, and that a restoration could not make readable.
+    #[serde(rename = "h", default)]
+    pub blocked: u64,
 }
 
 mews_store::impl_decode!(HandOverProgress);

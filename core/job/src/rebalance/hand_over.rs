@@ -83,6 +83,9 @@ pub(super) struct HandOver<'a> {
     /// The beginning of an earlier pass over all rows, which held none back, or only discarded ones. The holders then had each
     /// remaining row, or a later one. So a row that they lack now was deleted, and needs no second question.
     pub judged_since: Option<Timestamp>,
+    /// Set while a node that returns after a skipped write quorum looks for
+    /// [hidden writes](super::hidden_writes). The holders had all writes before this time.
+    pub received: Option<Timestamp>,
 }
 
 type PartitionBounds = (Position, Position);
@@ -93,6 +96,9 @@ impl HandOver<'_> {
         if progress.tables_done == 0 && progress.after.is_empty() {
             // A time in the future would vouch for holders that lose rows until then.
             progress.began = self.cx.view().agreed_time(self.cx.now()).map(AgreedTime::date);
+            if let Some(received) = self.received {
+                Box::pin(super::returned_buckets::settle_buckets(self.cx, received)).await?;
+            }
         }
         let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();
         while let Some(table) = tables.get(progress.tables_done).copied() {
@@ -294,6 +300,10 @@ impl HandOver<'_> {
         rows: &[(Vec<u8>, Stored)],
         progress: &mut HandOverProgress,
     ) -> Result<(), PeerError> {
+        let rows = &Box::pin(self.hold_hidden_writes(table, rows, progress)).await?;
+        if rows.is_empty() {
+            return Ok(());
+        }
         let question = Testimony::ask_about(table, rows.iter().map(|(key, _)| key.clone()));
         let answers =
             self.read_from_all(sets, &question, |it| Some(Testimony::from_answer(it))).await;

@@ -1,8 +1,10 @@
 //! Moves rows and blocks to their new holders after a change of the layout.
 
 pub(super) mod hand_over;
+mod hidden_writes;
 mod named_data;
 pub mod offload;
 mod open_uploads;
 mod pending_row;
+mod returned_buckets;
 mod void_rows;

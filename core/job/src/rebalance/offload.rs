@@ -24,14 +24,13 @@ use mews_store::{
     table::key::{self, RowRange},
 };
 
-use super::hand_over::HandOver;
+use super::{hand_over::HandOver, hidden_writes::find_received_time};
 use crate::{
     JobOutcome, OffloadProgress,
     facts::{
         damage,
         offload_progress::{
             HandOverProgress, OffloadRow, PROGRESS_ROW, Phase, ResumePoint, load_progress,
-            read_clean_version,
         },
         recheck::record_recovery_op,
         references::is_restoring_anywhere,
@@ -84,10 +83,11 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 async fn rewind_pass(cx: &Cx, ended: &HandOverProgress) -> HandOverProgress {
     let point = cx.ask(control::Recall::<ResumePoint>::default()).await;
     if let Some(before) = point.resume(cx.view(), cx.now().mono) {
-        return HandOverProgress { held: ended.held, damaged: ended.damaged, ..before };
+        let HandOverProgress { held, damaged, blocked, .. } = *ended;
+        return HandOverProgress { held, damaged, blocked, ..before };
     }
     cx.ask(control::Remember(ResumePoint::default())).await;
-    HandOverProgress::default()
+    HandOverProgress { blocked: ended.blocked, ..HandOverProgress::default() }
 }
 
 /// Goes from phase to phase, until one has to wait. `is_clean` says that the run has begun without rows to offload.
@@ -119,12 +119,14 @@ async fn run_phases(
                 return Ok(wait_or_fail(cx).await);
             }
             Phase::AwaitingOperator => {
+                row.record_examination(cx.view());
                 if row.restore {
                     row.end_partial_restoration(doubtful_rows::count_rows(cx).await?);
                 }
                 return Ok(JobOutcome::Done);
             }
             Phase::Removing => {
+                row.record_examination(cx.view());
                 if !is_clean
                     && row.awaits_references(cx.view())
                     && is_restoring_anywhere(cx).await?
@@ -148,8 +150,15 @@ async fn run_phases(
 async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, PeerError> {
     let version = cx.view().ring.version();
     let oldest = cx.view().ring.oldest();
-    let clean_version = read_clean_version(cx).await?;
-    let row = OffloadRow { version, oldest, restore: true, clean_version, ..OffloadRow::default() };
+    let OffloadRow { clean_version, examined_for, .. } = load_progress(cx).await?;
+    let row = OffloadRow {
+        version,
+        oldest,
+        restore: true,
+        clean_version,
+        examined_for,
+        ..OffloadRow::default()
+    };
     while doubtful_rows::publish_page(cx, PROGRESS_ROW.set_op(&row)).await? {
         if slice.is_over(cx) {
             return Ok(JobOutcome::Paused);
@@ -161,8 +170,9 @@ async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, Peer
 /// Continues the pass of the hand-over. Returns false if the time slice ends first.
 async fn compare_rows(cx: &Cx, slice: TimeSlice, row: &mut OffloadRow) -> Result<bool, PeerError> {
     let judge = Judge::load(cx).await?;
-    let hand_over =
-        HandOver { cx, slice, judge, restore: row.restore, judged_since: row.judged_since };
+    let received = find_received_time(cx, judge, row).await?;
+    let OffloadRow { restore, judged_since, .. } = *row;
+    let hand_over = HandOver { cx, slice, judge, restore, judged_since, received };
     hand_over.run(&mut row.hand_over).await
 }
 

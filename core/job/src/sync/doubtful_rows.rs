@@ -4,20 +4,26 @@
 //! its table, where it keeps the file. All their data stays: the node erases nothing that it has handed over, and no node
 //! drops data at their position for lack of a row. The operator decides whether to publish or discard them.
 
+use std::collections::BTreeMap;
+
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
 use mews_domain::{
     bucket::name::build_export_name,
     meta::{self, MetaRow},
-    pager::Pager,
+    pager::{Pager, RowPage},
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Stored, Table,
+    Batch, Guard, Op, Outcome, Read, Rows, Stored, Table,
     digest::{self, CompareQuery, RowKey},
-    table::{access::BucketRow, key, names::MetaKey},
+    table::{self, access::BucketRow, key, names::MetaKey},
 };
+use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::{origin, visibility::Obstacle};
+use super::{
+    origin,
+    visibility::{Fate, Obstacle, examine_rows},
+};
 use crate::{
     facts::references::request_restoration_op,
     gc::remains::is_listed,
@@ -26,7 +32,20 @@ use crate::{
 };
 
 /// Exists from the operator's request to publish the rows until the last one is back in its table.
-const PUBLISH_ROW: MetaRow<()> = MetaRow::new(MetaKey::Publish);
+const PUBLISH_ROW: MetaRow<Publication> = MetaRow::new(MetaKey::Publish);
+
+/// The progress of a publication. Release 0.9.0 stores no value.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Publication {
+    /// The held key at which the next page begins.
+    #[serde(rename = "f", with = "serde_bytes")]
+    from: Vec<u8>,
+    /// The rows before that key, which stay held.
+    #[serde(rename = "k")]
+    kept: u64,
+}
+
+mews_store::impl_decode!(Publication);
 
 /// Rows per batch: at most some 1 MiB with their payloads.
 const ROWS_PER_BATCH: usize = 64;
@@ -123,16 +142,46 @@ pub struct HeldPage {
 
 /// The objects and uploads on a page of held rows, also those of deleted buckets.
 pub async fn list_held(cx: &Cx, from: &[u8]) -> Result<HeldPage, PeerError> {
-    let (first, until) = key::held_range(&[]);
-    let range = (first.max(from.to_vec()), until);
-    let page = Pager::local(cx, Table::Meta, range).first_page().await?;
-    let mut objects = Vec::new();
-    for (held_key, _) in &page.rows {
-        if let (table @ (Table::Object | Table::Upload), row_key) = parse_key(held_key)? {
-            objects.extend(describe_held(cx, table, row_key, None).await?);
-        }
+    let RowPage { rows, next } = scan_held(cx, from).first_page().await?;
+    let fates = find_fates(cx, &rows).await.unwrap_or_else(|error| {
+        // The operator needs the names most while the other nodes are down.
+        log::debug!("cannot compare the held objects with the store: {error}");
+        BTreeMap::new()
+    });
+    let mut page = HeldPage { next, ..HeldPage::default() };
+    for (held_key, _) in &rows {
+        let (table @ (Table::Object | Table::Upload), row_key) = parse_key(held_key)? else {
+            continue;
+        };
+        let obstacle = match fates.get(&held_key[..]) {
+            Some(Fate::Present) => {
+                page.present += 1;
+                continue;
+            }
+            Some(Fate::Blocked(obstacle)) => Some(*obstacle),
+            Some(Fate::Returns | Fate::ReturnsRenamed) | None => None,
+        };
+        page.objects.extend(describe_held(cx, table, row_key, obstacle).await?);
     }
-    Ok(HeldPage { objects, present: 0, next: page.next })
+    Ok(page)
+}
+
+fn scan_held<'a>(cx: &'a Cx, from: &[u8]) -> Pager<'a> {
+    let (first, until) = key::held_range(&[]);
+    Pager::local(cx, Table::Meta, (first.max(from.to_vec()), until))
+}
+
+/// The fates of the objects among these held rows, by their held keys.
+async fn find_fates<'a>(cx: &Cx, rows: &'a Rows) -> Result<BTreeMap<&'a [u8], Fate>, PeerError> {
+    let objects = rows.iter().filter_map(|(held_key, value)| {
+        let (Table::Object, row_key) = key::parse_held_row(held_key)? else { return None };
+        let (value, _) = meta::HELD_ROWS.decode(value).ok()?;
+        let row = table::decode(Table::Object, &value[..]).ok()?;
+        Some((&held_key[..], (row_key, row)))
+    });
+    let (held_keys, objects): (Vec<_>, Vec<_>) = objects.unzip();
+    let findings = Box::pin(examine_rows(cx, &objects)).await?;
+    Ok(held_keys.into_iter().zip(findings.into_iter().map(|finding| finding.fate)).collect())
 }
 
 /// `None` if this node has no row of the bucket.
@@ -156,23 +205,57 @@ async fn describe_held(
 pub async fn request_publication(cx: &Cx) -> Result<bool, PeerError> {
     let has_rows = count_rows(cx).await? > 0;
     if has_rows {
-        PUBLISH_ROW.save(cx, &()).await?;
+        PUBLISH_ROW.save(cx, &Publication::default()).await?;
     }
     Ok(has_rows)
 }
 
 /// If the operator has asked for it, puts a page of rows back into their tables, in one batch with `progress`. Other
 /// nodes fetch them from there, or get them in the next hand-over. Returns false if there was nothing to do.
+///
+/// An object that would not become readable stays held, because a merge would drop its data.
 pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerError> {
-    if !PUBLISH_ROW.exists(cx).await? {
-        return Ok(false);
+    let Some(request) = PUBLISH_ROW.read_encoded(cx).await? else { return Ok(false) };
+    let Publication { from, mut kept } = PUBLISH_ROW.decode(&request).unwrap_or_default();
+    let count = DoubtfulCount::read(cx).await?;
+    let page = scan_held(cx, &from).limit_at_most(ROWS_PER_BATCH).first_page().await?;
+    let fates = find_fates(cx, &page.rows).await?;
+    let mut ops = vec![progress, origin::mark_foreign_op(cx), request_restoration_op()];
+    let mut released = 0;
+    for (held_key, value) in &page.rows {
+        match fates.get(&held_key[..]) {
+            Some(Fate::Blocked(_)) => {
+                kept += 1;
+                continue;
+            }
+            Some(Fate::Present) => {}
+            Some(Fate::Returns | Fate::ReturnsRenamed) | None => {
+                ops.push(plan_publication(held_key, value)?);
+            }
+        }
+        ops.push(remove_op(Table::Meta, held_key.clone()));
+        released += 1;
     }
-    let ops = vec![progress, origin::mark_foreign_op(cx), request_restoration_op()];
-    let (_, is_last) = release_page(cx, ops, Decision::Publish).await?;
+    let is_last = page.next.is_none();
+    ops.push(match page.next {
+        Some(from) => PUBLISH_ROW.set_op(&Publication { from, kept }),
+        None => PUBLISH_ROW.remove_op(),
+    });
+    let left = if is_last { kept } else { count.rows().saturating_sub(released).max(1) };
+    let batch = Batch::new(cx.now().wall, ops).with_guard(PUBLISH_ROW.guard_encoded(Some(request)));
+    count.commit(cx, batch, left).await?;
     if is_last {
         cx.ask(control::AskPeersToSync).await;
     }
     Ok(true)
+}
+
+fn plan_publication(held_key: &[u8], held_value: &Stored) -> Result<Op, PeerError> {
+    let (table, row_key) = parse_key(held_key)?;
+    let (value, inline) = meta::HELD_ROWS.decode(held_value)?;
+    let value = ByteBuf::into_vec(value);
+    let inline = digest::to_inline_bytes(inline);
+    Ok(Op::Merge { table, key: row_key.to_vec(), value, inline })
 }
 
 /// Deletes the rows. The offload or the operator's repairs then drop their data. Returns their number.
@@ -180,7 +263,7 @@ pub async fn discard_rows(cx: &Cx) -> Result<u64, PeerError> {
     commit_local(cx, vec![PUBLISH_ROW.remove_op()]).await?;
     let mut discarded = 0;
     loop {
-        let (rows, is_last) = release_page(cx, Vec::new(), Decision::Discard).await?;
+        let (rows, is_last) = discard_page(cx).await?;
         discarded += rows;
         if is_last {
             return Ok(discarded);
@@ -188,28 +271,13 @@ pub async fn discard_rows(cx: &Cx) -> Result<u64, PeerError> {
     }
 }
 
-/// What the operator has decided about the held rows.
-#[derive(Clone, Copy)]
-enum Decision {
-    Publish,
-    Discard,
-}
-
-/// What the decision changes in the table that a held row came from.
-async fn plan_release(
+/// What a discard changes in the table that a held row came from.
+async fn plan_discard(
     cx: &Cx,
-    decision: Decision,
     held_key: &[u8],
     held_value: &Stored,
 ) -> Result<Option<Op>, PeerError> {
     let (table, row_key) = parse_key(held_key)?;
-    let key = row_key.to_vec();
-    if let Decision::Publish = decision {
-        let (value, inline) = meta::HELD_ROWS.decode(held_value)?;
-        let value = ByteBuf::into_vec(value);
-        let inline = digest::to_inline_bytes(inline);
-        return Ok(Some(Op::Merge { table, key, value, inline }));
-    }
     // A holder's reference has spread, and is the repairs' business.
     if table != Table::BlockRef
         || cx.view().ring.holds(cx.view().node, parse_position(table, row_key)?)
@@ -219,23 +287,18 @@ async fn plan_release(
     // If another node has published its object meanwhile, the next hand-over sends it.
     let (reference, _) = meta::HELD_ROWS.decode(held_value)?;
     let is_needed = is_listed(cx, row_key, &reference).await?;
-    Ok((!is_needed).then_some(Op::Forget { table, key }))
+    Ok((!is_needed).then_some(Op::Forget { table, key: row_key.to_vec() }))
 }
 
-/// Carries out the decision for the first page of held rows, in one batch with `ops`. Returns their number, and whether
-/// they were the last.
-async fn release_page(
-    cx: &Cx,
-    mut ops: Vec<Op>,
-    decision: Decision,
-) -> Result<(u64, bool), PeerError> {
+/// Deletes the first page of held rows. Returns their number, and whether they were the last.
+async fn discard_page(cx: &Cx) -> Result<(u64, bool), PeerError> {
     let count = DoubtfulCount::read(cx).await?;
-    let pager = Pager::local(cx, Table::Meta, key::held_range(&[]));
-    let page = pager.limit_at_most(ROWS_PER_BATCH).first_page().await?;
+    let page = scan_held(cx, &[]).limit_at_most(ROWS_PER_BATCH).first_page().await?;
     let released = page.rows.len() as u64;
     let is_last = page.next.is_none();
+    let mut ops = Vec::new();
     for (held_key, value) in page.rows {
-        ops.extend(plan_release(cx, decision, &held_key, &value).await?);
+        ops.extend(plan_discard(cx, &held_key, &value).await?);
         ops.push(remove_op(Table::Meta, held_key));
     }
     ops.extend(is_last.then(|| PUBLISH_ROW.remove_op()));

@@ -1,12 +1,13 @@
 //! The job `watch` reports what the status needs to know about this node's data: known loss, unreadable versions and snapshots,
 //! held rows, the encryption keys in use, expiring access keys, faulty policies, and a jump of the clock.
 //!
-//! It is the only job that runs every few seconds from the start, so it also has four duties that must not wait:
+//! It is the only job that runs every few seconds from the start, so it also has five duties that must not wait:
 //!
 //! * It stores the errors of the disks, and the mark of a ban.
 //! * It adopts the values of variables that were set for all nodes.
 //! * It ends the holds of daily snapshots, and lets the trash expire, unless data is in doubt. The
 //!   job `snapshot` may be copying the database for a long time.
+//! * It notes up to when the other storage nodes have all writes.
 
 mod access;
 mod disks;
@@ -32,7 +33,7 @@ use mews_store::{Op, Table, claim, key_use, table::names::MetaKey};
 
 use crate::{
     JobOutcome,
-    facts::{loss::GIVEN_UP_ROW, offload_progress::assess_doubt},
+    facts::{loss::GIVEN_UP_ROW, offload_progress::assess_doubt, received::record_receipts},
     gc::pause::OwnFindings,
     keep,
     repair::{self, Repair},
@@ -116,10 +117,11 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let ended = async { holds?.end_withdrawn(cx).await }.await;
     let stored = disks::store_errors(cx).await;
     let adopted = variables::adopt_shared_values(cx).await;
+    let recorded = record_receipts(cx).await;
     access::check_if_due(cx).await;
     // Last, because a sleeping disk may take seconds to answer.
     let checked = unreadable::check_files(cx).await;
-    stored.and(adopted).and(marked).and(ended).and(checked)?;
+    stored.and(adopted).and(marked).and(ended).and(recorded).and(checked)?;
     Ok(JobOutcome::Done)
 }
 

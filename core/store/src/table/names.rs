@@ -127,6 +127,8 @@ key_table! {
         Lifecycle = "lifecycle",
         /// The progress of the hand-over to new holders.
         Offload = "offload",
+        /// Up to when this node and each storage node had exchanged all writes.
+        Received = "received",
         /// The variables that were set on this node.
         Variables = "variables",
         /// The time at which each variable was set.

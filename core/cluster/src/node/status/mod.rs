@@ -243,9 +243,20 @@ impl Status {
             })
             && !self.lineage.lacks_copies_without(node.id)
             && node.unconfirmed_rows == 0
+            && !self.may_serve_held_rows(node)
             && node.damaged_rows == 0
             && self.list_unshared_keys(node).is_empty()
             && self.has_handed_over(node)
+    }
+
+    /// Whether a node that was lost may have blocks of the objects that another such node holds
+    /// back. That happens with more nodes than copies.
+    pub fn may_serve_held_rows(&self, node: &NodeStatus) -> bool {
+        let is_holding = |other: &NodeStatus| {
+            other.up && other.unconfirmed_rows > 0 && self.lineage.is_left_out(other.id)
+        };
+        self.lineage.is_left_out(node.id)
+            && self.nodes.iter().any(|other| other.id != node.id && is_holding(other))
     }
 
     /// Whether a node has passed all its rows on since it last stored data.
