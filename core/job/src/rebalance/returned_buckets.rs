@@ -64,12 +64,16 @@ pub(super) async fn settle_buckets(cx: &Cx, received: Timestamp) -> Result<(), P
     let mut buckets = page_through(cx, Table::Bucket);
     while let Some(page) = compare_page::<BucketRow>(&mut buckets).await? {
         for Copies { row_key, ours, theirs } in page {
-            let row = theirs.into_iter().fold(ours, Row::merge);
-            if let Some(id) = BucketId::from_slice(&row_key)
-                && !row.deleted
-            {
-                replace_lost_names(cx, id, row).await?;
+            let row = theirs.into_iter().fold(ours.clone(), Row::merge);
+            let Some(id) = BucketId::from_slice(&row_key) else { continue };
+            if row.deleted {
+                continue;
             }
+            if row.aliases != ours.aliases {
+                // Another returning node may have renamed it. Held objects go by the local name.
+                commit_local(cx, vec![Op::merge(id.0, &row)]).await?;
+            }
+            replace_lost_names(cx, id, row).await?;
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ fn synced_lineage(layout: &Layout) -> Lineage {
     lineage
 }
 
-fn adopt_lineage(host: &mut Host, lineage: &Lineage) {
+pub(super) fn adopt_lineage(host: &mut Host, lineage: &Lineage) {
     let view = host.view_mut();
     let me = view.node;
     let active: Vec<&Layout> = lineage.active().map(AsRef::as_ref).collect();

@@ -184,6 +184,32 @@ fn a_lost_node_that_returns_alone_adopts_the_recovery_and_is_not_drained() {
 
 #[test]
 #[ignore = "left to .ci/run"]
+fn a_lost_node_is_not_drained_while_another_one_holds_rows_back() {
+    let mut net = start_cluster(3, 5);
+    [0, 1].into_iter().for_each(|host| net.stop(host));
+    net.run_for(LONG);
+    assert_eq!(recover_without(&mut net, 2, &[0, 1]), Ok(3));
+    for host in [0, 1] {
+        net.start(host);
+        net.run_for(DEAD_AFTER);
+    }
+    let version = apply_layout(&mut net, 2, &[2, 3, 4], 3);
+    net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 2, 3, 4], version));
+    for held in [0, 1] {
+        let mut status = net.node(2).status(net.clock(2));
+        for node in &mut status.nodes {
+            node.handed_over = Some(version);
+            node.network.is_comparing = false;
+            node.missing.get_or_insert_default().version = version;
+            node.unconfirmed_rows = if node.id == host_id(1) { held } else { 0 };
+        }
+        assert_eq!(status.is_drained(status.find_node(host_id(0)).unwrap()), held == 0);
+        assert!(!status.list_problems().iter().any(|it| it.is(code::NODE_DRAINING)));
+    }
+}
+
+#[test]
+#[ignore = "left to .ci/run"]
 fn lost_nodes_that_start_seconds_apart_fork_and_remember_it() {
     let mut net = start_cluster(3, 3);
     [0, 1].into_iter().for_each(|host| net.stop(host));
