@@ -202,7 +202,10 @@ impl Stress {
             self.converge_within_days()?;
         } else if let Err(error) = self.converge() {
             // After a long outage, a removed host may begin its hand-over only now, and ask about old rows.
-            if !self.wipe_unconfirmed_hosts(Duration::ZERO)? {
+            let has_wiped = self.wipe_unconfirmed_hosts(Duration::ZERO)?;
+            // Such a host may also have got its role back while it held rows.
+            let has_discarded = self.discard_held_rows();
+            if !has_wiped && !has_discarded {
                 return Err(error);
             }
             self.converge()?;

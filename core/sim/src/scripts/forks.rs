@@ -7,7 +7,7 @@ use mews_core::{
     effect::{Effect, PeerEffect},
     id::NodeId,
     job::sync::doubtful_rows,
-    node::{control, status::Status},
+    node::{control, gossip::DoubtState, status::Status},
     placement::layout::ParametersChange,
     store::{HELD_COUNT_KEY, Op, Read, Table, digest::FullRow},
     table::{
@@ -47,6 +47,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "hold-an-unrestorable-row" => hold_unrestorable_row,
         "yield-with-a-queued-drop" => yield_with_queued_drop,
         "restore-held-rows-partly" => restore_held_rows_partly,
+        "overwrite-on-the-chosen-side" => overwrite_on_chosen_side,
         _ => return None,
     })
 }
@@ -205,6 +206,32 @@ fn yield_with_queued_drop(stress: &mut Stress) -> Result<(), String> {
     get_object(stress, 2, 0)
 }
 
+/// The chosen side overwrites an object from before the fork, and one that only the other side has.
+fn overwrite_on_chosen_side(stress: &mut Stress) -> Result<(), String> {
+    stress.cluster.world.is_split_brain = true;
+    put_object(stress, 0, 0)?;
+    run_for(stress, 25 * MINUTE)?;
+    partition_hosts(stress, SIDES[0], SIDES[1]);
+    run_for(stress, MINUTE)?;
+    put_object(stress, 0, 1)?;
+    recover_alone(stress)?;
+    for number in 0..2 {
+        let put = ClientRequest::Put(format!("fork/{number}"), build_content(stress, 10 + number));
+        stress.expect_status(2, &put, 200)?;
+    }
+    stress.cluster.net.heal(&mut stress.cluster.world);
+    let choice = stress.choose_side(2, 2)?;
+    run_for(stress, 5 * MINUTE)?;
+    for host in SIDES[0] {
+        let listed = stress.call_admin(*host, Call::ListHeldObjects, "node=self", &json!(null))?;
+        let listed = format!("{listed:?}");
+        if listed.contains("fork/0") || !listed.contains("fork/1") {
+            return Err(format!("host {host} must hold only the unseen write: {listed}"));
+        }
+    }
+    stress.wait_for_hand_over(2, &choice)
+}
+
 /// The row of object 0 on host 0.
 fn find_first_object(stress: &Stress) -> Result<RawRow, String> {
     let mut rows = stress.cluster.hosts[0].read_rows(Table::Object)?.into_iter();
@@ -286,8 +313,15 @@ impl Stress {
             if self.cluster.world.now > end {
                 return Err(format!("node {} does not hand over its writes", first.id));
             }
-            let holding = behind.iter().filter(|node| node.unconfirmed_rows > 0);
-            holding.for_each(|node| self.publish_held_writes(node.id));
+            for node in behind.iter().filter(|node| node.unconfirmed_rows > 0) {
+                let host = self.cluster.hosts.iter().position(|host| host.node == node.id);
+                match host {
+                    Some(host) if node.notices.doubt == DoubtState::Unrestorable => {
+                        self.confirm_warning(host, "deletion");
+                    }
+                    Some(_) | None => self.publish_held_writes(node.id),
+                }
+            }
         }
         // The blocks follow their references.
         run_for(self, MINUTE)?;

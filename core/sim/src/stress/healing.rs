@@ -264,14 +264,18 @@ impl Stress {
 
     /// The data of a held row stays until the operator decides. A member holds only deleted objects, because no fault has
     /// destroyed a last copy. So the history shows it if this loses an acknowledged write.
-    pub(super) fn discard_held_rows(&mut self) {
+    /// Returns whether any member held rows.
+    pub(super) fn discard_held_rows(&mut self) -> bool {
+        let mut has_found_rows = false;
         for host in self.members.clone() {
             let count =
                 self.cluster.hosts[host].inspect(|rows| rows.get(Table::Meta, HELD_COUNT_KEY));
             if matches!(count, Ok(Some(_))) {
                 self.confirm_warning(host, "deletion");
+                has_found_rows = true;
             }
         }
+        has_found_rows
     }
 
     /// Unused data stays until the operator has accepted each loss. The acceptance excuses nothing in the history.
@@ -285,7 +289,7 @@ impl Stress {
     }
 
     /// A refusal is no error: the operator tries again after the next alert.
-    fn confirm_warning(&mut self, host: usize, warning: &str) {
+    pub(crate) fn confirm_warning(&mut self, host: usize, warning: &str) {
         let body = json!({ "warning": warning });
         let answer = self.call_admin(host, Call::ConfirmNodeWarning, "node=self", &body);
         self.add_trace_line(&format!(

@@ -109,6 +109,7 @@ test_scenarios! {
     operator_with_defaults,
     orphan_dated_by_a_fast_clock,
     orphans_without_a_role,
+    overwritten_by_the_chosen_side,
     overwritten_while_read,
     partial_reads,
     partial_restoration,
