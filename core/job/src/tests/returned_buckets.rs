@@ -23,7 +23,7 @@ fn a_bucket_whose_name_the_holders_use_gets_a_new_one() {
         let mut disaster = Disaster::new();
         disaster.stop_survivor();
         if is_later {
-            disaster.cluster.skew[0] = 3_600_000;
+            disaster.cluster.skew[0] = 14 * 60 * 1000;
         }
         disaster.put("/photos", "");
         disaster.cluster.skew[0] = 0;
