@@ -19,6 +19,7 @@ use crate::{
     cluster::{self, parse_node_id},
     error::AdminError,
     kept, keyring, layout,
+    remedy::snapshots::warn_of_snapshot,
 };
 
 pub(super) async fn recover_layout(
@@ -173,8 +174,12 @@ pub(super) fn describe_recovery(
              nodes may have the only copies, so keep their disks."
         ));
     }
+    let warn = |node: &NodeId| warn_of_snapshot(status, *node, &format_node(status, *node));
+    let warnings: Vec<String> = lost.iter().filter_map(warn).collect();
     let is_proven = survivors.lost_partitions() + survivors.stale == 0
+        && warnings.is_empty()
         && status.assess().readable == partitions;
+    lines.extend(warnings);
     lines.push(match is_proven {
         true => "No acknowledged write is lost.".to_owned(),
         false => "Acknowledged writes may be lost. `mews lost` lists the objects that the \

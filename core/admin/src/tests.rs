@@ -38,6 +38,7 @@ mod undo_buckets;
 mod undo_lost;
 mod undo_trash;
 mod undo_until;
+mod unrestored;
 mod uploads;
 mod websites;
 

@@ -113,6 +113,8 @@ pub enum Feature {
     PartialReads,
     /// Promotions of versions that go through the register of conditional writes.
     AgreedPromotions,
+    /// Gossip about the snapshots of an earlier cluster.
+    EarlierSnapshots,
 }
 
 impl Feature {
@@ -161,7 +163,7 @@ impl Feature {
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
             Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
-            Self::AgreedPromotions | Self::ExpiryPause => Level(10),
+            Self::AgreedPromotions | Self::ExpiryPause | Self::EarlierSnapshots => Level(10),
         }
     }
 }

@@ -51,6 +51,8 @@ pub enum Invocation {
         store: RestoreTarget,
         /// A file with encryption keys, or `-` for standard input.
         encryption_key_file: Option<String>,
+        /// Skips the check of [`plan_restore`](crate::restore::plan_restore).
+        force: bool,
     },
     /// `salvage`: replace a damaged database by its readable rows.
     Salvage(RestoreTarget),
@@ -207,6 +209,9 @@ struct RestoreArgs {
     /// from standard input
     #[argh(option, arg_name = "file")]
     encryption_key_file: Option<String>,
+    /// restore a snapshot of another cluster even if the other nodes may lack this node's writes
+    #[argh(switch)]
+    force: bool,
 }
 
 /// Copy all readable data from a damaged metadata database into a new one. Stop the daemon first.
@@ -401,9 +406,9 @@ fn check_command(
         DaemonCommand::Export(args) => Invocation::Export(args.check(default_dir)?),
         DaemonCommand::InitDisk(InitDiskArgs { dir, force }) => Invocation::InitDisk { dir, force },
         DaemonCommand::Reference(ReferenceArgs {}) => Invocation::Print(config::format_reference()),
-        DaemonCommand::Restore(RestoreArgs { from, config, dir, encryption_key_file }) => {
+        DaemonCommand::Restore(RestoreArgs { from, config, dir, encryption_key_file, force }) => {
             let store = RestoreTarget::from_options(config, dir, default_dir)?;
-            Invocation::Restore { from, store, encryption_key_file }
+            Invocation::Restore { from, store, encryption_key_file, force }
         }
         DaemonCommand::Salvage(SalvageArgs { config, dir }) => {
             Invocation::Salvage(RestoreTarget::from_options(config, dir, default_dir)?)

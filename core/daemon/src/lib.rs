@@ -27,6 +27,7 @@ pub mod page_misses;
 pub mod plan;
 pub mod quickstart;
 pub mod reload;
+pub mod restore;
 pub mod setup;
 pub mod snapshots;
 pub mod start;

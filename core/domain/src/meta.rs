@@ -14,7 +14,7 @@ use mews_store::{
     table::{
         self, Decode,
         names::{MetaKey, MetaPrefix},
-        origin::OriginRow,
+        origin::{OriginRow, RestoredRow},
     },
     trash::TrashSwitch,
 };
@@ -33,6 +33,7 @@ pub const NEW_DAMAGE: MetaRow<u64> = MetaRow::new(MetaKey::NewDamage);
 pub const ORIGIN: MetaRow<OriginRow> = MetaRow::new(MetaKey::Origin);
 pub const OWN_SNAPSHOTS: MetaRow<Vec<OwnSnapshot>> = MetaRow::new(MetaKey::OwnSnapshots);
 pub const RECOUNT_DUE: MetaRow<()> = MetaRow::new(MetaKey::RecountDue);
+pub const RESTORED: MetaRow<RestoredRow> = MetaRow::new(MetaKey::Restored);
 pub const SALVAGED: MetaRow<SalvageRow> = MetaRow::new(MetaKey::Salvaged);
 pub const WITHHELD: MetaRow<bool> = MetaRow::new(MetaKey::Withheld);
 pub const SNAPSHOT_EPOCH: MetaRow<u64> = MetaRow::new(MetaKey::SnapshotEpoch);

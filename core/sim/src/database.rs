@@ -305,7 +305,7 @@ impl DatabaseDisk {
     pub fn mark_as_copy(&self) -> Result<(), String> {
         match self.engine {
             Engine::Redb => {
-                copy::adopt_as_copy(self.disk_image.open()).map_err(|error| error.to_string())
+                copy::adopt_as_copy(self.disk_image.open(), None).map_err(|error| error.to_string())
             }
             Engine::Map => {
                 let store = &mut self.lock_tables().store;

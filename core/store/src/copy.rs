@@ -17,7 +17,10 @@ use super::{
         table_definition,
     },
     snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
-    table,
+    table::{
+        self,
+        origin::{RESTORED_KEY, RestoredRow},
+    },
     trash::is_trash_row,
 };
 
@@ -91,7 +94,7 @@ pub(crate) fn copy_in_chunks(
         Format(1) => {
             rewind_boot_counter(&database).map_err(|error| StoreError::Engine(error.to_string()))?
         }
-        format => mark_as_copy(&database, format).map_err(engine_error)?,
+        format => mark_as_copy(&database, format, None).map_err(engine_error)?,
     }
     Ok(rows)
 }
@@ -160,12 +163,19 @@ fn rewind_boot_counter(database: &Database) -> Result<(), OpenError> {
 }
 
 /// Marks a database as a copy. It needs no journal: the operator may want to undo the later changes.
-fn mark_as_copy(database: &Database, format: Format) -> Result<(), ::redb::Error> {
+fn mark_as_copy(
+    database: &Database,
+    format: Format,
+    restored: Option<&RestoredRow>,
+) -> Result<(), ::redb::Error> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
     format.put_meta(&transaction, COPY_MARKER_KEY, b"1")?;
     format.put_meta(&transaction, JOURNAL_KEY, &NO_JOURNAL)?;
     format.put_meta(&transaction, OWN_SNAPSHOTS_KEY, &table::encode(&Vec::<OwnSnapshot>::new()))?;
+    if let Some(restored) = restored {
+        format.put_meta(&transaction, RESTORED_KEY, &table::encode(restored))?;
+    }
     transaction.commit()?;
     Ok(())
 }
@@ -223,8 +233,11 @@ fn copy_chunk(
 }
 
 /// Checks that `backend` has a complete database of a known format, and marks it as a copy. Repairs a database that was not
-/// closed cleanly.
-pub fn adopt_as_copy(backend: impl StorageBackend) -> Result<(), OpenError> {
+/// closed cleanly. Without `restored`, the database keeps its own [`RestoredRow`].
+pub fn adopt_as_copy(
+    backend: impl StorageBackend,
+    restored: Option<&RestoredRow>,
+) -> Result<(), OpenError> {
     let empty = backend.len().map_err(|error| OpenError::Disk(error.to_string()))? == 0;
     if empty {
         return Err(OpenError::Damaged("it is empty".to_owned()));
@@ -240,6 +253,7 @@ pub fn adopt_as_copy(backend: impl StorageBackend) -> Result<(), OpenError> {
             format.read_boot_count(&meta)?;
             format
         };
-        mark_as_copy(&database, format).map_err(|error| OpenError::Disk(error.to_string()))
+        mark_as_copy(&database, format, restored)
+            .map_err(|error| OpenError::Disk(error.to_string()))
     })
 }

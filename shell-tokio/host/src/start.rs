@@ -27,6 +27,7 @@ mod new_folder;
 mod probe;
 pub mod process;
 mod reload;
+mod restore;
 #[cfg(test)]
 mod salvage_tests;
 mod steps;

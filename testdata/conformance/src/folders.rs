@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::{
     admin::call_ok,
-    daemon::Daemon,
+    daemon::{ACCESS_KEY, BUCKET, Daemon, SECRET_KEY},
     lifecycle::{expect_exit, run_to_exit},
     programs, signed,
 };
@@ -235,4 +235,80 @@ fn cluster_without_any_metadata_returns_without_configuration_files() {
     for node in join_others(&home, &["--adopt-data"]) {
         wait_until(&node, || signed::get(&node, "kept").body == content);
     }
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn newer_snapshots_are_named_and_restored_one_at_a_time() {
+    let binary = programs::mewsd();
+    let dirs = [create_dir(), create_dir(), create_dir()];
+    let read_status = |home: &Daemon| call_ok(home, "GET GetClusterStatus", None);
+    let start_cluster = |command: &[&str], options: &[&str]| {
+        let launch = |dir, words: &[&str]| {
+            let words = [words, options, &["--rpc-addr", ANY_PORT]].concat();
+            launch_daemon(&binary, dir, &add_ports(&words))
+        };
+        let home = launch(&dirs[0], command);
+        let parents = launch(&dirs[1], &["join", &create_invitation(&home), "--name", "parents"]);
+        let office = launch(&dirs[2], &["join", &create_invitation(&home), "--name", "office"]);
+        wait_until(&home, || read_status(&home)["completeCopies"] == 3);
+        [home, parents, office]
+    };
+    let locate = |node: usize, name: &str| dirs[node].path().join(plan::META_DIR).join(name);
+    let restore = |node: usize, status: i32| {
+        let snapshots = fs::read_dir(locate(node, plan::SNAPSHOTS_DIR)).expect("it exists");
+        let from = snapshots.flatten().next().expect("one").path().display().to_string();
+        let dir = dirs[node].path().display().to_string();
+        expect_exit(&binary, &["restore", "--dir", &dir, "--from", &from], status)
+    };
+
+    let key = ["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY];
+    let nodes = start_cluster(&[&["quickstart", "--bucket", BUCKET], &key[..]].concat(), &[]);
+    for node in &nodes {
+        call_ok(node, "POST CreateMetadataSnapshot?node=self", None);
+    }
+    drop(nodes);
+    for node in 0..3 {
+        let snapshots = dirs[node].path().join(plan::SNAPSHOTS_DIR);
+        fs::rename(locate(node, plan::SNAPSHOTS_DIR), &snapshots).expect("moved");
+        fs::remove_dir_all(locate(node, "")).expect("removed");
+        fs::create_dir(locate(node, "")).expect("created");
+        fs::rename(snapshots, locate(node, plan::SNAPSHOTS_DIR)).expect("moved");
+    }
+    restore(0, 0);
+    let [home, mut parents, mut office] = start_cluster(&[], &["--adopt-data"]);
+    assert_eq!(signed::put(&home, "new", b"after the loss").status, 200);
+    let wait_for_names = |names: [bool; 2]| {
+        wait_until(&home, || {
+            let problems = read_status(&home)["problems"].to_string();
+            ["parents (2", "office (2"].map(|name| problems.contains(name)) == names
+        });
+    };
+    let wait_for_copies = |node: &Daemon| {
+        wait_until(node, || read_status(node)["completeCopies"] == 3);
+    };
+    wait_for_names([true, true]);
+
+    parents.kill();
+    assert!(restore(1, 1).contains("did not stop cleanly"));
+    parents = launch_daemon(&binary, &dirs[1], &[]);
+    wait_for_copies(&parents);
+    assert!(parents.terminate().success());
+    restore(1, 0);
+    wait_until(&office, || read_status(&office)["completeCopies"] != 3);
+    assert!(office.terminate().success());
+    let database = fs::read(locate(2, plan::DATABASE)).expect("it exists");
+    let refusal = restore(2, 1);
+    assert!(refusal.contains("stopped: parents (") && refusal.contains("--force"), "{refusal}");
+    assert!(fs::read(locate(2, plan::DATABASE)).expect("it exists") == database);
+
+    let _parents = launch_daemon(&binary, &dirs[1], &["--adopt-data"]);
+    office = launch_daemon(&binary, &dirs[2], &[]);
+    wait_for_copies(&office);
+    wait_for_names([false, true]);
+    assert!(office.terminate().success());
+    restore(2, 0);
+    office = launch_daemon(&binary, &dirs[2], &["--adopt-data"]);
+    wait_for_names([false, false]);
+    wait_until(&office, || signed::get(&office, "new").body == b"after the loss");
 }

@@ -11,6 +11,7 @@ mod manual_tests;
 mod objects;
 mod question;
 pub(crate) mod removal;
+pub(crate) mod snapshots;
 mod wish;
 
 use std::time::Duration;
@@ -111,6 +112,7 @@ fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
         Way::ByFinder(_) => Remedy::outside(summary, problem.advice.clone()),
         Way::Ask(question, _) => {
             let remedy = question::ask(question, status, problem, Texts { summary, step });
+            let remedy = snapshots::name_snapshots(status, problem, remedy);
             wish::withhold_harmful_choices(status, remedy)
         }
     }

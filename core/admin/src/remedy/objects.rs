@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::{
     action::{Operation, Plan},
-    held,
+    held, snapshots,
 };
 use crate::{error::AdminError, lost, per_node, undo};
 
@@ -171,6 +171,9 @@ pub(super) async fn plan_decision(
             let freed = "It will resume cleaning up unfinished uploads, so restore any snapshots \
                 first. Data that no object claims is kept until you free it.";
             lines.extend(frees_data.then(|| freed.to_owned()));
+            if frees_data {
+                lines.extend(snapshots::warn_of_acceptance(status));
+            }
             let plan = build_plan(lines, confirm(api::Warning::Loss), "The warning is cleared.");
             Plan { loses_data: frees_data, ..plan }
         }

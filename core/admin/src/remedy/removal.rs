@@ -20,7 +20,7 @@ use mews_cluster::{
 
 use super::{
     action::{Operation, Plan},
-    copies,
+    copies, snapshots,
 };
 use crate::{error::AdminError, kept, keyring, recovery};
 
@@ -130,6 +130,11 @@ pub(super) async fn plan_removal(
             format!("{name} stays in service until the other nodes have received its data.");
         Plan { result, ..copies::plan_layout(cx, status, draft).await? }
     };
+    // The plan of a loss has that warning already.
+    let warning = snapshots::warn_of_snapshot(status, node, &name);
+    if let Some(warning) = warning.filter(|line| !is_gone && !plan.lines.contains(line)) {
+        plan.lines.push(warning);
+    }
     if is_stolen {
         add_ban(status, removal, &mut plan);
     }
@@ -247,6 +252,7 @@ pub(crate) fn assess_loss(status: &Status, node: NodeId) -> Loss {
              exist. `mews lost` lists the objects that cannot be read."
         ));
     }
+    losses.extend(snapshots::warn_of_snapshot(status, node, &name));
     // Their restoration waits for this node, so it cannot come first.
     let keeper = kept::list_offering_nodes(status).find(|it| status.former_holders().contains(it));
     losses.extend(keeper.map(|keeper| {

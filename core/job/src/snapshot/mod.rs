@@ -8,11 +8,13 @@
 //! | `take` | the order of the steps that make one snapshot |
 //! | `renewal` | whether yesterday's snapshot can stand for today |
 //! | `unreadable` | whether a snapshot's file is lost, and needs an early replacement |
+//! | `earlier` | which snapshot of an earlier cluster is still to be restored |
 //! | `own`, `rotation` | which snapshots this database may remove, and when |
 //! | [`offer`] | which snapshots an undo may read |
 //!
 //! The holds themselves are in [`crate::gc::blocks`].
 
+pub(crate) mod earlier;
 pub mod offer;
 pub(crate) mod own;
 mod renewal;

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Longer than a disk takes to spin up.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// After losing this many snapshots of the last day, the node replaces no further one. Otherwise each restart would
 /// write another copy to a disk that keeps nothing.

@@ -7,6 +7,7 @@ mod cleanup;
 mod clocks;
 mod daily_holds;
 mod damaged_rows;
+mod earlier_snapshots;
 mod fetch;
 mod hand_over;
 mod held_search;

@@ -38,7 +38,7 @@ use crate::{
     keep,
     repair::{self, Repair},
     rows::{commit_local, scan_meta},
-    snapshot::unreadable,
+    snapshot::{earlier, unreadable},
     sync::doubtful_rows,
     variables,
 };
@@ -57,7 +57,9 @@ pub async fn confirm_loss(cx: &Cx) -> Result<bool, PeerError> {
         || find_unreadable(cx).await?.is_some();
     if is_known {
         let unrepaired = Repair::Objects.unrepaired_row();
-        let ops = vec![meta::LOSS.remove_op(), GIVEN_UP_ROW.remove_op(), unrepaired.remove_op()];
+        let mut ops =
+            vec![meta::LOSS.remove_op(), GIVEN_UP_ROW.remove_op(), unrepaired.remove_op()];
+        ops.extend(earlier::accept_restore_op(cx).await?);
         commit_local(cx, ops).await?;
     }
     Ok(is_known)
@@ -108,6 +110,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
     let held_rows = doubtful_rows::count_rows(cx).await?;
     notices.doubt = assess_doubt(cx, held_rows).await?;
+    notices.snapshots = earlier::describe_snapshots(cx).await?;
     // A failure must not hide the other findings.
     let holds = review_holds(cx, OwnFindings { problems: &problems, held_rows }).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();
@@ -120,7 +123,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let recorded = record_receipts(cx).await;
     access::check_if_due(cx).await;
     // Last, because a sleeping disk may take seconds to answer.
-    let checked = unreadable::check_files(cx).await;
+    let checked = unreadable::check_files(cx).await.and(earlier::search_if_due(cx).await);
     stored.and(adopted).and(marked).and(ended).and(recorded).and(checked)?;
     Ok(JobOutcome::Done)
 }

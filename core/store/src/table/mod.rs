@@ -67,7 +67,7 @@ macro_rules! impl_decode {
 impl_decode! {
     access::AliasRow, access::BucketRow, access::SettingRow, ballot::BallotRow,
     block::BlockCountRow, block::BlockErrorRow, block::BlockListRow, block::BlockRefRow, block::FetchRow,
-    event::DeliveredRow, event::EventRow, origin::OriginRow, queue::QueueItem,
+    event::DeliveredRow, event::EventRow, origin::OriginRow, origin::RestoredRow, queue::QueueItem,
     token::AdminTokenRow, upload::IntentRow, upload::ManifestRow, upload::OpenUploadRow, upload::PartRow,
     upload::UploadRow, CounterRow,
 }

@@ -18,3 +18,21 @@ pub struct OriginRow {
     #[serde(rename = "f", default)]
     pub foreign_since: Option<Timestamp>,
 }
+
+/// The key of the [`RestoredRow`] in [`Table::Meta`](crate::Table::Meta).
+pub const RESTORED_KEY: &[u8] = MetaKey::Restored.bytes();
+
+/// The snapshot from which `mewsd restore` has made this database, if that snapshot was not known
+/// to be from the node's own cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredRow {
+    /// The cluster of the snapshot.
+    #[serde(rename = "c")]
+    pub cluster: ClusterId,
+    /// The time in the snapshot's name. 0 if the name had none, so that all snapshots are newer.
+    #[serde(rename = "t")]
+    pub at: Timestamp,
+    /// The operator has since accepted the loss on this node.
+    #[serde(rename = "a")]
+    pub is_accepted: bool,
+}

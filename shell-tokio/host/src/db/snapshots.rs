@@ -24,6 +24,7 @@ use mews_core::{
         self, Answer, copy,
         redb::{Db, OpenError},
     },
+    table::origin::RestoredRow,
     time::Timestamp,
 };
 use redb::backends::FileBackend;
@@ -500,10 +501,14 @@ fn to_file_name(path: &Path) -> &str {
 
 /// Copies the database in `from` to a file beside the one that it will replace. Repairs the copy if it was not closed
 /// cleanly, and marks it as a copy.
-pub(crate) fn prepare_restore(from: &Path, database: &Path) -> Result<PathBuf, StartupError> {
+pub(crate) fn prepare_restore(
+    from: &Path,
+    database: &Path,
+    restored: Option<&RestoredRow>,
+) -> Result<PathBuf, StartupError> {
     let path = database.with_extension("restored");
     let made = fs::copy(from, &path).map_err(startup_error(&path)).and_then(|_| {
-        verify_and_mark_copy(&path).map_err(|reason| {
+        verify_and_mark_copy(&path, restored).map_err(|reason| {
             let from = from.display().to_string();
             StartupError::Snapshot { from, reason }
         })?;
@@ -535,11 +540,11 @@ pub(crate) fn replace_database(
 }
 
 /// Fails if the file is damaged or foreign.
-fn verify_and_mark_copy(path: &Path) -> Result<(), String> {
+fn verify_and_mark_copy(path: &Path, restored: Option<&RestoredRow>) -> Result<(), String> {
     let file = OpenOptions::new().read(true).write(true).open(path);
     let file = file.map_err(|error| error.to_string())?;
     let backend = FileBackend::new(file).map_err(|error| error.to_string())?;
-    copy::adopt_as_copy(backend).map_err(|error: OpenError| error.to_string())
+    copy::adopt_as_copy(backend, restored).map_err(|error: OpenError| error.to_string())
 }
 
 #[cfg(test)]

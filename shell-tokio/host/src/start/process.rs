@@ -116,10 +116,10 @@ fn run_command(
             }
             return check_config(name, &config);
         }
-        Invocation::Restore { from, store, .. } => {
+        Invocation::Restore { from, store, force, .. } => {
             let setup = read_target(name, store)?;
             let now = Clock::start().now().wall;
-            let report = StoreDir::restore(&setup, &from, now).map_err(failed)?;
+            let report = StoreDir::restore(&setup, &from, force, now).map_err(failed)?;
             if let Some(keys) = encryption_keys {
                 store_dir::add_key_lines(Path::new(&setup.metadata_dir), &keys).map_err(failed)?;
             }

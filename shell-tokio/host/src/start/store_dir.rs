@@ -53,6 +53,7 @@ use crate::{
         folder, logger,
         machine::{self, random_bytes},
         probe::diagnose,
+        restore::check_restore,
         steps::{Started, Starter},
     },
 };
@@ -271,11 +272,18 @@ impl StoreDir {
 
     /// Replaces the database by a snapshot, or by a database that an earlier restore has kept. Keeps the current one
     /// beside it. The next start knows that an older database was restored. Creates missing directories, and returns a
-    /// report. If there is no sound database of that name, nothing changes.
-    pub fn restore(setup: &Setup, from: &str, now: Timestamp) -> Result<String, StartupError> {
+    /// report. If there is no sound database of that name, nothing changes. The same holds if the
+    /// restore could lose the writes of a new cluster, unless it `is_forced`.
+    pub fn restore(
+        setup: &Setup,
+        from: &str,
+        is_forced: bool,
+        now: Timestamp,
+    ) -> Result<String, StartupError> {
         let database = Path::new(&setup.metadata_dir).join(plan::DATABASE);
         let file = Snapshots::new(setup).find_database_file(from)?;
         let store_dir = Self::open(setup)?;
+        let restored = check_restore(setup, &file, is_forced)?;
         let recovered = Starter::new(&store_dir, setup, RESTORE_CACHE_BYTES)
             .and_then(|mut starter| starter.run(Purpose::Restore, now));
         if let Err(error) = recovered {
@@ -283,7 +291,7 @@ impl StoreDir {
                 "the replaced database lacks its latest changes, which stay in its journal: {error}"
             );
         }
-        let copy = snapshots::prepare_restore(&file, &database)?;
+        let copy = snapshots::prepare_restore(&file, &database, restored.as_ref())?;
         let aside = store_dir.meta.join(plan::database_backup_name(now));
         let kept = snapshots::replace_database(&copy, &database, &aside)?;
         let kept = kept.then(|| aside.display().to_string());

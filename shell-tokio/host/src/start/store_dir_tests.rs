@@ -333,7 +333,7 @@ fn restore_accepts_any_valid_database_and_creates_directories() {
     let killed = home.0.with_extension("killed");
     fs::copy(home.meta(plan::DATABASE), &killed).expect("copied");
     drop(first);
-    let restore = |from: &str, at| StoreDir::restore(&home.setup(), from, Timestamp(at));
+    let restore = |from: &str, at| StoreDir::restore(&home.setup(), from, false, Timestamp(at));
     let name = killed.to_str().expect("a plain name");
     restore(name, 1000).expect("it is sound");
     assert!(home.meta(&plan::database_backup_name(Timestamp(1000))).exists());
@@ -368,7 +368,7 @@ fn restore_keeps_a_journal_that_it_cannot_apply() {
     fs::rename(home.meta(plan::DATABASE), &copy).expect("moved");
     fs::write(home.meta(plan::DATABASE), "rubbish").expect("written");
     let journal = fs::read(home.meta(plan::JOURNAL)).expect("it was not closed cleanly");
-    StoreDir::restore(&home.setup(), "copy", Timestamp(1000)).expect("it is sound");
+    StoreDir::restore(&home.setup(), "copy", false, Timestamp(1000)).expect("it is sound");
     home.open_ok();
     assert!(fs::read(home.meta(plan::FOREIGN_JOURNAL)).expect("it is kept") == journal);
 }
@@ -395,7 +395,7 @@ fn daily_snapshot_is_named_and_restored_after_the_loss_of_the_metadata_directory
     let lost = mews_core::daemon::startup::StartupError::NoDatabase { meta, data, former: None };
     let refusal = crate::db::snapshots::Snapshots::new(&home.setup()).name_in_refusal(lost);
     assert!(refusal.to_string().contains(name), "{refusal}");
-    let report = StoreDir::restore(&home.setup(), name, Timestamp(2)).expect("it is found");
+    let report = StoreDir::restore(&home.setup(), name, false, Timestamp(2)).expect("it is found");
     assert!(report.contains("Restored the metadata database"), "{report}");
     home.open_with_data_of(&home, true).expect("it starts as a new node");
 }

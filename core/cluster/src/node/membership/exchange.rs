@@ -20,7 +20,7 @@ use crate::{
     node::{
         LinkId, NodeEffect,
         effects::Effects,
-        gossip::{DoubtState, Gossip, HoldSummary, Known, Network, Notices},
+        gossip::{DoubtState, EarlierSnapshots, Gossip, HoldSummary, Known, Network, Notices},
         links::Link,
         peers::PeerState,
     },
@@ -204,6 +204,9 @@ impl Membership {
         }
         if level < Feature::DiskStates.level() {
             info.disks.clear();
+        }
+        if level < Feature::EarlierSnapshots.level() {
+            info.notices.snapshots = EarlierSnapshots::default();
         }
         if level < Feature::DoubtStates.level() {
             info.notices.doubt = DoubtState::default();

@@ -17,6 +17,7 @@ use crate::node::status::Machine;
 use crate::{
     acme::Validity,
     cbor::is_default,
+    effect::SnapshotId,
     options::StoreOptions,
     problem::{Code, Problem, Subject, code},
     trust::Keyring,
@@ -212,6 +213,23 @@ pub struct Notices {
     /// Not sent to nodes below level 6.
     #[serde(rename = "d", default, skip_serializing_if = "is_default")]
     pub doubt: DoubtState,
+    /// Not sent to nodes below level 10.
+    #[serde(rename = "s", default, skip_serializing_if = "is_default")]
+    pub snapshots: EarlierSnapshots,
+}
+
+/// The snapshots that a node has of the cluster from before the loss of all metadata.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierSnapshots {
+    /// The time of the snapshot that the node has restored, until its loss is accepted.
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub restored_at: Option<Timestamp>,
+    /// The node's newest snapshot, unless the node has restored that one or a later one.
+    #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
+    pub unrestored: Option<SnapshotId>,
+    /// The search has covered all disks, so the node has no newer snapshot than `unrestored`.
+    #[serde(rename = "c", default, skip_serializing_if = "is_default")]
+    pub is_complete: bool,
 }
 
 /// What the operator can decide about the rows that a node holds back.
