@@ -12,6 +12,7 @@ mod inspect;
 mod owner;
 mod report;
 mod run;
+mod unfinished;
 
 use std::{path::Path, time::Duration};
 
@@ -19,6 +20,7 @@ pub use args::BackupArgs;
 use args::BackupCommand;
 use mews_backup::Folder;
 use run::Backup;
+pub use unfinished::strip_marks;
 
 use crate::{
     admin::{Client, Output, backups},

@@ -20,6 +20,7 @@ use super::{
     args::BackupArgs,
     cluster::{self, ClusterSource},
     deletions, report,
+    unfinished::{refuse_adoption, take_unfinished},
 };
 use crate::{
     admin::{Client, Output, confirm::require_confirmation, value::format_time},
@@ -185,11 +186,15 @@ impl<'a> Backup<'a> {
     /// `adopts`, the folder may be the backup of another cluster.
     fn copy_store(
         &self,
-        store: api::ListBucketRecordsResponse,
+        mut store: api::ListBucketRecordsResponse,
         adopts: bool,
         answers: Vec<Answer>,
     ) -> Result<RunReport, Failure> {
         let Self { client, args, dir, .. } = self;
+        let unfinished = take_unfinished(&mut store.buckets);
+        if adopts && !unfinished.is_empty() {
+            return Err(refuse_adoption(&unfinished, dir));
+        }
         let mut keys = self.fetch_demanded_keys()?;
         let mut folder =
             Folder::open_for_run(dir, &store.cluster_id, adopts).map_err(Failure::failed)?;
@@ -218,6 +223,7 @@ impl<'a> Backup<'a> {
             omissions,
             doubt: cluster::describe_problem_codes(&problem_codes),
             coverage: cluster::judge_coverage(&problem_codes),
+            unfinished: unfinished.into_keys().collect(),
             answers,
         };
         let operator = TerminalOperator { dir, status: StatusLine::new(), begun: Instant::now() };

@@ -110,6 +110,7 @@ macro_rules! source {
                     diff: self.diff,
                     overwrite: self.overwrite,
                     objects_only: false,
+                    only_missing: false,
                     ignore_etags: self.ignore_etags,
                     yes: self.yes,
                 }

@@ -5,7 +5,11 @@ use std::path::PathBuf;
 use argh::{ArgsInfo, FromArgs};
 use mews_domain::bucket::name;
 
-use crate::{backup, failure::Failure, transfer::model::options::TransferOptions};
+use crate::{
+    backup,
+    failure::Failure,
+    transfer::model::{options::TransferOptions, scope::RestoreScope},
+};
 
 pub const DEFAULT_CONNECTIONS: usize = 16;
 
@@ -101,6 +105,20 @@ impl RestoreArgs {
             return Err(Failure::usage("--objects-only and --keys exclude each other"));
         }
         Ok(())
+    }
+
+    /// Which objects of each bucket the restore copies. `only_missing` is that of the options.
+    pub fn to_scope(&self, only_missing: bool) -> RestoreScope {
+        // A pattern without a slash or a wildcard can only exclude a whole bucket.
+        let mut parts = self.exclude.clone();
+        parts.retain(|pattern| pattern.contains(['/', '*', '?']));
+        parts.sort();
+        parts.extend(self.prefix.iter().map(|prefix| format!("--prefix {prefix}")));
+        if only_missing {
+            parts.push("only missing".to_owned());
+        }
+        let selection = if parts.is_empty() { None } else { Some(parts.join("\n")) };
+        RestoreScope::new(selection.as_deref(), self.at.is_some())
     }
 
     /// The options for the transfer. `--bucket` is not among these options, because it refers to

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     admin::{prefix::warn_of_odd_prefixes, value::format_count},
+    backup::strip_marks,
     failure::Failure,
     transfer::{
         model::{
@@ -29,7 +30,7 @@ use crate::{
             source::{FileBucket, FileOrigin, ObjectSource},
             version::ObjectFeatures,
         },
-        plan::{changes::find_target_bucket, marks::is_mark},
+        plan::changes::find_target_bucket,
         read::folder::list_keys,
     },
 };
@@ -278,6 +279,9 @@ fn select_states<'a>(
 
 /// Converts the state of a bucket in the backup into the form that a transfer works with.
 fn convert_state(state: &BucketState) -> InventoryBucket {
+    // An export, or a backup by an earlier release, may have recorded the marks of a restore.
+    let mut record = state.bucket.clone();
+    strip_marks(&mut record);
     // Each field is named, so a restore cannot overlook a new one.
     let BucketRecord {
         id,
@@ -288,7 +292,7 @@ fn convert_state(state: &BucketState) -> InventoryBucket {
         public_prefixes,
         settings,
         creator,
-    } = state.bucket.clone();
+    } = record;
     let mut bucket = InventoryBucket {
         id,
         aliases: global_aliases,
@@ -300,8 +304,6 @@ fn convert_state(state: &BucketState) -> InventoryBucket {
         features: ObjectFeatures { has_attributes: true, has_acls: true, ..Default::default() },
         ..InventoryBucket::default()
     };
-    // A backup during a restore may have recorded the aliases that mark an unfinished bucket.
-    bucket.aliases.retain(|alias| !is_mark(alias));
     // Messages use the first alias. That should be the name which the user sees in the backup.
     bucket.aliases.sort_by_key(|alias| *alias != state.folder);
     for (parameter, document) in settings {

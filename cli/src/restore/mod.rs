@@ -21,10 +21,11 @@ mod plain;
 mod run;
 mod withdrawn;
 
-use std::path::PathBuf;
+use std::path::Path;
 
 pub use args::RestoreArgs;
 use mews_backup::Folder;
+use placement::FolderKind;
 
 use crate::{
     admin::{
@@ -35,14 +36,40 @@ use crate::{
     page::Page,
     terminal,
     transfer::{
-        self, AccessQuestion, Session, model::inventory::Purpose, read::admin::fetch_inventory,
+        self, AccessQuestion, Session,
+        model::{inventory::Purpose, options::TransferOptions},
+        read::admin::fetch_inventory,
     },
 };
 
-/// `mews restore DIR --lost`, for `mews fix`.
-pub fn restore_lost_objects(client: Client, dir: PathBuf, yes: bool) -> Result<Output, Failure> {
-    let connections = args::DEFAULT_CONNECTIONS;
-    run_restore(client, RestoreArgs { dir, lost: true, connections, yes, ..Default::default() })
+/// The restores that `mews fix` runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FixStep {
+    /// `mews restore DIR --lost`.
+    Unreadable,
+    /// The same, if `Missing` follows.
+    UnreadableBeforeMissing,
+    /// Like `--objects-only`, but only for keys of which the cluster has no version at all.
+    Missing,
+}
+
+pub fn restore_for_fix(
+    client: &Client,
+    dir: &Path,
+    step: FixStep,
+    yes: bool,
+) -> Result<Output, Failure> {
+    let args = RestoreArgs {
+        dir: dir.to_owned(),
+        lost: step != FixStep::Missing,
+        objects_only: step == FixStep::Missing,
+        connections: args::DEFAULT_CONNECTIONS,
+        yes,
+        ..RestoreArgs::default()
+    };
+    let mut session = plan_restore(client, &args, step != FixStep::Unreadable)?;
+    let findings = transfer::compare_stores(&mut session)?;
+    transfer::carry_out(&mut session, findings)
 }
 
 /// `mews restore`.
@@ -52,13 +79,13 @@ pub fn restore_lost_objects(client: Client, dir: PathBuf, yes: bool) -> Result<O
 /// plan. If the answer is no, the restore is planned anew with `--objects-only`.
 pub fn run_restore(client: Client, mut args: RestoreArgs) -> Result<Output, Failure> {
     args.check_usage()?;
-    let mut session = plan_restore(&client, &args)?;
+    let mut session = plan_restore(&client, &args, false)?;
     let mut findings = transfer::compare_stores(&mut session)?;
     let asks_about_access = args.overwrite && !args.yes && !args.diff && can_ask();
     if asks_about_access && !confirm_access(findings.build_access_question(&session)) {
         args.objects_only = true;
         args.keys = false;
-        session = plan_restore(&client, &args)?;
+        session = plan_restore(&client, &args, false)?;
         findings = transfer::compare_stores(&mut session)?;
     }
     transfer::carry_out(&mut session, findings)
@@ -82,8 +109,12 @@ fn confirm_access(question: AccessQuestion) -> bool {
 }
 
 /// Reads the folder and the cluster, and plans the changes to access keys and buckets. Changes
-/// nothing.
-fn plan_restore<'a>(client: &'a Client, args: &RestoreArgs) -> Result<Session<'a>, Failure> {
+/// nothing. `only_missing` is that of the [`TransferOptions`].
+fn plan_restore<'a>(
+    client: &'a Client,
+    args: &RestoreArgs,
+    only_missing: bool,
+) -> Result<Session<'a>, Failure> {
     let cluster = client.open_store()?;
     let mut target = fetch_inventory(client, &cluster)?;
     let mut contents = if Folder::is_backup(&args.dir).map_err(Failure::failed)? {
@@ -94,6 +125,10 @@ fn plan_restore<'a>(client: &'a Client, args: &RestoreArgs) -> Result<Session<'a
     let is_selection = !args.bucket.is_empty() || !args.exclude.is_empty() || args.to.is_some();
     contents.inventory.purpose =
         if args.lost { Purpose::HealLost { is_selection } } else { Purpose::Restore };
+    if !args.lost && contents.kind != FolderKind::Plain {
+        contents.inventory.scope = Some(args.to_scope(only_missing));
+    }
     let source = placement::place_buckets(contents, &mut target, &cluster, args);
-    Ok(Session::new(client, cluster, source, target, args.to_options()))
+    let options = TransferOptions { only_missing, ..args.to_options() };
+    Ok(Session::new(client, cluster, source, target, options))
 }

@@ -8,13 +8,14 @@
 use std::collections::BTreeMap;
 
 use mews_daemon::quickstart::DEFAULT_BUCKET;
+use mews_domain::bucket::mark;
 
 use super::{args::RestoreArgs, objects_only, withdrawn::keep_withdrawals};
 use crate::{
     client::S3Store,
     transfer::{
         model::inventory::{Inventory, InventoryBucket, Purpose, Treatment},
-        plan::{changes::find_target_bucket, marks},
+        plan::changes::find_target_bucket,
         read::settings::read_from_cluster,
     },
 };
@@ -163,9 +164,9 @@ fn examine_target(
     // An empty store is not always a new one. If the bucket has the same ID as in the backup, this
     // is the old store, and somebody has deleted its objects.
     let is_new_store = is_store_empty && existing.id != bucket.id;
-    Ok(if existing.aliases.contains(&marks::build_access_mark(&bucket.name())) {
+    Ok(if existing.aliases.contains(&mark::build_access_mark(&bucket.name())) {
         TargetState::AwaitsAccess
-    } else if existing.aliases.contains(&marks::build_mark(&bucket.name())) {
+    } else if existing.aliases.contains(&mark::build_creation_mark(&bucket.name())) {
         TargetState::AwaitsObjects
     } else if is_new_store && is_untouched_default(existing) {
         TargetState::Unused

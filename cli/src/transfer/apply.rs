@@ -7,16 +7,17 @@
 //! 4. For a restore, set the quotas and the creators, whose quotas apply too. They come last,
 //!    because a bucket may have exceeded its quota.
 //!
-//! A restore gives its new buckets two *marks*, aliases that tell a repeated restore what is left
-//! to do. One is removed after step 2, and the other after step 4. If one bucket fails, the
-//! transfer goes on with the others.
+//! In step 1, a restore gives its buckets *marks*, aliases that tell the cluster and a repeated
+//! restore what is left to do. The access mark is removed after step 2, and the others after step
+//! 4. If one bucket fails, the transfer goes on with the others.
 
-use std::cell::Cell;
+use std::{cell::Cell, collections::BTreeSet};
 
 use mews_admin_api::{
     api::{NewCreator, UpdateBucketRequest},
     call,
 };
+use mews_domain::bucket::mark;
 
 use super::{
     copy::{
@@ -52,6 +53,8 @@ struct ReadyBucket {
     /// The object keys that need work, if the preview has found them all. With `None`, all objects
     /// are compared again.
     pending: Option<Vec<KeyVersions>>,
+    /// After step 3: whether a repetition would find nothing more to copy.
+    has_all_objects: bool,
 }
 
 /// Performs the four steps. `surveys` are the preview's findings for each bucket. `total` is the
@@ -65,6 +68,7 @@ pub fn apply_plan(
     let mut summary = Summary::new(session.plan.notes.clone());
     let mut applier = ChangeApplier::new(session.client);
     create_keys_and_buckets(session, &mut applier);
+    let marked = add_copy_marks(session, &surveys, &mut applier);
 
     let mut ready = Vec::new();
     for (position, survey) in surveys.into_iter().enumerate() {
@@ -87,12 +91,9 @@ pub fn apply_plan(
     applier
         .apply_each(session.plan.changes.iter().filter(|change| is_last_change(session, change)));
     for bucket in filled {
-        if session.source.buckets[bucket.position].treatment.is_unfinished() {
+        if let Err(failure) = finish_bucket(session, &bucket, &marked, &mut summary) {
             let name = session.name_bucket(bucket.position);
-            match restore_creator(session, &bucket, &mut summary) {
-                Ok(()) => remove_mark(session, &bucket, &marks::build_mark(&name), &mut summary),
-                Err(failure) => summary.record_failure(format!("bucket {name}: {failure}")),
-            }
+            summary.record_failure(format!("bucket {name}: {failure}"));
         }
     }
     for failure in applier.failures {
@@ -116,8 +117,10 @@ fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_
         applier.bucket_ids.insert(name.clone(), existing.id.clone());
         // A restore may take over an unused bucket, which then needs the marks of a new one.
         let due_marks = match bucket.treatment {
-            Treatment::Create => vec![marks::build_access_mark(&name), marks::build_mark(&name)],
-            Treatment::Finish => vec![marks::build_mark(&name)],
+            Treatment::Create => {
+                vec![mark::build_access_mark(&name), mark::build_creation_mark(&name)]
+            }
+            Treatment::Finish => vec![mark::build_creation_mark(&name)],
             Treatment::Compare | Treatment::ObjectsOnly => Vec::new(),
         };
         for mark in due_marks.into_iter().filter(|mark| !existing.aliases.contains(mark)) {
@@ -139,6 +142,32 @@ fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_
     }
 }
 
+/// The end of step 1: marks each bucket that is to get objects, before the first of them is filled.
+/// Returns the IDs of the buckets that were to be marked. A restore with nothing to do marks none.
+fn add_copy_marks(
+    session: &Session<'_>,
+    surveys: &[Option<BucketSurvey>],
+    applier: &mut ChangeApplier<'_>,
+) -> BTreeSet<String> {
+    let mut marked = BTreeSet::new();
+    let Some(scope) = &session.source.scope else { return marked };
+    for (bucket, survey) in session.source.buckets.iter().zip(surveys) {
+        let name = bucket.name();
+        let (Some(id), Some(survey)) = (applier.bucket_ids.get(&name).cloned(), survey) else {
+            continue;
+        };
+        let has_work = survey.objects.as_ref().is_none_or(|diff| {
+            diff.tally.copied.count > 0 || diff.tally.updated.count > 0 || diff.tally.needs_repeat()
+        });
+        if has_work || bucket.treatment.is_unfinished() {
+            let alias = mark::build_copy_mark(&id, &scope.to_string());
+            applier.apply_each([marks::add_mark(&name, alias)].iter());
+            marked.insert(id);
+        }
+    }
+    marked
+}
+
 /// Step 2, first half: writes the settings of the bucket with this ID. The settings are planned
 /// anew, because the preview may not have been allowed to read those of the cluster. Fails if the
 /// bucket must not get objects.
@@ -158,7 +187,7 @@ fn configure_bucket(
         (Some(assumed), Some(diff)) if assumed.features == settings.features => diff.pending,
         _ => None,
     };
-    Ok(ReadyBucket { position, id, target, settings, pending })
+    Ok(ReadyBucket { position, id, target, settings, pending, has_all_objects: false })
 }
 
 /// Step 2, second half: gives a bucket its permissions and public access, unless the source's
@@ -176,12 +205,12 @@ fn give_access(
         applier.apply_each(changes.filter(|change| change.find_opened_bucket() == Some(&name)));
     }
     if session.source.buckets[bucket.position].treatment == Treatment::Create {
-        remove_mark(session, bucket, &marks::build_access_mark(&name), summary);
+        remove_mark(session, bucket, &mark::build_access_mark(&name), summary);
     }
 }
 
-/// Step 3: copies the objects of each bucket. Returns the buckets that need no repetition of the
-/// command.
+/// Step 3: copies the objects of each bucket. Returns the buckets in which each object was tried,
+/// and which have their last settings.
 fn fill_buckets(
     session: &Session<'_>,
     ready: Vec<ReadyBucket>,
@@ -192,6 +221,7 @@ fn fill_buckets(
     for mut bucket in ready {
         let name = session.name_bucket(bucket.position);
         let diff = copy_objects(session, &mut bucket, progress);
+        bucket.has_all_objects = !diff.tally.needs_repeat();
         summary.add_tally(&name, diff.tally);
         match diff.end {
             WalkEnd::StoreDown => break,
@@ -232,6 +262,43 @@ fn copy_objects(
     walk.walk_keys(bucket.pending.take())
 }
 
+/// The end of step 4: gives a new bucket its creator, and removes the marks whose work is done.
+/// `marked` is the result of [`add_copy_marks`].
+fn finish_bucket(
+    session: &Session<'_>,
+    bucket: &ReadyBucket,
+    marked: &BTreeSet<String>,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
+    let Some(scope) = &session.source.scope else { return Ok(()) };
+    let name = session.name_bucket(bucket.position);
+    let before = session.find_target_bucket(bucket.position).map_or(&[][..], |it| &it.aliases);
+    let mut added = Vec::new();
+    if session.source.buckets[bucket.position].treatment.is_unfinished() {
+        restore_creator(session, bucket, summary)?;
+        added.push(mark::build_creation_mark(&name));
+    }
+    if marked.contains(&bucket.id) {
+        added.push(mark::build_copy_mark(&bucket.id, &scope.to_string()));
+    }
+    added.retain(|alias| !before.contains(alias));
+    let removal =
+        marks::plan_removal((&bucket.id, &name), scope, before, &added, bucket.has_all_objects);
+    for alias in &removal.finished {
+        remove_mark(session, bucket, alias, summary);
+    }
+    if removal.leaves_other_restore {
+        summary.notes.hint(format!(
+            "bucket {name}: a restore with other options has not finished; see `mews fix`"
+        ));
+    } else if !bucket.has_all_objects {
+        summary.notes.hint(format!(
+            "bucket {name}: its restore stays unfinished. Repeat this command, or see `mews fix`"
+        ));
+    }
+    Ok(())
+}
+
 /// Gives a bucket the creator that it had in the backup. Fails only if a repetition may succeed.
 fn restore_creator(
     session: &Session<'_>,
@@ -265,8 +332,11 @@ fn restore_creator(
 /// Removes the alias `mark` from a bucket. A failure goes into the summary.
 fn remove_mark(session: &Session<'_>, bucket: &ReadyBucket, mark: &str, summary: &mut Summary) {
     let request = build_alias_request(&bucket.id, mark, None);
-    if let Err(failure) = session.client.post(call::RemoveBucketAlias, &request) {
-        summary
-            .record_failure(format!("bucket {}: {failure}", session.name_bucket(bucket.position)));
+    let Err(failure) = session.client.post(call::RemoveBucketAlias, &request) else { return };
+    // The owner may have kept the bucket in `mews fix` meanwhile, which removes all marks.
+    let info = session.client.fetch(call::GetBucketInfo, &[("id", &bucket.id)]);
+    if !info.is_ok_and(|info| info.global_aliases.iter().all(|alias| alias != mark)) {
+        let name = session.name_bucket(bucket.position);
+        summary.record_failure(format!("bucket {name}: {failure}"));
     }
 }

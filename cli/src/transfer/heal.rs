@@ -13,6 +13,7 @@ use std::{
 };
 
 use mews_admin_api::{api, call};
+use mews_domain::bucket::mark;
 
 use super::{
     copy::{
@@ -83,11 +84,12 @@ impl LostObjects {
 
     /// Notes what may stay lost. With `--lost`, the user has asked for exactly these objects, so
     /// such a note makes the command fail. In an ordinary restore, the note is only a hint.
-    fn note_limits(&self, purpose: Purpose, notes: &mut Notes) {
+    /// `restores_missing` tells that the vanished objects are restored next.
+    fn note_limits(&self, purpose: Purpose, restores_missing: bool, notes: &mut Notes) {
         for doubt in &self.doubts {
             if purpose.only_heals() { notes.report_omission(doubt) } else { notes.hint(doubt) }
         }
-        if purpose.only_heals() && !self.doubts.is_empty() {
+        if purpose.only_heals() && !self.doubts.is_empty() && !restores_missing {
             notes.hint(
                 "objects that have vanished from the listings come back only with `mews restore` \
                  without --lost, like the deleted ones",
@@ -113,6 +115,8 @@ pub fn survey_losses(
     let mut diffs = surveys.iter().flatten().filter_map(|survey| survey.objects.as_ref());
     let is_needed = match purpose {
         Purpose::Import => false,
+        // `mews fix` has just healed the lost objects.
+        Purpose::Restore if session.options.only_missing => false,
         Purpose::Restore => diffs.any(|diff| diff.tally.has_found_copies),
         Purpose::HealLost { .. } => true,
     };
@@ -126,7 +130,7 @@ pub fn survey_losses(
             .report_omission(format!("cannot check whether objects are lost: {failure}"));
         LostObjects::default()
     });
-    lost.note_limits(purpose, &mut session.plan.notes);
+    lost.note_limits(purpose, session.options.only_missing, &mut session.plan.notes);
     for (position, keys) in &lost.buckets {
         let tally = walk_lost(session, *position, keys, HealStep::Find);
         let mut notes = tally.to_notes();
@@ -152,8 +156,11 @@ fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
     let mut positions = BTreeMap::new();
     for position in 0..session.source.buckets.len() {
         if let Some(existing) = session.find_target_bucket(position) {
-            positions
-                .extend(existing.aliases.iter().chain([&existing.id]).map(|name| (name, position)));
+            let names = existing.aliases.iter().chain([&existing.id]).cloned();
+            // A bucket without a global alias is called by the mark that this restore has left.
+            let scope = session.source.scope.as_ref();
+            let mark = scope.map(|scope| mark::build_copy_mark(&existing.id, &scope.to_string()));
+            positions.extend(names.chain(mark).map(|name| (name, position)));
         }
     }
     let client = session.client.clone().with_timeout(PAGE_TIMEOUT);

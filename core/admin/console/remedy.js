@@ -22,7 +22,8 @@ async function askForNewAddress(context, title) {
 function offerChoice({ remedy, seen, advice }, { id, kind, label, calls, command }, context) {
   const properties = { "data-kind": kind };
   // The operator acts instead of Mews.
-  if (kind === "leave" || kind === "restoreBackup" || kind === "export") return button(label, () => showMessage(label, [seen, advice, command && `\`${command}\``].filter(Boolean)), properties);
+  const place = kind === "restoreBackup" && "Run this command on the machine that has the backup's folder:";
+  if (kind === "leave" || kind === "restoreBackup" || kind === "export") return button(label, () => showMessage(label, [seen, advice, place, command && `\`${command}\``].filter(Boolean)), properties);
   if (kind === "newAddress") return context.permits("ConnectClusterNodes") && button(label, () => askForNewAddress(context, label), properties);
   const request = { problem: remedy.problem, choice: id };
   return context.permits("ApplyRemedy", ...calls) && button(label, () => runStep(context, label, "ApplyRemedy", request), properties);

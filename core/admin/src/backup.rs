@@ -30,7 +30,7 @@ pub(super) const BACKUPS_MAX: usize = 100;
 const QUOTED_MAX: usize = 200;
 
 /// The health must not wait for a disk that hangs.
-const LOCAL_READ_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LOCAL_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn describe_backups(reports: &BackupReports, now: Timestamp) -> Vec<api::BackupResp> {
     reports.iter().map(|(name, report)| describe_backup(name, report, now)).collect()
@@ -214,6 +214,7 @@ pub(super) async fn read_status_with_backups(
     // Each further read of a database that hangs would take its own timeout.
     if is_readable {
         Box::pin(crate::quota::add_problems(cx, &mut status)).await;
+        Box::pin(crate::unfinished_restore::add_problems(cx, &mut status)).await;
         Box::pin(crate::absence::add_away_times(cx, &mut status)).await;
     }
     Box::pin(crate::accepted::add_accepted(cx, &mut status)).await;

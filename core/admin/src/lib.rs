@@ -66,6 +66,7 @@ mod trace;
 mod typed_call;
 mod unclaimed;
 mod undo;
+mod unfinished_restore;
 mod upload;
 mod usage;
 mod warning;

@@ -38,6 +38,7 @@ mod undo_buckets;
 mod undo_lost;
 mod undo_trash;
 mod undo_until;
+mod unfinished_restores;
 mod unrestored;
 mod uploads;
 mod websites;

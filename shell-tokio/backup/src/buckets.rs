@@ -9,7 +9,8 @@
 //!
 //! The *coverage* says what the absence of a bucket or an object means. With `Whole`, a client has
 //! deleted it. With `AfterLoss`, the store reports lost data, and may have lost it. With `Partial`,
-//! the source is an export from only some nodes, so the absence means nothing.
+//! the source is an export from only some nodes, so the absence means nothing. An unfinished
+//! restore is treated like a loss, because the store has yet to get the missing objects.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,7 @@ use crate::{
     format::BucketState,
     names::{PathChooser, fit_bucket_name, name_bucket},
     report::RunReport,
+    run::RunOptions,
     source::{Coverage, Source},
     walk::{PassEnd, PassKind, walk_bucket},
 };
@@ -39,33 +41,41 @@ pub struct BucketPlan {
     /// The folders of the buckets that the run copies. The other buckets stay as an earlier run has
     /// left them.
     pub selected: BTreeSet<String>,
-    /// If the store reports lost data: the folders of the copied buckets in which an object stays
-    /// in the backup, although the store no longer lists it.
+    /// After a loss, or during a restore: the folders of the copied buckets in which an object
+    /// stays in the backup, although the store does not list it.
     pub keeping_vanished_keys: BTreeSet<String>,
-    /// If the store reports lost data: the number of objects in the buckets that the store no
-    /// longer lists, and that stay in the backup.
+    /// After a loss, or during a restore: the number of objects in the buckets that the store does
+    /// not list, and that stay in the backup.
     pub objects_left_in_place: u64,
+    /// The folders of the buckets that a restore has not finished, selected or not.
+    pub unfinished: BTreeSet<String>,
+    /// The folders of the unfinished buckets that the run cannot copy. Their missing objects must
+    /// neither count as deleted, nor become part of a run with other access settings.
+    pub left_out: Vec<String>,
 }
 
 /// Gives each selected bucket of the store a folder, and decides which other buckets of the
 /// previous run stay in the backup.
 ///
-/// `selection` has the names from `--bucket`; an empty one selects all. `previous` has the buckets
-/// of the previous run.
+/// `previous` has the buckets of the previous run.
 pub fn plan_buckets(
     root: &Root,
     source: &dyn Source,
-    buckets: &[BucketRecord],
-    selection: &[String],
-    coverage: Coverage,
+    options: &RunOptions,
     previous: Vec<BucketState>,
 ) -> Result<BucketPlan, BackupError> {
+    let RunOptions { buckets, selection, .. } = options;
+    let coverage = options.coverage;
     let to_state = |bucket: &BucketRecord| BucketState {
         folder: fit_bucket_name(root, name_bucket(bucket, &previous), &previous),
         bucket: bucket.clone(),
         ..BucketState::default()
     };
     let mut states: Vec<_> = buckets.iter().map(to_state).collect();
+    let is_unfinished = |state: &BucketState| options.unfinished.contains(&state.bucket.id);
+    // A renamed bucket has its objects under its former name.
+    let unfinished = states.iter().chain(&previous).filter(|state| is_unfinished(state));
+    let unfinished = unfinished.map(|state| state.folder.clone()).collect();
     for name in selection {
         if !states.iter().any(|state| state.is_named(name)) {
             return Err(BackupError::UnknownBucket(name.clone()));
@@ -89,20 +99,28 @@ pub fn plan_buckets(
         selected,
         keeping_vanished_keys: BTreeSet::new(),
         objects_left_in_place: 0,
+        unfinished,
+        left_out: Vec::new(),
     };
     for old in previous {
-        if let Some(new) = plan.states.iter().find(|state| state.folder == old.folder) {
-            if coverage == Coverage::AfterLoss && is_equally_public(&old.bucket, &new.bucket) {
+        if let Some(new) = plan.states.iter_mut().find(|state| state.folder == old.folder) {
+            let may_lack_objects = coverage == Coverage::AfterLoss || is_unfinished(new);
+            if may_lack_objects && is_equally_public(&old.bucket, &new.bucket) {
                 plan.keeping_vanished_keys.insert(old.folder);
+            } else if is_unfinished(new) {
+                plan.selected.remove(&old.folder);
+                plan.left_out.push(old.folder.clone());
+                *new = old;
             }
         } else if coverage == Coverage::Partial || !selection.is_empty() {
             // Only a run over the whole store may conclude that a bucket was deleted.
             plan.states.push(old);
-        } else if coverage == Coverage::AfterLoss
+        } else if (coverage == Coverage::AfterLoss || !options.unfinished.is_empty())
             && !source.excludes_bucket(&old.bucket)
             && !buckets.iter().any(|it| it.id == old.bucket.id)
         {
-            // The bucket was neither excluded nor renamed, so the store may have lost it.
+            // The bucket was neither excluded nor renamed, so the store may have lost it, or the
+            // restore may have yet to create it.
             plan.objects_left_in_place += old.objects.unwrap_or(0);
             plan.states.push(old);
         }

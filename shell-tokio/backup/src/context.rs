@@ -46,7 +46,7 @@ pub struct RunContext<'a> {
     /// Whether an object that the source does not list counts as deleted.
     pub coverage: Coverage,
     /// The folders of the buckets in which an object stays in the backup although the store no
-    /// longer lists it. The store reports lost data, so it may have lost that object.
+    /// longer lists it. The store may have lost that object, or a restore has yet to copy it.
     pub keeping_vanished_keys: BTreeSet<String>,
     /// Whether objects with SSE-S3 may be stored decrypted. Empty until the operator has answered.
     pub decrypts: OnceCell<bool>,

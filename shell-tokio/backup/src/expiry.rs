@@ -11,7 +11,8 @@
 //! If most of a bucket has vanished, the backup asks the owner whether that was meant. Until the
 //! owner answers, the bucket has an *open question*, and none of its objects expire. The old runs
 //! must then stay, but only for that bucket. The old objects of all other buckets are still
-//! deleted, and each old run lists those buckets as expired.
+//! deleted, and each old run lists those buckets as expired. A bucket that a restore has not
+//! finished keeps all its runs in the same way, because the restore may be of any of them.
 //!
 //! The order is: update or delete the files of the runs, delete the contents, and delete their
 //! lines in the catalog. So no run offers an object that is gone, and the next run finishes an
@@ -83,14 +84,17 @@ fn choose_cutoffs(facts: ExpiryFacts) -> Cutoffs {
 }
 
 /// Deletes all runs and contents that are due at the time `now`. In any case, the function moves
-/// damaged lines out of the catalogs, so that this run copies their versions again.
+/// damaged lines out of the catalogs, so that this run copies their versions again. `unfinished`
+/// has the folders of the buckets that a restore has not finished.
 pub fn expire_runs(
     folder: &Folder,
     identity: &Identity,
     now: Timestamp,
+    unfinished: &BTreeSet<String>,
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
-    let cutoffs = choose_cutoffs(gather_facts(folder, identity, now, report)?);
+    let mut cutoffs = choose_cutoffs(gather_facts(folder, identity, now, report)?);
+    cutoffs.awaited.extend(unfinished.iter().map(|bucket| (bucket.clone(), 0)));
     let oldest_run = cutoffs.find_oldest_run();
     for pair in folder.list_runs()?.windows(2) {
         if let [run, next_run] = *pair

@@ -51,6 +51,28 @@ pub fn list_present_versions(entries: &[Entry]) -> impl Iterator<Item = &ObjectR
     entries.iter().filter(|entry| entry.is_present()).map(|entry| &entry.object)
 }
 
+/// Whether the store lists only the oldest of the backup's versions, or none. A restored version
+/// has a new ID and date, so the contents are compared.
+pub fn is_cut_short(old: &[Entry], listed: &[ObjectRecord]) -> bool {
+    let mut present = list_present_versions(old);
+    let is_next = |copy: &ObjectRecord| {
+        present.next().is_some_and(|version| {
+            (version.delete_marker, version.size, &version.etag)
+                == (copy.delete_marker, copy.size, &copy.etag)
+        })
+    };
+    listed.iter().all(is_next) && present.next().is_some()
+}
+
+/// Whether the store's current version is older than the backup's, as after the restore of a
+/// snapshot.
+pub fn is_rolled_back(old: &[Entry], listed: &[ObjectRecord]) -> bool {
+    match (list_present_versions(old).last(), listed.last()) {
+        (Some(saved), Some(current)) => current.modified < saved.modified,
+        (None, _) | (_, None) => false,
+    }
+}
+
 /// Completes the listing of a source that may lack versions, such as an export from only some
 /// nodes, so that nothing is retired by mistake.
 ///
@@ -125,6 +147,14 @@ mod tests {
         let entries = merge_listing(&[], &write("2"), 1);
         assert_eq!(unite_versions(&entries, write("1")), write("2"));
         assert_eq!(unite_versions(&entries, write("3")), write("3"));
+    }
+
+    #[test]
+    fn only_an_earlier_write_is_a_rollback() {
+        let write = |at: &str| vec![ObjectRecord { modified: at.to_owned(), ..Default::default() }];
+        let entries = merge_listing(&[], &write("2"), 1);
+        let found = ["1", "2", "3"].map(|at| is_rolled_back(&entries, &write(at)));
+        assert_eq!(found, [true, false, false]);
     }
 
     #[test]

@@ -124,7 +124,7 @@ pub struct RunReport {
     /// The buckets that clients still changed while the run listed them for the last time.
     pub changing: Vec<String>,
     /// The number of objects that the source no longer lists, but that the backup does not take for
-    /// deleted. That happens only after a reported loss, or in an export from some nodes.
+    /// deleted. That happens after a reported loss, during a restore, or in a partial export.
     pub left_in_place: u64,
     /// Remarks that do not make the run fail.
     pub notes: Vec<String>,
@@ -239,6 +239,8 @@ impl RunReport {
                     "Gone from the store, which reports lost data, and left in place: {left_in_place}. \
                      `mews restore` brings them back."
                 )
+            } else if self.coverage == Coverage::Whole {
+                format!("Missing during an unfinished restore, and left in place: {left_in_place}.")
             } else {
                 format!("Missing or older in these sources, and left as before: {left_in_place}.")
             });

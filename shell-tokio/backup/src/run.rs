@@ -7,6 +7,7 @@
 
 use std::{
     cell::OnceCell,
+    collections::BTreeSet,
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
@@ -59,6 +60,9 @@ pub struct RunOptions {
     pub doubt: Option<String>,
     /// Whether an object that the source does not list counts as deleted.
     pub coverage: Coverage,
+    /// The IDs of the buckets that a restore has not finished. The backup may have the only copies
+    /// of their missing objects, so these neither count as deleted nor expire.
+    pub unfinished: BTreeSet<String>,
     /// The owner's answers to questions about large deletions.
     pub answers: Vec<Answer>,
 }
@@ -76,21 +80,21 @@ pub fn run_backup(
     let coverage = options.coverage;
     let mut identity = folder.identity.clone().ok_or(BackupError::ReadOnly)?;
     let previous = folder.read_last_run()?.buckets;
-    let BucketPlan { mut states, selected, keeping_vanished_keys, objects_left_in_place } =
-        plan_buckets(
-            &folder.root,
-            source,
-            &options.buckets,
-            &options.selection,
-            coverage,
-            previous,
-        )?;
+    let BucketPlan {
+        mut states,
+        selected,
+        keeping_vanished_keys,
+        objects_left_in_place,
+        unfinished,
+        left_out,
+    } = plan_buckets(&folder.root, source, &options, previous)?;
     let mut report = begin_run(folder, &mut identity, &options, &states)?;
     report.left_in_place = objects_left_in_place;
     report.lacks_keys = options.keys.is_none() && !folder.has_keys()?;
+    note_unfinished_restores(&unfinished, &left_out, &mut report);
 
     let earliest = options.clocks.iter().min().copied().unwrap_or_default();
-    expiry::expire_runs(folder, &identity, earliest, &mut report)?;
+    expiry::expire_runs(folder, &identity, earliest, &unfinished, &mut report)?;
     folder.update_identity(identity.clone())?;
 
     let started = options.clocks.iter().max().copied().unwrap_or_default();
@@ -164,6 +168,27 @@ fn begin_run(
     identity.decrypts |= options.decrypts;
     identity.last_run = report.run;
     Ok(report)
+}
+
+/// `unfinished` and `left_out` are the fields of the [`BucketPlan`].
+fn note_unfinished_restores(
+    unfinished: &BTreeSet<String>,
+    left_out: &[String],
+    report: &mut RunReport,
+) {
+    for bucket in unfinished {
+        report.notes.push(format!(
+            "The restore of the bucket {bucket} has not finished, so nothing in it expires; see \
+             `mews fix`."
+        ));
+    }
+    for bucket in left_out {
+        report.omissions.add(format!(
+            "bucket {bucket}: not copied, because its restore has not finished and its access \
+             settings differ from the backup's; see `mews fix`"
+        ));
+        report.lasting_omissions += 1;
+    }
 }
 
 /// Adds the questions about large deletions to the report, and writes the final file of the run.

@@ -1,7 +1,7 @@
 //! Runs on a store in memory, into a real folder.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::Write,
     path::{Path, PathBuf},
@@ -20,6 +20,7 @@ use mews_golden::search;
 use super::*;
 
 mod decisions;
+mod unfinished;
 
 const DAY: u64 = 86_400_000;
 
@@ -175,6 +176,7 @@ impl Bench {
             omissions: Vec::new(),
             doubt: None,
             coverage: Coverage::Whole,
+            unfinished: BTreeSet::new(),
             answers: Vec::new(),
         }
     }

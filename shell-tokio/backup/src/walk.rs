@@ -34,7 +34,7 @@ use crate::{
     folder::RESERVE_FILE,
     format::{BucketState, Entry, STAGING_DIR, has_content, is_folder_marker, is_in_tree},
     journal::Journal,
-    merge::{list_present_versions, unite_versions},
+    merge::{is_cut_short, is_rolled_back, list_present_versions, unite_versions},
     names::PathChooser,
     placement::{KeyOutcome, KeyTask},
     report::RunReport,
@@ -302,9 +302,9 @@ impl BucketWalk<'_> {
 
     /// The versions that a key shall have in the backup. Usually, these are the `listed` versions.
     ///
-    /// An export from only some nodes (`Partial`) and a store that reports lost data (`AfterLoss`)
-    /// may fail to list versions that nobody has deleted. Such versions are added from `old`, the
-    /// key's entries in the catalog.
+    /// An export from only some nodes (`Partial`), a store that reports lost data (`AfterLoss`) and
+    /// a bucket with an unfinished restore may fail to list versions that nobody has deleted. Such
+    /// versions are added from `old`, the key's entries in the catalog.
     fn add_unlisted_versions(
         &mut self,
         old: &[Entry],
@@ -312,7 +312,7 @@ impl BucketWalk<'_> {
     ) -> Vec<ObjectRecord> {
         let wanted = match self.run.coverage {
             Coverage::Partial if !old.is_empty() => unite_versions(old, listed.clone()),
-            Coverage::AfterLoss if listed.is_empty() && self.may_be_lost(old) => {
+            Coverage::Whole | Coverage::AfterLoss if self.may_be_lost(old, &listed) => {
                 list_present_versions(old).cloned().collect()
             }
             Coverage::Whole | Coverage::AfterLoss | Coverage::Partial => return listed,
@@ -323,11 +323,13 @@ impl BucketWalk<'_> {
         wanted
     }
 
-    /// Whether a key that the store no longer lists is taken for lost, and not for deleted. `old`
-    /// has the key's entries in the catalog.
-    fn may_be_lost(&self, old: &[Entry]) -> bool {
+    /// Whether the store lacks the newest versions of a key, and these are taken for lost, not for
+    /// deleted. `old` has the key's entries in the catalog.
+    fn may_be_lost(&self, old: &[Entry], listed: &[ObjectRecord]) -> bool {
         let Some(entry) = old.first() else { return false };
         self.run.keeping_vanished_keys.contains(self.bucket_folder)
+            && (is_cut_short(old, listed)
+                || (self.run.coverage == Coverage::AfterLoss && is_rolled_back(old, listed)))
             && !self.run.source.excludes_key(self.bucket, &entry.object.key)
     }
 

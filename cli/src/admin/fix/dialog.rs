@@ -54,7 +54,7 @@ impl Dialog<'_> {
         let remedy = cause.remedy;
         if remedy.kind == RemedyKind::Question {
             terminal::print_to_stderr(&explain_cause(cause));
-            self.ask_and_act(remedy);
+            self.ask_and_act(cause);
             terminal::print_to_stderr(&Page::new().blank_line());
             return;
         }
@@ -66,10 +66,11 @@ impl Dialog<'_> {
         self.agenda.record(remedy, None);
     }
 
-    fn ask_and_act(&mut self, remedy: &RemedyResp) {
+    fn ask_and_act(&mut self, cause: Cause<'_>) {
+        let remedy = cause.remedy;
         let choice = ask_for_choice(&remedy.choices).filter(|it| it.kind != ChoiceKind::Leave);
         if let Some(choice) = choice.filter(|it| it.kind == ChoiceKind::RestoreBackup) {
-            return self.restore_backup(remedy, choice);
+            return self.restore_backup(cause, choice);
         }
         let applied = match choice {
             // The problem stays, so the run must not wait for its end.
@@ -134,8 +135,9 @@ impl Dialog<'_> {
         found.inspect(|output| terminal::print_to_stderr(&output.page)).is_some()
     }
 
-    fn restore_backup(&mut self, remedy: &RemedyResp, choice: &ChoiceResp) {
-        let failure = match backup::restore_lost_objects(self.client, choice, self.args.yes) {
+    fn restore_backup(&mut self, Cause { problem, remedy }: Cause<'_>, choice: &ChoiceResp) {
+        let restored = backup::restore_from_backup(self.client, problem, choice, self.args.yes);
+        let failure = match restored {
             Ok(output) => {
                 terminal::print_to_stderr(&output.page);
                 output.failure

@@ -178,8 +178,8 @@ fn apply_answer(
     choice: &str,
     args: &FixArgs,
 ) -> Result<Output, Failure> {
-    let mut remedies = status.problems.iter().filter_map(|it| it.remedy.as_ref());
-    let remedy = remedies.find(|it| it.problem == problem).ok_or_else(|| {
+    let mut remedies = status.problems.iter().filter_map(|it| Some((it, it.remedy.as_ref()?)));
+    let (found, remedy) = remedies.find(|(_, it)| it.problem == problem).ok_or_else(|| {
         Failure::failed(format!(
             "there is no problem {problem}; it may have been resolved. See `mews fix`"
         ))
@@ -194,7 +194,7 @@ fn apply_answer(
         ));
     }
     if choice.kind == ChoiceKind::RestoreBackup {
-        return backup::restore_lost_objects(client, choice, args.yes);
+        return backup::restore_from_backup(client, found, choice, args.yes);
     }
     if let (ChoiceKind::Export, [node]) = (&choice.kind, &choice.nodes[..]) {
         return held::show_export(client, node);

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use super::{
     content::{compare_plain_file, has_equal_content},
     object::copy_version,
+    only_missing,
     pair::SyncMode,
     worker::KeyWorker,
 };
@@ -49,6 +50,9 @@ pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Resul
         return Ok(());
     }
     let mut listed = listed.clone();
+    if worker.options.only_missing {
+        only_missing::look_for_delete_marker(worker, &mut listed).await?;
+    }
     for _ in 0..SOURCE_CHANGES_MAX {
         match try_sync(worker, &listed).await {
             Err(CopyError::SourceChanged) => {}
@@ -141,6 +145,9 @@ fn admit_missing_versions(
     target: &[VersionInfo],
     found: &VersionMatch,
 ) -> bool {
+    if worker.options.only_missing && !only_missing::admit_key(worker, key, source, target, found) {
+        return false;
+    }
     let conflict = find_conflict(source, target, found, worker.pair.is_unfinished);
     if let Some(conflict) = conflict
         && !worker.options.overwrite
@@ -161,6 +168,9 @@ fn admit_missing_versions(
             key,
         );
         return false;
+    }
+    if worker.options.only_missing && !missing.is_empty() {
+        only_missing::name_key(worker, "missing", key);
     }
     if conflict.is_some() && !missing.is_empty() {
         worker.record_finding(|tally| tally.overwritten.add(key));
@@ -288,7 +298,11 @@ async fn inspect_source(
         let inspected = worker.copier.source.inspect_version(key, version, pair.source_features);
         let obstacle = match inspected.await? {
             Inspection::Found(info) => match find_obstacle(&info, pair.can_encrypt) {
-                Some(obstacle) => obstacle,
+                Some(obstacle) => {
+                    let lacks_key = info.encryption.is_some() && !pair.can_encrypt;
+                    worker.tally.borrow_mut().lacks_encryption_key |= lacks_key;
+                    obstacle
+                }
                 None => {
                     versions
                         .push(remove_unsupported_lock(*info, pair.target_features.has_object_lock));

@@ -78,6 +78,8 @@ pub struct Tally {
     /// The objects that stay different from the source, by the reason. No reason contains an object
     /// key, so the map stays small.
     pub omitted: BTreeMap<String, KeySample>,
+    /// Whether an encrypted object was left out, because the cluster has no encryption key yet.
+    pub lacks_encryption_key: bool,
     pub failed: u64,
     /// The descriptions of the first failures. `failed` counts all.
     pub failures: Vec<String>,
@@ -94,6 +96,11 @@ impl Tally {
         if self.failures.len() < LISTED_FAILURES_MAX {
             self.failures.push(text);
         }
+    }
+
+    /// Whether objects were left out that the same command can copy once the cause is removed.
+    pub fn needs_repeat(&self) -> bool {
+        self.failed > 0 || self.lacks_encryption_key
     }
 
     /// Puts the remaining differences into words. Failures are not included.

@@ -15,6 +15,7 @@ use super::{
     grant::{Grant, Permissions},
     notes::Notes,
     parsed::{ParsedSetting, parse_setting},
+    scope::RestoreScope,
     setting::{ACCESS_BLOCK, POLICY, Setting, SettingEffect, SettingKind, find_document},
     source::ObjectSource,
     statement,
@@ -58,6 +59,8 @@ pub struct Inventory {
     /// none of them, and what is merely unknown must not be revoked in the cluster.
     pub is_complete: bool,
     pub purpose: Purpose,
+    /// Set if objects are copied from a backup. Only such a restore marks its buckets.
+    pub scope: Option<RestoreScope>,
     pub notes: Notes,
 }
 

@@ -9,6 +9,7 @@ pub mod inventory;
 pub mod notes;
 pub mod options;
 pub mod parsed;
+pub mod scope;
 pub mod setting;
 pub mod source;
 pub mod statement;

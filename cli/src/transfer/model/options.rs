@@ -1,4 +1,4 @@
-//! The options that `mews import` and `mews restore` share. Each field is the flag of that name.
+//! The options that `mews import` and `mews restore` share. Most fields are the flag of that name.
 
 use super::{glob, inventory::InventoryBucket};
 use crate::failure::Failure;
@@ -22,6 +22,9 @@ pub struct TransferOptions {
     /// For a restore: limit `overwrite` to objects, so that it replaces no setting and gives no
     /// access.
     pub objects_only: bool,
+    /// No flag, but a part of `mews fix`: copy only the keys of which the cluster has no version at
+    /// all, and name each key that is missing or differs.
+    pub only_missing: bool,
     /// Do not verify contents against their ETags, because those of the source are no MD5 sums.
     pub ignore_etags: bool,
     /// Do not ask for a confirmation.

@@ -7,10 +7,12 @@
 //! restore reviews this plan afterwards, and takes out the additions that would give somebody
 //! access.
 
+use mews_domain::bucket::mark;
+
 use super::{
     keys::plan_key,
     list::{Destination, TransferPlan},
-    marks, policy,
+    policy,
 };
 use crate::{
     admin::change::{Change, KeyAccess},
@@ -74,8 +76,8 @@ pub fn find_target_bucket(bucket: &InventoryBucket, target: &Inventory) -> Optio
         if let Some(position) = target.buckets.iter().position(|other| other.id == bucket.id) {
             return Some(position);
         }
-        aliases.push(marks::build_mark(&bucket.name()));
-        aliases.push(marks::build_access_mark(&bucket.name()));
+        aliases.push(mark::build_creation_mark(&bucket.name()));
+        aliases.push(mark::build_access_mark(&bucket.name()));
     }
     for alias in &aliases {
         if let Some(position) =

@@ -1,38 +1,60 @@
-//! Marks the buckets that a restore has created but not finished.
+//! Decides which *marks* a restore sets and removes. [`mark`] describes these aliases.
 //!
 //! A restore treats an existing bucket with care, because people may have changed it on purpose.
 //! But if an interrupted restore has created that bucket, the repeated restore must complete it. So
-//! a new bucket gets two extra aliases, its *marks*:
-//!
-//! | alias | is removed when |
-//! |---|---|
-//! | `unfinished-restore-HASH-access` | the bucket has its permissions. From then on, the owner may withdraw some |
-//! | `unfinished-restore-HASH` | the bucket has all its objects and settings |
+//! a new bucket gets an access mark and a creation mark. Besides, each bucket that is to get
+//! objects has a copy mark meanwhile, which makes the status warn and backups keep those objects.
 
-use mews_domain::digest;
+use mews_domain::bucket::mark;
 
-use crate::admin::change::Change;
+use crate::{admin::change::Change, transfer::model::scope::RestoreScope};
 
-const MARK_PREFIX: &str = "unfinished-restore-";
-
-/// The alias which says that the bucket with this name in the backup may still lack objects.
-pub fn build_mark(bucket: &str) -> String {
-    format!("{MARK_PREFIX}{}", &digest::sha256_hex(bucket.as_bytes())[..16])
+/// What a restore does about the marks of a bucket that it has gone through.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct MarkRemoval {
+    /// The marks to remove, in this order.
+    pub finished: Vec<String>,
+    /// Whether another restore into the bucket stays unfinished.
+    pub leaves_other_restore: bool,
 }
 
-/// The alias which says that the bucket with this name in the backup still lacks its permissions.
-pub fn build_access_mark(bucket: &str) -> String {
-    format!("{}-access", build_mark(bucket))
-}
-
-/// Whether an alias is one of the two marks, of any bucket.
-pub fn is_mark(alias: &str) -> bool {
-    alias.starts_with(MARK_PREFIX)
+/// Plans the end of a restore into the bucket with this ID, which has this `name` in the backup.
+/// `before` has the aliases of the bucket before the command, and `added` the marks that the
+/// command has set. `has_all_objects` is false if a repetition may copy more.
+pub fn plan_removal(
+    (id, name): (&str, &str),
+    scope: &RestoreScope,
+    before: &[String],
+    added: &[String],
+    has_all_objects: bool,
+) -> MarkRemoval {
+    let creation_mark = mark::build_creation_mark(name);
+    // A restore by an earlier release sets no copy mark, so it may have been of the whole bucket.
+    let has_unknown_scope = before.contains(&creation_mark)
+        && before.iter().all(|alias| mark::parse_copy_mark(id, alias).is_none());
+    let mut removal = MarkRemoval {
+        leaves_other_restore: has_unknown_scope && !scope.is_whole(),
+        ..MarkRemoval::default()
+    };
+    for alias in before.iter().chain(added) {
+        match mark::parse_copy_mark(id, alias) {
+            Some(other) if !scope.covers(other) => removal.leaves_other_restore = true,
+            Some(_) if has_all_objects => removal.finished.push(alias.clone()),
+            Some(_) | None => {}
+        }
+    }
+    // Failed objects do not keep the creation mark, whose privileges must not outlast a restore
+    // from a damaged backup. Their copy mark keeps up the warning.
+    let has_creation_mark = before.contains(&creation_mark) || added.contains(&creation_mark);
+    if has_creation_mark && !removal.leaves_other_restore {
+        removal.finished.insert(0, creation_mark);
+    }
+    removal
 }
 
 /// The change that gives an existing bucket this mark.
-pub fn add_mark(bucket: &str, mark: String) -> Change {
-    Change::Alias { bucket: bucket.to_owned(), alias: mark, key: None }
+pub fn add_mark(bucket: &str, alias: String) -> Change {
+    Change::Alias { bucket: bucket.to_owned(), alias, key: None }
 }
 
 /// Rewrites the creation of a bucket, so that the bucket is created under a mark, and gets its real
@@ -43,8 +65,41 @@ pub fn mark_creation(change: &Change) -> Vec<Change> {
         return vec![change.clone()];
     };
     vec![
-        Change::MakeBucket { bucket: bucket.clone(), alias: build_access_mark(&bucket), key: None },
-        add_mark(&bucket, build_mark(&bucket)),
+        Change::MakeBucket {
+            bucket: bucket.clone(),
+            alias: mark::build_access_mark(&bucket),
+            key: None,
+        },
+        add_mark(&bucket, mark::build_creation_mark(&bucket)),
         Change::Alias { bucket, alias, key },
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_ends_only_the_marks_of_restores_that_it_covers() {
+        let whole = &RestoreScope::new(None, false);
+        let earlier = &RestoreScope::new(None, true);
+        let part = &RestoreScope::new(Some("2026/"), false);
+        let other_part = &RestoreScope::new(Some("2027/"), false);
+        let copy = |scope: &RestoreScope| mark::build_copy_mark("1", &scope.to_string());
+        let creation = || mark::build_creation_mark("photos");
+        for (scope, before, has_all_objects, finished, leaves_other_restore) in [
+            (whole, vec![creation(), copy(part)], true, vec![creation(), copy(part)], false),
+            (whole, vec![creation(), copy(whole)], false, vec![creation()], false),
+            (whole, vec![copy(earlier)], true, vec![], true),
+            (earlier, vec![copy(whole)], true, vec![copy(whole)], false),
+            (part, vec![creation(), copy(part)], true, vec![creation(), copy(part)], false),
+            (part, vec![creation(), copy(whole), copy(part)], true, vec![copy(part)], true),
+            (part, vec![copy(other_part)], true, vec![], true),
+            (part, vec![creation()], true, vec![], true),
+            (whole, vec![creation()], true, vec![creation()], false),
+        ] {
+            let removal = plan_removal(("1", "photos"), scope, &before, &[], has_all_objects);
+            assert_eq!(removal, MarkRemoval { finished, leaves_other_restore }, "{before:?}");
+        }
+    }
 }

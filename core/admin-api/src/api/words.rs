@@ -124,7 +124,7 @@ words! {
         /// These nodes go on after a fork.
         Continue = "continue",
         Restore = "restore",
-        /// The operator restores the lost objects from a backup, with `mews restore --lost`.
+        /// The operator restores the lost objects from a backup, by running the choice's command.
         RestoreBackup = "restoreBackup",
         /// The operator brings held objects back with `mewsd export` and `mews restore`.
         Export = "export",
@@ -142,6 +142,8 @@ words! {
         ConfirmDeletion = "confirmDeletion",
         /// A backup no longer asks about deletions in a bucket.
         TurnsOver = "turnsOver",
+        /// Give up an unfinished restore, and keep its bucket as it is.
+        KeepBucket = "keepBucket",
         /// Runs the repairs that free unclaimed data, on all storage nodes.
         FreeUnclaimed = "freeUnclaimed",
     }

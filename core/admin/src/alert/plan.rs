@@ -180,6 +180,7 @@ impl Survey {
             it.node == Some(own) && it.is_any(&[code::DISK_HUNG, code::DATABASE_DAMAGED])
         };
         let is_from_row = problem.is_any(&[code::BACKUP_OVERDUE, code::BACKUP_DELETION])
+            || problem.is(code::UNFINISHED_RESTORE)
             || (problem.node.is_none() && problem.is_any(&[code::NEARLY_FULL, code::QUOTA_FULL]));
         let is_blind = is_from_row && self.problems.iter().any(is_own_fault);
         if is_blind || problem.node.is_some_and(is_away) || self.excused.contains(&problem.key()) {

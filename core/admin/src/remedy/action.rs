@@ -7,7 +7,10 @@ use mews_admin_api::{
     call::Call,
     node_names::NodeNames,
 };
-use mews_base::{id::NodeId, level::Feature};
+use mews_base::{
+    id::{BucketId, NodeId},
+    level::Feature,
+};
 use mews_cluster::{
     node::{control, layouts::spare, status::Status},
     options::{Differences, describe_differences},
@@ -29,7 +32,7 @@ use crate::{
     authorize::AdminPrincipal,
     backup, backup_deletion, cluster,
     error::AdminError,
-    fork, invitation, keyring, layout, recovery, unclaimed,
+    fork, invitation, keyring, layout, recovery, unclaimed, unfinished_restore,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +62,8 @@ pub(super) enum Action {
     /// Sets the time that a node may be away.
     AllowAbsence(NodeId, Duration),
     ForgetBackup(String),
+    /// Gives up the unfinished restore of the bucket with this name.
+    KeepBucket(String),
     /// Lets a backup expire the deletion that is the subject of a problem.
     AnswerDeletion {
         subject: String,
@@ -95,6 +100,8 @@ pub(crate) enum Operation {
     /// With the name of the backup.
     AnswerDeletion(String, DeletionAnswer),
     ForgetBackup(String),
+    /// Removes the aliases that mark an unfinished restore.
+    RemoveMarks(BucketId, Vec<String>),
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +149,7 @@ impl Action {
             Self::AcceptDifferences(_) | Self::Accept(_) => vec![Call::ConfirmNodeWarning],
             Self::AllowAbsence(..) => vec![Call::SetNodeAbsence],
             Self::ForgetBackup(_) | Self::AnswerDeletion { .. } => vec![Call::ForgetBackup],
+            Self::KeepBucket(_) => vec![Call::RemoveBucketAlias],
         }
     }
 
@@ -231,6 +239,11 @@ impl Action {
             }
             Self::AnswerDeletion { subject, turns_over } => {
                 Box::pin(plan_deletion_answer(cx, subject, *turns_over)).await?
+            }
+            Self::KeepBucket(name) => {
+                let found = Box::pin(unfinished_restore::find_bucket(cx, name)).await?;
+                let bucket = found.ok_or_else(|| refuse_outdated("that restore has finished"))?;
+                Box::pin(unfinished_restore::plan_keeping(cx, bucket)).await?
             }
             Self::ForgetBackup(name) => {
                 let line =
@@ -375,6 +388,9 @@ async fn perform_operation(
             backup_deletion::record_answer(cx, &name, answer).await?;
         }
         Operation::ForgetBackup(name) => _ = backup::forget(cx, &name).await?,
+        Operation::RemoveMarks(id, marks) => {
+            unfinished_restore::remove_marks(cx, id, &marks).await?
+        }
     }
     Ok(None)
 }

@@ -1,7 +1,11 @@
-//! Offers the restore of lost objects, before the answer that gives them up.
+//! Offers the restore of lost objects, before the answer that gives them up, and names the
+//! folders from which an unfinished restore can be repeated.
+
+use std::collections::BTreeSet;
 
 use mews_admin_api::api::{self, ChoiceKind};
 use mews_base::shell::quote;
+use mews_cluster::problem::{code, join_some};
 
 /// The status knows no objects, so it cannot tell whether an undo helps.
 const UNDO_HINT: &str = "`mews lost` shows whether `mews undo` can bring back earlier contents \
@@ -14,9 +18,15 @@ pub(crate) fn offer_restores(status: &mut api::GetClusterStatusResponse) {
         matches!(choice.kind, ChoiceKind::AcceptLoss | ChoiceKind::DeleteObjects)
     };
     let has_undo = status.undo.as_ref().is_some_and(|undo| undo.is_available);
-    for remedy in status.problems.iter_mut().filter_map(|problem| problem.remedy.as_mut()) {
+    for problem in &mut status.problems {
+        let lists_missing = code::is_lost_metadata(&problem.code);
+        let Some(remedy) = &mut problem.remedy else { continue };
+        if remedy.choices.iter().any(|choice| choice.kind == ChoiceKind::KeepBucket) {
+            describe_repetition(remedy, &status.backups);
+        }
         if remedy.choices.iter().any(gives_up) {
-            let mut choices: Vec<_> = status.backups.iter().zip(1..).map(build_choice).collect();
+            let build = |(backup, number)| build_choice(remedy, lists_missing, backup, number);
+            let mut choices: Vec<_> = status.backups.iter().zip(1..).map(build).collect();
             choices.append(&mut remedy.choices);
             remedy.choices = choices;
             if has_undo && let Some(question) = &mut remedy.question {
@@ -26,20 +36,51 @@ pub(crate) fn offer_restores(status: &mut api::GetClusterStatusResponse) {
     }
 }
 
-fn build_choice((backup, number): (&api::BackupResp, u32)) -> api::ChoiceResp {
+fn build_choice(
+    remedy: &api::RemedyResp,
+    lists_missing: bool,
+    backup: &api::BackupResp,
+    number: u32,
+) -> api::ChoiceResp {
     let kind = ChoiceKind::RestoreBackup;
-    let (folder, remark) = match api::locate_backup(&backup.name) {
-        Some((_, folder)) => (folder, ""),
+    let id = format!("{kind}-{number}");
+    let (command, remark) = match api::locate_backup(&backup.name) {
+        // No option of `mews restore` copies only the missing objects.
+        Some(_) if lists_missing => {
+            (format!("mews fix {} {id}", quote(&remedy.problem)), ", and list the missing ones")
+        }
+        Some((_, folder)) => (format!("mews restore {} --lost", quote(folder)), ""),
         // Other programs, such as rclone, also report under a name of their choice.
-        None => ("FOLDER", ", if Mews created it"),
+        None => ("mews restore FOLDER --lost".to_owned(), ", if Mews created it"),
     };
     api::ChoiceResp {
-        id: format!("{kind}-{number}"),
+        id,
         kind,
         label: format!("Restore the lost objects from the backup {}{remark}", backup.name),
-        command: Some(format!("mews restore {} --lost", quote(folder))),
+        command: Some(command),
         backup: Some(backup.name.clone()),
         ..api::ChoiceResp::default()
+    }
+}
+
+/// Names the folders of the reported backups in the answer that repeats a restore. The options
+/// stay a placeholder, because no node knows them: without its `--at` or `--objects-only`, the
+/// repetition would mix two runs, or give access.
+fn describe_repetition(remedy: &mut api::RemedyResp, backups: &[api::BackupResp]) {
+    let Some(choice) = remedy.choices.iter_mut().find(|it| it.kind == ChoiceKind::Leave) else {
+        return;
+    };
+    let places: BTreeSet<_> =
+        backups.iter().filter_map(|backup| api::locate_backup(&backup.name)).collect();
+    let folder = match places.first() {
+        Some((_, folder)) if places.len() == 1 => quote(folder).to_string(),
+        Some(_) | None => "FOLDER".to_owned(),
+    };
+    choice.command = Some(format!("mews restore {folder} OPTIONS"));
+    // At a terminal, `mews fix` shows only the label.
+    let places: Vec<_> = places.iter().map(|(host, dir)| format!("{dir} on {host}")).collect();
+    if !places.is_empty() {
+        choice.label += &format!(" (known backups: {})", join_some(&places));
     }
 }
 
@@ -66,5 +107,20 @@ mod tests {
         assert!(choices(0)[0].label.ends_with("photos,docs"));
         assert!(choices(0)[1].label.ends_with("nightly, if Mews created it"));
         assert_eq!(choices(1).len(), 1);
+    }
+
+    #[test]
+    fn after_a_loss_of_metadata_the_command_is_the_answer_itself() {
+        let choices = json!([{ "id": "acceptLoss", "kind": "acceptLoss" }]);
+        let ask = |code| json!({ "code": code, "remedy": { "problem": code, "choices": choices } });
+        let status = json!({
+            "backups": [{ "name": "nas:/usb" }],
+            "problems": [ask("data-loss"), ask("unreadable-objects")],
+        });
+        let mut status: api::GetClusterStatusResponse = api::read_answer(&status).unwrap();
+        offer_restores(&mut status);
+        let command = |at: usize| &status.problems[at].remedy.as_ref().unwrap().choices[0].command;
+        assert_eq!(command(0).as_deref(), Some("mews fix data-loss restoreBackup-1"));
+        assert_eq!(command(1).as_deref(), Some("mews restore /usb --lost"));
     }
 }

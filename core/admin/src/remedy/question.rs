@@ -181,6 +181,13 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
                 (Kind::ForgetBackup, "No: forget it"),
             ],
         ),
+        Question::Restore => (
+            "Repeat the restore, or keep the bucket as it is? If it is still running, wait.",
+            vec![
+                (Kind::Leave, "Repeat it: I will run the same `mews restore` command again"),
+                (Kind::KeepBucket, "Keep the bucket as it is, without the missing objects"),
+            ],
+        ),
         Question::Deletion => (
             "Was this intentional?",
             vec![
@@ -297,6 +304,9 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
                 Offer::new(kind, Some(Action::AnswerDeletion { subject, turns_over }))
             };
             vec![answer(ChoiceKind::ConfirmDeletion, false), answer(ChoiceKind::TurnsOver, true)]
+        }
+        Question::Restore => {
+            vec![Offer::new(ChoiceKind::KeepBucket, Some(Action::KeepBucket(name)))]
         }
         Question::Backup => {
             vec![Offer::new(ChoiceKind::ForgetBackup, Some(Action::ForgetBackup(name)))]

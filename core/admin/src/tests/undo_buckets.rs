@@ -201,3 +201,18 @@ fn a_deleted_bucket_returns_with_its_tags_and_its_creator() {
         assert_eq!(read_record(&mut store)["settings"], json!({}), "a later change stays");
     }
 }
+
+#[test]
+fn a_deleted_bucket_does_not_return_under_the_mark_of_a_restore() {
+    let mut store = delete_object();
+    let mark = mews_domain::bucket::mark::build_copy_mark(&store.id, "all");
+    let marked = json!({ "bucketId": store.id, "globalAlias": mark });
+    let renamed = json!({ "bucketId": store.id, "globalAlias": "videos" });
+    store.cluster.admin(0, "AddBucketAlias", &marked).ok();
+    store.cluster.admin(0, "AddBucketAlias", &renamed).ok();
+    let former = json!({ "bucketId": store.id, "globalAlias": "bucket" });
+    store.cluster.admin(0, "RemoveBucketAlias", &former).ok();
+    store.cluster.elapse(HOUR);
+    store.send_ok(Req::new("DELETE", "/videos"));
+    assert_eq!(store.run_page(json!({ "bucket": "videos", "dryRun": true })).target.name, "videos");
+}

@@ -141,10 +141,12 @@ async fn find_live(cx: &Cx, name: &str) -> Result<Option<(BucketId, BucketRow)>,
     Ok(read_row(cx, id).await?.filter(|row| !row.deleted).map(|row| (id, row)))
 }
 
-/// The name that a deleted bucket has lost last.
+/// The name that a deleted bucket has lost last. The mark of a restore is the last resort.
 fn find_former_name(row: &BucketRow) -> Option<&str> {
     let names = row.aliases.iter().filter(|(name, _)| !is_internal_alias(name));
-    names.max_by_key(|(name, alias)| (alias.at, Reverse(*name))).map(|(name, _)| name.as_str())
+    let is_mark = |name: &str| name.starts_with(mews_store::table::access::RESTORE_MARK_PREFIX);
+    let last = names.max_by_key(|(name, alias)| (!is_mark(name), alias.at, Reverse(*name)));
+    last.map(|(name, _)| name.as_str())
 }
 
 async fn find_target(

@@ -255,6 +255,11 @@ codes! {
         meaning: "Most of a bucket was deleted or overwritten. A backup keeps those objects until \
             you confirm the deletion.",
         way: Ask(Question::Deletion, "If this was intentional, run `mews fix`.");
+    UNFINISHED_RESTORE = "unfinished-restore": Warning, Hours, Own, Sound,
+        meaning: "A restore from a backup is still running, was interrupted, or could not copy \
+            some objects. Until it finishes, backups keep the objects that the bucket lacks.",
+        way: Ask(Question::Restore, "If it is no longer running, repeat the same `mews restore` \
+            command. To keep the bucket as it is, run `mews fix`.");
 
     // Clocks.
     CLOCK_SKEW = "clock-skew": Warning, Soon, Own, Sound,
@@ -383,4 +388,9 @@ codes! {
     NO_FSYNC = "no-fsync": Warning, Never, Own, Sound,
         meaning: "A node runs with `metadata_fsync = false`.",
         way: Outside("Remove the setting, unless you accept that risk.");
+}
+
+/// Whether the problem with this code may have made objects vanish from the listings.
+pub fn is_lost_metadata(code: &str) -> bool {
+    code == DATA_LOSS.name || code == RECENT_WRITES_LOST.name
 }

@@ -133,4 +133,5 @@ pub enum Question {
     Options,
     Backup,
     Deletion,
+    Restore,
 }

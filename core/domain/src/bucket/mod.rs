@@ -4,6 +4,7 @@ pub mod alias;
 pub mod create;
 pub mod delete;
 pub mod find;
+pub mod mark;
 pub mod name;
 pub mod public;
 pub mod revision;

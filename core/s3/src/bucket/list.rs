@@ -108,6 +108,8 @@ async fn list_accessible(cx: &Cx, call: &S3Call) -> Result<Vec<(String, Timestam
                 .is_some_and(|other| other != *id && live.contains_key(&other))
         };
         let mut names: Vec<&str> = row.global_aliases().filter(|name| !hidden(name)).collect();
+        let marks = bucket::mark::list_row_marks(*id, row);
+        names.retain(|name| !marks.contains(name));
         names.extend(key.local_aliases(*id));
         names.sort_unstable();
         names.dedup();

@@ -332,9 +332,12 @@ impl BucketRow {
         self.list_access_stamps().iter().fold(0, |sum, stamp| sum.wrapping_add(stamp.0))
     }
 
+    /// The marks of a restore come last, because messages and events use the first alias.
     pub fn global_aliases(&self) -> impl Iterator<Item = &str> {
         let used = self.aliases.iter().filter(|(_, used)| used.value);
-        used.map(|(name, _)| name.as_str()).filter(|name| !is_internal_alias(name))
+        let all = used.map(|(name, _)| name.as_str()).filter(|name| !is_internal_alias(name));
+        let is_mark = |name: &&str| name.starts_with(RESTORE_MARK_PREFIX);
+        all.clone().filter(move |name| !is_mark(name)).chain(all.filter(is_mark))
     }
 
     /// Its first global alias. If none is in use, the one that was given up last.
@@ -381,6 +384,9 @@ impl BucketRow {
 pub fn internal_alias(bucket: BucketId) -> String {
     format!("id:{bucket}")
 }
+
+/// The beginning of the aliases with which `mews restore` marks the buckets that it is filling.
+pub const RESTORE_MARK_PREFIX: &str = "unfinished-restore-";
 
 /// Whether an alias is internal: aliases of clients have no colon.
 pub fn is_internal_alias(name: &str) -> bool {

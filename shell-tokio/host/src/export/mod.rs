@@ -75,6 +75,7 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
         doubt: None,
         // After a disaster, an earlier run in the folder may have the last copies.
         coverage: Coverage::Partial,
+        unfinished: std::collections::BTreeSet::new(),
         answers: Vec::new(),
     };
     let cluster = cluster.map_or_else(|| "unknown".to_owned(), |id| id.to_string());

@@ -8,6 +8,7 @@ mod pages;
 pub(crate) mod random;
 mod restore;
 mod store;
+mod unfinished;
 
 use std::{
     fs,

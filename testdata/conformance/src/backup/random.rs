@@ -10,7 +10,7 @@ mod node;
 mod ordinary;
 mod owner;
 mod planted;
-mod proxy;
+pub(super) mod proxy;
 mod seeds;
 mod story;
 mod world;

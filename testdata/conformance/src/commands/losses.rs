@@ -107,7 +107,10 @@ fn fix_heals_lost_objects_from_a_backup_and_asks_again() {
         })
     });
     assert!(code == Some(1) && offers.get() >= 2, "{shown}");
-    assert!(shown.contains("Healed 1 lost object.") && shown.contains("without --lost"), "{shown}");
+    assert!(
+        shown.contains("Healed 1 lost object.") && shown.contains("Comparing the backup"),
+        "{shown}"
+    );
     assert!(signed::get(&cli.daemon, "k").body == BODY);
 }
 

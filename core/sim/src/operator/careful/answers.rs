@@ -160,6 +160,7 @@ impl CarefulOperator<'_> {
             | ChoiceKind::NewDisk
             | ChoiceKind::ConfirmDeletion
             | ChoiceKind::TurnsOver
+            | ChoiceKind::KeepBucket
             | ChoiceKind::ForgetBackup => 1,
             ChoiceKind::Replace
             | ChoiceKind::Remove

@@ -190,6 +190,9 @@ impl Story {
         }
         let outcome = self.run_mews(args, None);
         self.events.insert(Event::RestoreExit(outcome.code));
+        if outcome.code != 0 {
+            self.node.keep_unfinished_buckets();
+        }
         self.check_expiry(&outcome)?;
         checks::check_access(&outcome, &run, &self.node)?;
         checks::check_restore(&outcome, &wanted, &self.model)

@@ -79,6 +79,17 @@ impl Node {
         self.try_command(args).unwrap_or_else(|error| panic!("{error}"))
     }
 
+    /// Gives up each unfinished restore, which would hold up `--adopt` and the expiry.
+    pub fn keep_unfinished_buckets(&self) {
+        let status = self.run_command(&["status"]);
+        for problem in status["problems"].as_array().expect("a list") {
+            if problem["code"] == "unfinished-restore" {
+                let name = problem["remedy"]["problem"].as_str().expect("a name");
+                self.run_command(&["fix", name, "keepBucket", "--yes"]);
+            }
+        }
+    }
+
     pub fn confirm_clock(&self) {
         self.wait_for_admin();
         self.run_command(&["node", "confirm", "clock"]);
@@ -159,6 +170,7 @@ impl Node {
         let parse = |bucket: &Value| {
             let aliases = serde_json::from_value(bucket["globalAliases"].clone());
             let mut aliases: Vec<String> = aliases.expect("names");
+            aliases.retain(|alias| !alias.starts_with("unfinished-restore-"));
             aliases.sort();
             BucketName { id: bucket["id"].as_str().expect("an ID").to_owned(), aliases }
         };
