@@ -191,7 +191,8 @@ fn a_lost_node_is_not_drained_while_another_one_holds_rows_back() {
     assert_eq!(recover_without(&mut net, 2, &[0, 1]), Ok(3));
     for host in [0, 1] {
         net.start(host);
-        net.run_for(DEAD_AFTER);
+        net.run_for(LONG);
+        assert_continued(&mut net, &[2], 3);
     }
     let version = apply_layout(&mut net, 2, &[2, 3, 4], 3);
     net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 2, 3, 4], version));
