@@ -41,6 +41,9 @@ const AFTER_DOUBT: Duration = Duration::from_secs(24 * 3600);
 /// A peer reports a loss up to one run of its job `watch` after the end of its recovery.
 const AFTER_RECOVERY: Duration = Duration::from_secs(15);
 
+/// A wrong drop in a longer recovery may be overdue before the check that follows the recovery.
+const SHORT_RECOVERY_MAX: Duration = Duration::from_secs(24 * 3600);
+
 /// The interval between writes of the row while data expires. Each wakes the disk.
 const SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -60,6 +63,12 @@ struct PauseRow {
     /// The operator has shortened the undo during the present recovery, or a peer's present pause.
     #[serde(rename = "w")]
     skips_wait: bool,
+    /// When this node first saw the present recovery of lost rows, or hand-over of a lost node.
+    #[serde(rename = "r")]
+    recovery_since: Option<Timestamp>,
+    /// That recovery or hand-over was still seen after [`SHORT_RECOVERY_MAX`].
+    #[serde(rename = "l")]
+    is_recovery_long: bool,
 }
 
 mews_store::impl_decode!(PauseRow);
@@ -92,7 +101,10 @@ struct Facts {
     loss_dates: Vec<Timestamp>,
     /// `None` before the first layout.
     loss_version: Option<u64>,
+    /// Also true just after a start.
     is_recovering: bool,
+    /// This node's time, if a running node fetches lost rows, or hands rows over after its loss.
+    recovery_seen_at: Option<Timestamp>,
     is_peer_paused: bool,
 }
 
@@ -118,10 +130,9 @@ impl DoubtPeriod {
         has_later_date || (is_first_finding && !self.is_pausing(facts.now))
     }
 
-    fn record_facts(&mut self, facts: &Facts) {
+    fn record_facts(&mut self, facts: &Facts, is_in_doubt: bool) {
         self.since = self.since.or(facts.now);
-        self.clear_since =
-            if facts.problems.is_empty() { self.clear_since.or(facts.now) } else { None };
+        self.clear_since = if is_in_doubt { None } else { self.clear_since.or(facts.now) };
         for problem in &facts.problems {
             if !self.problems.contains(problem) {
                 self.problems.push(problem.clone());
@@ -166,17 +177,37 @@ impl PauseRow {
         // long before the problem, which only the declaring node reports.
         let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
         self.loss_version = facts.loss_version.or(self.loss_version);
+        let has_ended_long_recovery = self.follow_recovery(facts);
+        let is_in_doubt = !facts.problems.is_empty() || self.is_recovery_long;
         let has_new_doubt = match &self.doubt {
             Some(doubt) => doubt.has_new_loss(facts),
-            None => !facts.problems.is_empty(),
+            None => is_in_doubt,
         };
-        if has_lost_nodes || has_new_doubt {
+        if has_lost_nodes || has_ended_long_recovery || has_new_doubt {
             self.doubt = Some(DoubtPeriod::default());
             self.skips_wait = false;
         }
         if let Some(doubt) = &mut self.doubt {
-            doubt.record_facts(facts);
+            doubt.record_facts(facts, is_in_doubt);
         }
+    }
+
+    /// Returns whether a long recovery has just ended. Its check is yet to come, so it needs a day
+    /// of its own, even after a pause of 14 days. A pause that the operator has ended stays so.
+    fn follow_recovery(&mut self, facts: &Facts) -> bool {
+        if let Some(seen_at) = facts.recovery_seen_at {
+            let since = self.recovery_since.map_or(seen_at, |since| since.min(seen_at));
+            self.recovery_since = Some(since);
+            self.is_recovery_long |= since.after(SHORT_RECOVERY_MAX) <= seen_at;
+            return false;
+        }
+        // A node that has just started does not know yet whether the recovery goes on.
+        if facts.is_recovering || facts.now.is_none() {
+            return false;
+        }
+        self.recovery_since = None;
+        let is_cut_short = self.doubt.as_ref().is_some_and(|doubt| doubt.is_cut_short);
+        std::mem::take(&mut self.is_recovery_long) && !is_cut_short
     }
 
     fn summarize_pause(&self, facts: &Facts) -> Option<PauseSummary> {
@@ -223,7 +254,11 @@ pub(crate) async fn review_pause(
     }
     let is_recovering = cx.view().recovering
         || memory.peer_recovery_at.is_some_and(|at| mono.since(at) < AFTER_RECOVERY);
-    let facts = collect_facts(&status, own, agreed.map(AgreedTime::date), is_recovering);
+    let mut facts = collect_facts(&status, own, agreed.map(AgreedTime::date), is_recovering);
+    if has_unchecked_recovery(&status) {
+        // A recovery may wait for the very nodes without which no time is agreed.
+        facts.recovery_seen_at = Some(cx.view().corrected_time(cx.now()).date());
+    }
     let (row, may_expire) = advance_stored_row(cx, &facts).await?;
     let pause = row.summarize_pause(&facts);
     match (memory.is_paused, pause.is_some()) {
@@ -258,6 +293,17 @@ fn list_running_peers(status: &Status) -> impl Iterator<Item = &NodeStatus> {
     status.nodes.iter().filter(|node| node.up && node.id != status.node)
 }
 
+/// Whether a running node fetches lost rows, or was declared lost and has yet to judge its rows.
+/// The check for wrong drops follows only afterwards. A restart causes neither.
+fn has_unchecked_recovery(status: &Status) -> bool {
+    let hands_over = |node: &NodeStatus| {
+        status.lineage.is_left_out(node.id)
+            && !status.has_handed_over(node)
+            && node.unconfirmed_rows == 0
+    };
+    status.nodes.iter().any(|node| node.up && (node.recovering || hands_over(node)))
+}
+
 fn collect_facts(
     status: &Status,
     own: OwnFindings<'_>,
@@ -289,6 +335,7 @@ fn collect_facts(
         loss_dates: losses.filter_map(|loss| loss.since).collect(),
         loss_version: if has_layout { Some(status.lineage.last_loss_version()) } else { None },
         is_recovering,
+        recovery_seen_at: None,
         is_peer_paused: now.is_some_and(|now| peer_ends.any(|end| end.is_pending(now, PAUSE_MAX))),
     }
 }

@@ -93,3 +93,47 @@ fn pause_of_a_peer_binds_only_a_node_that_has_missed_the_doubt() {
     check_reviews(&[(beside_pause(clear(0)), false), (clear(0), true)]);
     check_reviews(&[(doubt(0), false), (beside_pause(doubt(14)), true)]);
 }
+
+fn handing_over(number: u32) -> Facts {
+    Facts { recovery_seen_at: Some(day(number)), ..clear(number) }
+}
+
+fn fetching(number: u32) -> Facts {
+    Facts { is_recovering: true, ..handing_over(number) }
+}
+
+#[test]
+fn long_recovery_or_hand_over_keeps_data_for_a_day_after_its_end() {
+    for end in [7, 30] {
+        let during = [(fetching(0), false), (fetching(1), false), (fetching(end), false)];
+        let after = [(clear(end), false), (clear(end + 1), true)];
+        check_reviews(&[&during[..], &after[..]].concat());
+    }
+    check_reviews(&[
+        (handing_over(0), true),
+        (handing_over(1), false),
+        (handing_over(14), false),
+        (handing_over(15), true),
+        (clear(20), false),
+        (clear(21), true),
+    ]);
+}
+
+#[test]
+fn short_recovery_adds_no_time_even_before_an_outage() {
+    let started = |number| Facts { is_recovering: true, ..clear(number) };
+    check_reviews(&[(fetching(0), false), (clear(0), true)]);
+    check_reviews(&[(fetching(0), false), (started(7), false), (clear(7), true)]);
+}
+
+#[test]
+fn restart_does_not_forget_the_age_of_a_recovery() {
+    let started = Facts { is_recovering: true, ..clear(3) };
+    check_reviews(&[
+        (handing_over(0), true),
+        (started, false),
+        (handing_over(3), false),
+        (clear(3), false),
+        (clear(4), true),
+    ]);
+}
