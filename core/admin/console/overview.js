@@ -143,7 +143,7 @@ function describeCopies({ wanted, complete, beingChecked, reachable }) {
 function describePause(pause) {
   if (!pause) return false;
   const end = pause.until ? `until ${time(pause.until)} at the latest` : "for now";
-  return ` Deleted data is kept ${end} because ${pause.problem ? `of a doubt about data (${pause.problem})` : "nodes were lost"}.`;
+  return ` Deleted data is kept ${end} because ${pause.problem ? `of a doubt about data (${pause.problem})` : "data is being checked after a loss or a recovery"}.`;
 }
 
 function describeUndo(undo, nameOf) {

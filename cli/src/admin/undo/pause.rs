@@ -29,7 +29,7 @@ fn describe_doubt(status: &GetClusterStatusResponse, pause: &UndoPauseResp) -> S
         None => "for now".to_owned(),
     };
     let reason = match &pause.problem {
-        None => "nodes were lost".to_owned(),
+        None => "data is being checked after a loss or a recovery".to_owned(),
         Some(code) if !status.problems.iter().any(|problem| problem.code == *code) => {
             format!("data was in doubt ({code})")
         }
@@ -68,8 +68,8 @@ mod tests {
             (json!({ "recoveringNodes": ["aa"] }), "until the recovery of attic has ended."),
             (
                 json!({ "pause": { "until": until }, "recoveringNodes": ["aa"] }),
-                "until 2026-03-02T03:00:00Z because nodes were lost. It is also kept until the \
-                 recovery of attic has ended.",
+                "until 2026-03-02T03:00:00Z because data is being checked after a loss or a \
+                 recovery. It is also kept until the recovery of attic has ended.",
             ),
         ] {
             let nodes = json!([{ "id": "aa", "hostname": "attic" }]);

@@ -93,8 +93,8 @@ pub struct UndoPauseResp {
     /// the time.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: Option<String>,
-    /// The code of a problem that has put data in doubt. Null if nodes were declared lost without
-    /// such a problem.
+    /// The code of a problem that has put data in doubt. Null if a loss or a recovery has raised
+    /// no such problem yet.
     pub problem: Option<String>,
 }
 

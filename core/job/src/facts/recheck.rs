@@ -13,7 +13,10 @@ use mews_store::{
     table::names::{MetaKey, MetaPrefix},
 };
 
-use super::references::request_restoration_op;
+use super::{
+    references::{AT_ONCE, DUE_ROW, request_restoration_op},
+    repairs::Repair,
+};
 use crate::rows::commit_local;
 
 /// Long enough for a drop to spread by anti-entropy, and for its cleanup to run.
@@ -59,4 +62,13 @@ pub(crate) async fn request_if_due(cx: &Cx) -> Result<(), PeerError> {
         return Ok(());
     }
     commit_local(cx, vec![request_restoration_op(), handled_row().set_op(&last)]).await
+}
+
+/// Whether a check has met a wrong drop that no problem reports yet. A dropped reference of listed
+/// data can only be restored once its tombstone is collected, which waits for every holder. And
+/// unreadable objects are reported only when their pass ends, which may wait for a quorum.
+pub(crate) async fn has_open_finding(cx: &Cx) -> Result<bool, PeerError> {
+    let awaits_retry = DUE_ROW.read_sound(cx).await?.is_some_and(|due| due != AT_ONCE);
+    let pass = Repair::Objects.progress_row().read_sound(cx).await?;
+    Ok(awaits_retry || pass.is_some_and(|pass| pass.failed > 0))
 }

@@ -85,6 +85,9 @@ struct DoubtPeriod {
     /// The codes of its problems, each once, in the order of their appearance.
     #[serde(rename = "p")]
     problems: Vec<String>,
+    /// The first agreed time after the last report of unreadable objects, for a day.
+    #[serde(rename = "u")]
+    readable_since: Option<Timestamp>,
     /// The operator has ended the pause by shortening the undo.
     #[serde(rename = "e")]
     is_cut_short: bool,
@@ -97,6 +100,8 @@ struct Facts {
     now: Option<Timestamp>,
     /// The codes of the problems that put data in doubt.
     problems: Vec<String>,
+    /// See [`OwnFindings::has_open_finding`].
+    has_open_finding: bool,
     /// The dates of the reported losses.
     loss_dates: Vec<Timestamp>,
     /// `None` before the first layout.
@@ -124,8 +129,6 @@ impl DoubtPeriod {
         // A date in the future would otherwise begin a new period with each review.
         let has_later_date = facts.loss_dates.iter().any(|date| since < *date && *date <= now);
         // Unreadable objects have no date. During the pause, they count as part of its incident.
-        let has_unreadable =
-            |codes: &[String]| codes.iter().any(|it| it == code::UNREADABLE_OBJECTS.name);
         let is_first_finding = has_unreadable(&facts.problems) && !has_unreadable(&self.problems);
         has_later_date || (is_first_finding && !self.is_pausing(facts.now))
     }
@@ -138,7 +141,27 @@ impl DoubtPeriod {
                 self.problems.push(problem.clone());
             }
         }
+        self.forget_unreadable(facts);
     }
+
+    /// Lets a later finding count as a new loss, although another warning keeps the period open.
+    /// That takes a day, because each restart of the reporting node hides its report for a moment.
+    fn forget_unreadable(&mut self, facts: &Facts) {
+        if has_unreadable(&facts.problems) || !has_unreadable(&self.problems) {
+            self.readable_since = None;
+            return;
+        }
+        self.readable_since = self.readable_since.or(facts.now);
+        let times = self.readable_since.zip(facts.now);
+        if times.is_some_and(|(since, now)| !since.after(AFTER_DOUBT).is_pending(now, AFTER_DOUBT))
+        {
+            self.problems.retain(|problem| problem != code::UNREADABLE_OBJECTS.name);
+        }
+    }
+}
+
+fn has_unreadable(codes: &[String]) -> bool {
+    codes.iter().any(|problem| problem == code::UNREADABLE_OBJECTS.name)
 }
 
 impl PauseRow {
@@ -178,7 +201,8 @@ impl PauseRow {
         let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
         self.loss_version = facts.loss_version.or(self.loss_version);
         let has_ended_long_recovery = self.follow_recovery(facts);
-        let is_in_doubt = !facts.problems.is_empty() || self.is_recovery_long;
+        let is_in_doubt =
+            !facts.problems.is_empty() || facts.has_open_finding || self.is_recovery_long;
         let has_new_doubt = match &self.doubt {
             Some(doubt) => doubt.has_new_loss(facts),
             None => is_in_doubt,
@@ -231,6 +255,8 @@ struct PauseMemory {
 pub(crate) struct OwnFindings<'a> {
     pub problems: &'a [Problem],
     pub held_rows: u64,
+    /// A repair has met a wrong drop that is no problem yet.
+    pub has_open_finding: bool,
 }
 
 pub(crate) struct PauseReview {
@@ -332,6 +358,7 @@ fn collect_facts(
     Facts {
         now,
         problems,
+        has_open_finding: own.has_open_finding,
         loss_dates: losses.filter_map(|loss| loss.since).collect(),
         loss_version: if has_layout { Some(status.lineage.last_loss_version()) } else { None },
         is_recovering,

@@ -179,3 +179,20 @@ fn shortening_from_before_the_pause_does_not_end_it() {
     assert_eq!(host.view.config.tuning.snapshot_hold, 3 * DAY);
     assert_eq!(pass_days(&mut host, 1), ALL_BLOCKS);
 }
+
+#[test]
+fn wrong_drop_that_no_problem_reports_yet_pauses_expiry() {
+    use facts::{
+        references::DUE_ROW,
+        repairs::{Repair, RepairRow},
+    };
+    let unfinished_pass = RepairRow { failed: 1, ..RepairRow::default() };
+    let findings =
+        [DUE_ROW.set_op(&Timestamp(1)), Repair::Objects.progress_row().set_op(&unfinished_pass)];
+    for finding in findings {
+        let mut host = host_with_holds_and_trash(2);
+        host.apply_ops(vec![finding]);
+        assert_eq!(pass_days(&mut host, 8), ALL_BLOCKS);
+        assert_eq!(run_jobs(&mut host).pause.unwrap().problem, None);
+    }
+}

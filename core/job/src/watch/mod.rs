@@ -33,7 +33,9 @@ use mews_store::{Op, Table, claim, key_use, table::names::MetaKey};
 
 use crate::{
     JobOutcome,
-    facts::{loss::GIVEN_UP_ROW, offload_progress::assess_doubt, received::record_receipts},
+    facts::{
+        loss::GIVEN_UP_ROW, offload_progress::assess_doubt, received::record_receipts, recheck,
+    },
     gc::pause::OwnFindings,
     keep,
     repair::{self, Repair},
@@ -79,8 +81,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                      deletions free no space on it.";
             seen.extend(salvage::offer_undo(cx, row).await.map(|offer| format!(" {offer}")));
         } else {
-            seen += " Until you accept the loss, unfinished uploads stay on \
-                     the disks. Deletions still free space.";
+            seen += " Until you accept the loss, unfinished uploads stay on the disks.";
         }
         problems.push(code::DATA_LOSS.report(Subject::Node, seen).since(at));
     }
@@ -111,8 +112,10 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let held_rows = doubtful_rows::count_rows(cx).await?;
     notices.doubt = assess_doubt(cx, held_rows).await?;
     notices.snapshots = earlier::describe_snapshots(cx).await?;
+    let has_open_finding = recheck::has_open_finding(cx).await?;
+    let findings = OwnFindings { problems: &problems, held_rows, has_open_finding };
     // A failure must not hide the other findings.
-    let holds = review_holds(cx, OwnFindings { problems: &problems, held_rows }).await;
+    let holds = review_holds(cx, findings).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();
     cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
     // A failure must not keep the other steps from running.

@@ -285,7 +285,7 @@ pub struct PauseSummary {
     /// The end of the pause, which moves closer when the doubt ends. `None` until a time is agreed.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
-    /// The code of a problem. `None` if only the layouts show a loss.
+    /// The code of a problem. `None` if a loss or a recovery has raised none yet.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }

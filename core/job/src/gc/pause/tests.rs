@@ -137,3 +137,22 @@ fn restart_does_not_forget_the_age_of_a_recovery() {
         (clear(4), true),
     ]);
 }
+
+#[test]
+fn second_finding_of_unreadable_objects_pauses_beside_an_old_warning() {
+    let unreadable = |number| {
+        let mut facts = doubt(number);
+        facts.problems.push(code::UNREADABLE_OBJECTS.name.to_owned());
+        facts
+    };
+    check_reviews(&[
+        (unreadable(0), false),
+        (unreadable(20), true),
+        // The reporting node restarts.
+        (doubt(21), true),
+        (unreadable(21), true),
+        (doubt(30), true),
+        (doubt(31), true),
+        (unreadable(90), false),
+    ]);
+}
