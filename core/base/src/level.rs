@@ -97,7 +97,7 @@ pub enum Feature {
     Trash,
     /// Gossip about deletions that the trash has dropped early.
     DroppedDeletions,
-    /// Gossip about deleted data that is kept while data is in doubt.
+    /// Nodes keep deleted data while data is in doubt, and check their objects after a loss.
     ExpiryPause,
     /// Calls for the trace of a node. They depend on the level of that node, not of the cluster.
     Trace,

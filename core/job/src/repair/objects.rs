@@ -4,7 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::id::{Position, VersionId};
+use mews_base::{
+    id::{Position, VersionId},
+    level::Feature,
+};
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_domain::{
     meta,
@@ -86,7 +89,7 @@ impl RepairRun<'_> {
         let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
         for (row_key, row) in objects {
             let position = parse_position(Table::Object, row_key)?;
-            if !is_first_running_holder(cx.view(), position) || row.content == Content::Deleted {
+            if !must_check(cx.view(), position) || row.content == Content::Deleted {
                 continue;
             }
             if let Some(current) =
@@ -113,7 +116,11 @@ impl RepairRun<'_> {
 }
 
 /// One holder is enough to check a position. After a disaster, the first one may be down for long.
-fn is_first_running_holder(view: &View, position: Position) -> bool {
+/// A node of an earlier release does not check after a loss, so no node relies on another then.
+fn must_check(view: &View, position: Position) -> bool {
+    if !view.supports(Feature::ExpiryPause) {
+        return view.ring.holds(view.node, position);
+    }
     let running = view.ring.holders(position).into_iter().filter(|node| view.is_up(*node));
     running.min() == Some(view.node)
 }
