@@ -1,5 +1,7 @@
 //! Plans the answers that one node needs, and names the objects that they concern.
 
+use std::collections::BTreeSet;
+
 use mews_admin_api::{
     api::{self, PURGE_MAX},
     call::{Call, Target},
@@ -221,6 +223,7 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
     let mut lost = Listing::default();
     let mut offers = api::UndoOffers::default();
     let mut without_bucket = 0;
+    let mut doubts = BTreeSet::new();
     let mut after = None;
     for _ in 0..LOST_PAGES_MAX {
         let page = match lost::list_objects(cx, Some(api::LostListRequest { after })).await {
@@ -229,6 +232,7 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
         };
         lost.names.extend(page.objects.iter().map(|it| format!("{}/{}", it.bucket, it.key)));
         without_bucket += page.objects.iter().filter(|it| it.lacks_bucket()).count() as u64;
+        doubts.extend(page.doubts);
         offers.add_page(page.undo);
         after = page.next;
         if after.is_none() {
@@ -237,12 +241,13 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
     }
     lost.has_more = after.is_some();
     let heading = match (lost.names.is_empty(), lost.has_more) {
-        (true, false) => "All objects listed in the store can be read.",
+        (true, false) => "No unreadable object was found.",
         (true, true) => "The objects checked so far can be read.",
         (false, _) => "These objects cannot be read:",
     };
     let mut lines =
         lost.describe(heading.to_owned(), "There may be more; `mews lost` checks all objects.");
+    lines.extend(doubts);
     lines.extend(api::LostObject::describe_missing_buckets(without_bucket));
     lines.extend(offers.describe());
     lines
