@@ -225,13 +225,36 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
          says so, keep all nodes and their disks."
             .to_owned()
     });
-    let notes: Vec<String> =
-        plan.cautions.iter().cloned().chain(pending).chain(idle).chain(missing).collect();
+    let early = plan.nodes.iter().filter_map(|node| warn_of_early_role(status, node));
+    let notes: Vec<String> = plan
+        .cautions
+        .iter()
+        .cloned()
+        .chain(early)
+        .chain(pending)
+        .chain(idle)
+        .chain(missing)
+        .collect();
     if !notes.is_empty() {
         lines.push(String::new());
         lines.extend(notes.iter().map(|note| names.replace_ids(note)));
     }
     lines
+}
+
+/// With a role, a lost node merges the other nodes' deletions, and so drops its hidden writes.
+fn warn_of_early_role(status: &Status, node: &NodePlan) -> Option<String> {
+    node.after.as_ref()?.capacity?;
+    let returned = status.find_node(node.node)?;
+    let has_open_writes = returned.unconfirmed_rows > 0 || !status.has_handed_over(returned);
+    if !status.lineage.is_left_out(node.node) || !has_open_writes {
+        return None;
+    }
+    Some(format!(
+        "{} was declared lost, and may have the only copies of some objects. A role can destroy \
+         them. First wait for its hand-over, and answer the questions of `mews fix`.",
+        node.node
+    ))
 }
 
 /// Why a storage node gets no data; `None` for other nodes.

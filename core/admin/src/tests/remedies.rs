@@ -60,6 +60,25 @@ fn add_newcomer(status: &mut Status, id: NodeId, available: u64) -> Newcomer {
     Newcomer { id, predecessor: None, has_blocks: false }
 }
 
+#[test]
+fn plan_warns_of_a_role_for_a_lost_node_until_its_writes_are_safe() {
+    let mut status = build_cluster_without(&[CELLAR, SHED]);
+    let version = status.lineage.version();
+    add_newcomer(&mut status, SHED, 1 << 29);
+    let role = Role { zone: "shed".to_owned(), ..default_role(1 << 30) };
+    let change = Change { roles: [(SHED, Some(role))].into(), ..Change::default() };
+    let plan = status.lineage.draft_change(&change).unwrap().plan;
+    for (handed_over, held_rows, is_warned) in
+        [(None, 0, true), (Some(version), 1, true), (Some(version), 0, false)]
+    {
+        let returned = status.nodes.last_mut().unwrap();
+        returned.handed_over = handed_over;
+        returned.unconfirmed_rows = held_rows;
+        let text = layout::describe_plan(&plan, &status).join("\n");
+        assert_eq!(text.contains("A role can destroy them"), is_warned, "{text}");
+    }
+}
+
 pub(super) fn list_causes(status: &Status) -> Vec<RemedyResp> {
     let remedies = cluster::get_status(status).problems.into_iter().filter_map(|it| it.remedy);
     remedies.filter(|remedy| remedy.caused_by.is_none()).collect()
