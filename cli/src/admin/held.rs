@@ -7,7 +7,7 @@ use mews_admin_api::{
     api::{HeldListRequest, HeldObject, HeldObstacle, LocalListHeldObjectsResponse, PerNode},
     call,
 };
-use mews_base::shell::quote;
+use mews_base::{id::BucketId, shell::quote};
 use serde::Serialize;
 use serde_json::json;
 
@@ -100,7 +100,7 @@ pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
         }
         0 => notes,
         _ => Page::new()
-            .table(["node", "bucket", "object", "version", "upload", "in the store"], table)
+            .table(["node", "bucket", "object", "version", "upload", "obstacle"], table)
             .append(notes),
     };
     Ok(Output::with_page(json, page).with_failure(failure))
@@ -108,7 +108,7 @@ pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
 
 fn describe_obstacle(obstacle: Option<&HeldObstacle>) -> &str {
     match obstacle {
-        None => "missing",
+        None => "-",
         Some(HeldObstacle::Replaced) => "replaced",
         Some(HeldObstacle::Deleted) => "deleted",
         Some(HeldObstacle::BucketDeleted) => "bucket deleted",
@@ -124,38 +124,48 @@ pub fn show_export(client: &Client, node: &str) -> Result<Output, Failure> {
     if let Some(reason) = format_node_errors(&held) {
         return Err(Failure::failed(reason));
     }
-    let objects = held.success.values().next().map_or(&[][..], |it| &it.objects);
-    let page = describe_export(&shorten_id(node), objects).unwrap_or_else(|| {
-        Page::new().line(
-            "This node has no object to export. Its held data may belong to the held objects of \
-             other nodes, so export those first.",
-        )
+    let page = held.success.values().fold(Page::new(), |page, held| {
+        match describe_export(&shorten_id(node), &held.objects) {
+            Some(commands) => page.append(commands),
+            None if held.present > 0 => page.line(
+                "The store has all objects of this node now. Discard its held copies, once you \
+                 have also exported the held objects of any other node.",
+            ),
+            None => page.line(
+                "This node has no object to export. Its held data may belong to the held objects \
+                 of other nodes, so export those first.",
+            ),
+        }
     });
     Ok(Output::with_page(json!(held), page))
+}
+
+/// The restore of one bucket of an export.
+struct BucketRestore<'a> {
+    /// The name of the bucket in the store, or its ID if it has no global name.
+    target: &'a str,
+    is_deleted: bool,
+    /// The store may have newer contents under some of the keys.
+    may_conflict: bool,
 }
 
 /// The commands that bring the held objects of a node back. `None` if it has only uploads.
 fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
     const FOLDER: &str = "held-objects";
-    let objects = Vec::from_iter(held.iter().filter(|it| it.upload_id.is_none()));
-    if objects.is_empty() {
-        return None;
-    }
-    // For each bucket of the export: its target, and whether that has other contents for a key.
-    let mut buckets = BTreeMap::<&str, (&str, bool)>::new();
-    for object in &objects {
+    let mut buckets = BTreeMap::<&str, BucketRestore<'_>>::new();
+    for object in held.iter().filter(|it| it.upload_id.is_none()) {
         let Some(name) = &object.export_bucket else {
             return Some(Page::new().line(format!("Upgrade {node} to export these objects.")));
         };
-        let (_, must_overwrite) = buckets.entry(name).or_insert((&object.bucket, false));
-        *must_overwrite |= object.obstacle == Some(HeldObstacle::Replaced);
+        let new = BucketRestore { target: &object.bucket, is_deleted: false, may_conflict: false };
+        let restore = buckets.entry(name).or_insert(new);
+        restore.is_deleted |= object.obstacle == Some(HeldObstacle::BucketDeleted);
+        restore.may_conflict |= !matches!(object.obstacle, None | Some(HeldObstacle::DataDeleted));
+    }
+    if buckets.is_empty() {
+        return None;
     }
     let selection: String = buckets.keys().map(|it| format!(" --bucket {}", quote(it))).collect();
-    let restores = buckets.iter().map(|(name, (target, must_overwrite))| {
-        let overwrite = if *must_overwrite { " --overwrite" } else { "" };
-        let buckets = format!("--bucket {} --to {}", quote(name), quote(target));
-        format!("  mews restore {FOLDER} {buckets} --objects-only{overwrite}")
-    });
     let mut page = Page::new()
         .line(format!("To bring back the objects of {node}, take a snapshot:"))
         .line(format!("  mews meta snapshot --node {node}"))
@@ -164,19 +174,39 @@ fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
              the default folder:"
         ))
         .line(format!("  mewsd export {FOLDER} --at 0s{selection}"))
-        .line("Check the files, and restore them:")
-        .lines(restores);
-    if buckets.values().any(|(_, must_overwrite)| *must_overwrite) {
-        page = page.line(
-            "--overwrite replaces the present contents. To keep both, pass another name to --to.",
-        );
+        .line("Check the files, and restore them:");
+    let mut overwrites = Vec::new();
+    for (name, restore) in &buckets {
+        let name = quote(name);
+        let mut target = quote(restore.target);
+        // A restore finds its target only by a global name.
+        if BucketId::from_hex(restore.target).is_some() {
+            if !restore.is_deleted {
+                page = page.line(format!("  mews bucket alias {target} {name}"));
+            }
+            target.clone_from(&name);
+        }
+        let command =
+            format!("  mews restore {FOLDER} --bucket {name} --to {target} --objects-only");
+        if restore.may_conflict {
+            overwrites.push(format!("{command} --overwrite"));
+        }
+        page = page.line(command);
     }
-    if objects.iter().any(|it| it.obstacle == Some(HeldObstacle::BucketDeleted)) {
+    if buckets.values().any(|restore| restore.is_deleted) {
         page = page.line(
             "A bucket that the restore creates is private until you run `mews bucket allow`.",
         );
     }
-    Some(page.line("Finally, run `mews fix` and discard the held copies."))
+    if !overwrites.is_empty() {
+        page = page
+            .line(
+                "If the store has newer contents, the restore keeps and names them. Clients may \
+                 have written these on purpose. To replace them all, or only some with --prefix:",
+            )
+            .lines(overwrites);
+    }
+    Some(page.line("Once you have all that you need, run `mews fix` and discard the held copies."))
 }
 
 /// Names the data that `mews node confirm deletion` destroys, in sentences without the last full stop.
@@ -240,15 +270,26 @@ mod tests {
     }
 
     #[test]
-    fn restore_overwrites_only_in_buckets_with_replaced_objects() {
+    fn overwrite_is_a_second_step_for_buckets_that_may_have_newer_contents() {
         let text = render_export(&[
+            build_held("films", Some(HeldObstacle::DataDeleted)),
             build_held("photos", None),
             build_held("photos", Some(HeldObstacle::Replaced)),
             build_held("scans", Some(HeldObstacle::BucketDeleted)),
         ]);
-        assert!(text.contains("--at 0s --bucket photos-held-1 --bucket scans-held-1\n"), "{text}");
-        assert!(text.contains("photos-held-1 --to photos --objects-only --overwrite\n"), "{text}");
-        assert!(text.contains("scans-held-1 --to scans --objects-only\n"), "{text}");
+        assert!(text.contains("--at 0s --bucket films-held-1 --bucket photos-held-1 "), "{text}");
+        let (first, second) = text.split_once("To replace them all").expect("two steps");
+        assert_eq!(first.matches(" --objects-only\n").count(), 3, "{text}");
+        assert_eq!(second.matches(" --objects-only --overwrite\n").count(), 2, "{text}");
+        assert!(!second.contains("films"), "{text}");
+    }
+
+    #[test]
+    fn bucket_without_a_global_name_gets_one_before_the_restore() {
+        let id = "1a".repeat(16);
+        let text = render_export(&[HeldObject { bucket: id.clone(), ..build_held("b", None) }]);
+        assert!(text.contains(&format!("  mews bucket alias {id} b-held-1\n")), "{text}");
+        assert!(text.contains("--bucket b-held-1 --to b-held-1 --objects-only\n"), "{text}");
     }
 
     #[test]

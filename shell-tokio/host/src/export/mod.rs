@@ -93,8 +93,12 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
     let report = report.map_err(|error| escape_text(&error.to_string()))?;
     let summary = format_lines(report.summarize());
     if report.describe_failure().is_none() {
-        let next = args.at.map(|_| format!("Next: mews restore {}", shell::quote(&args.target)));
-        return Ok(summary + &format_lines(next));
+        // `mews fix` has printed the restore of held objects, which needs further options.
+        if args.at.is_none() || source.has_only_held {
+            return Ok(summary);
+        }
+        let next = format!("Next: mews restore {}", shell::quote(&args.target));
+        return Ok(summary + &format_lines([next]));
     }
     let abort = report.abort.map(|error| error.to_string());
     let findings = report.omissions.to_lines().into_iter().chain(abort);

@@ -38,7 +38,7 @@ pub(super) struct ExportSource<'a> {
     /// The held objects, by the IDs of their own buckets in `buckets`.
     held: BTreeMap<BucketId, HeldBucket>,
     /// Only held objects are selected. No other node has them, so no quorum can prove anything.
-    has_only_held: bool,
+    pub(super) has_only_held: bool,
     keys: BTreeMap<String, AccessKeyRow>,
     has_reported_gap: AtomicBool,
 }

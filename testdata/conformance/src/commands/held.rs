@@ -1,6 +1,9 @@
 //! A lost node returns with writes that the survivor has overwritten or deleted.
 
-use std::{path::Path, process::Command};
+use std::{
+    path::Path,
+    process::{Command, Output},
+};
 
 use mews_core::admin_api::api::ChoiceKind;
 
@@ -8,7 +11,7 @@ use super::{CliRunner, bad_days::start_three_homes, trust::wait_until};
 use crate::{programs, signed};
 
 /// Runs a command that `mews fix` has printed. Only the place of the node is added.
-fn run_printed(line: &str, survivor: &CliRunner, returned: &CliRunner, folder: &Path) {
+fn run_printed(line: &str, survivor: &CliRunner, returned: &CliRunner, folder: &Path) -> Output {
     let words = Vec::from_iter(line.split_whitespace());
     let mut command = if words[0] == "mewsd" {
         let mut command = Command::new(programs::mewsd());
@@ -20,8 +23,7 @@ fn run_printed(line: &str, survivor: &CliRunner, returned: &CliRunner, folder: &
     if words[1] == "restore" {
         command.arg("--yes");
     }
-    let output = command.current_dir(folder).output().expect("the program runs");
-    assert!(output.status.success(), "{line}: {output:?}");
+    command.current_dir(folder).output().expect("the program runs")
 }
 
 #[test]
@@ -62,7 +64,13 @@ fn printed_export_brings_back_the_hidden_writes_of_a_returned_node() {
     assert!(text.contains("bucket deleted") && text.contains("replaced"), "{text}");
     assert!(!String::from_utf8_lossy(&home.output(&["fix"]).stdout).contains("cannot be restored"));
     for line in text.lines().filter(|line| line.starts_with("  mews")) {
-        run_printed(line, &home, &office, folder.path());
+        let output = run_printed(line, &home, &office, folder.path());
+        if line.ends_with("--to default --objects-only") {
+            assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
+            assert_eq!(signed::get(&home.daemon, "letter").body, b"backup");
+        } else {
+            assert!(output.status.success(), "{line}: {output:?}");
+        }
     }
     assert_eq!(signed::get(&home.daemon, "letter").body, b"final");
     assert!(signed::get(&home.daemon, "film").body == film);
