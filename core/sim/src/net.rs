@@ -101,7 +101,7 @@ pub enum NetEvent {
     },
     /// A timer of the wire protocol at one end of a connection.
     WireTimer(u64, usize),
-    Request(CallToken, Message),
+    Request(CallToken, Priority, Message),
     Reply(CallToken, Message),
     CallTimeout(CallToken),
     /// Checks whether a connection has been silent for too long.
@@ -503,7 +503,9 @@ impl Net {
             NetEvent::RelayTimeout(ticket) => self.drop_leg(world, hosts, ticket),
             NetEvent::Bytes { conn, from, hop } => self.pass_hop(world, hosts, conn, from, hop),
             NetEvent::WireTimer(conn, end) => self.drive_wire(world, hosts, conn, end),
-            NetEvent::Request(token, message) => self.deliver_request(world, hosts, token, message),
+            NetEvent::Request(token, priority, message) => {
+                self.deliver_request(world, hosts, token, priority, message)
+            }
             NetEvent::Reply(token, message) => self.deliver_reply(world, hosts, token, message),
             NetEvent::CallTimeout(token) => {
                 self.finish_call(world, hosts, token, Err(PeerError::TimedOut))

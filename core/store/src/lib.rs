@@ -36,6 +36,7 @@ pub mod redb;
 pub mod replaced;
 pub mod reserve;
 mod reshard;
+pub mod row_limit;
 mod serial;
 pub mod snapshots;
 mod stored;

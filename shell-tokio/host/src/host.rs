@@ -170,12 +170,13 @@ impl<R: Runtime> Host<R> {
             }
             PeerEffect::Commit(batch) => {
                 let is_replicated = batch.is_replicated();
-                let outcome = self.writer.commit(batch, None, abandoned).await;
+                let outcome = self.writer.commit(batch, None, origin.background, abandoned).await;
                 self.finish_write(outcome, is_replicated)
             }
             PeerEffect::StoreBlock { block, then } => {
-                let store = Box::pin(self.blocks.store(block, then, &self.writer, abandoned));
-                self.finish_write(store.await, true)
+                let store =
+                    self.blocks.store(block, then, &self.writer, origin.background, abandoned);
+                self.finish_write(Box::pin(store).await, true)
             }
             PeerEffect::LoadBlock { hash, form } => {
                 Completion::Loaded(self.blocks.load(hash, form, origin.background).await)

@@ -24,11 +24,7 @@ mod start;
 mod timing_faults;
 mod trust;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 pub(crate) use damage::{PlannedDamage, RowState, SCRUB_INTERVAL};
@@ -45,7 +41,7 @@ use mews_core::{
     id::NodeId,
     node::{Node, SavedState, StateFile, status::Status},
     rpc::{self, Origin},
-    store::{Batch, Snapshot, StoreError},
+    store::{Batch, Snapshot, StoreError, group::CommitQueue},
     task::Task,
     time::{Instant, Now},
     trust::Secret,
@@ -114,11 +110,19 @@ pub enum HostEvent {
 struct CommitWaiter {
     task: u64,
     effect: EffectId,
+    is_background: bool,
     _pin: Option<BlockPin>,
     /// Its block, if the commit has to make that durable.
     deferred: Option<DeferredBlock>,
     /// With [`PlantedFault::RowsBeforeFile`], the block to write afterwards.
     late_block: Option<Payload>,
+}
+
+impl CommitWaiter {
+    fn new(task: u64, effect: EffectId, origin: Origin) -> Self {
+        let is_background = origin.background;
+        Self { task, effect, is_background, _pin: None, deferred: None, late_block: None }
+    }
 }
 
 enum TaskKind {
@@ -152,7 +156,7 @@ struct Process {
     /// Effects that are not performed yet. They may outlive their task.
     pending_effects: BTreeMap<(u64, EffectId), (Effect, Origin)>,
     held_effects: Vec<(u64, EffectId)>,
-    commit_queue: VecDeque<(Batch, CommitWaiter)>,
+    commit_queue: CommitQueue<CommitWaiter>,
     is_committing: bool,
     block_queue: Vec<(Payload, BlockPin, Batch, CommitWaiter)>,
     is_storing: bool,

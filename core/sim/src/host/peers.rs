@@ -8,7 +8,7 @@ use mews_core::{
     node::{LinkId, NodeEvent, PeerResponse, StateFile, Ticket, control::Command},
     placement::{lineage::Lineage, trackers::Step},
     rpc::{self, ExpectedReply, Origin},
-    wire::{Message, Rates},
+    wire::{Message, Priority, Rates},
 };
 
 use super::{Host, HostEvent, TaskKind};
@@ -129,6 +129,7 @@ impl Host {
         world: &mut World,
         link: LinkId,
         token: CallToken,
+        priority: Priority,
         message: Message,
     ) {
         self.check_level(world, |level| level_check::check_request(&message, level));
@@ -141,7 +142,9 @@ impl Host {
             }
             PeerResponse::LockedOut => {}
             PeerResponse::Run(task, slot) => {
-                self.run_task(world, task, TaskKind::PeerRequest(token, slot))
+                let origin =
+                    Origin { background: priority == Priority::Background, ..task.origin() };
+                self.run_task(world, task.with_origin(origin), TaskKind::PeerRequest(token, slot))
             }
         }
         self.drain_node(world);

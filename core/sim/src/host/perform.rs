@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use mews_core::{
     acme::{Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport},
-    block::{Payload, chore::BlockChore, deferred::DEFERRED_BLOCK_MAX},
+    block::{
+        Payload,
+        chore::BlockChore,
+        deferred::{DEFERRED_BLOCK_MAX, DeferredBlock},
+    },
     effect::{
         ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
     },
@@ -14,14 +18,14 @@ use mews_core::{
     rpc::Origin,
     store::{
         Answer, Applied, Batch, Outcome, Read, StoreError, Table,
-        group::CommitGroup,
+        group::QueuedBatch,
         read::{answer_read, has_accepted_block},
         redb::is_page_damage,
     },
     table::key,
 };
 
-use super::{CommitWaiter, Host, HostEvent, downloads};
+use super::{CommitWaiter, Host, HostEvent, Process, downloads};
 use crate::{
     database::{Database, Engine},
     effect_trace,
@@ -81,15 +85,14 @@ impl Host {
             }
             Effect::At(_, PeerEffect::Commit(_)) if self.skips_repair(task) => applied_completion(),
             Effect::At(_, PeerEffect::Commit(batch)) => {
-                let waiter =
-                    CommitWaiter { task, effect: id, _pin: None, deferred: None, late_block: None };
+                let waiter = CommitWaiter::new(task, id, origin);
                 if fault == Some(PlantedFault::EarlyCommitAck) {
                     self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
                 }
                 return self.enqueue_batch(world, batch, waiter);
             }
             Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
-                return self.store_block(world, task, id, block, then);
+                return self.store_block(world, CommitWaiter::new(task, id, origin), block, then);
             }
             Effect::At(_, PeerEffect::LoadBlock { hash, form }) if origin.background => {
                 Completion::Loaded(self.process().files.load_as(hash, form))
@@ -243,16 +246,14 @@ impl Host {
     fn store_block(
         &mut self,
         world: &mut World,
-        task: u64,
-        id: EffectId,
+        mut waiter: CommitWaiter,
         block: Payload,
         then: Batch,
     ) {
+        let CommitWaiter { task, effect: id, .. } = waiter;
         let fault = self.options.fault;
         let pin = self.process().files.pin(block.hash());
         let then = then.with_stored_block(block.hash());
-        let mut waiter =
-            CommitWaiter { task, effect: id, _pin: None, deferred: None, late_block: None };
         if fault == Some(PlantedFault::EarlyBlockAck) {
             self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
         }
@@ -332,26 +333,43 @@ impl Host {
                 .schedule_soon(world, HostEvent::Complete(waiter.task, waiter.effect, refused));
         }
         let process = self.process();
-        process.commit_queue.push_back((batch, waiter));
+        let is_background = waiter.is_background;
+        let block_bytes = waiter.deferred.as_ref().map_or(0, DeferredBlock::stored_len);
+        let queued = QueuedBatch { batch, waiter, is_background, block_bytes };
+        process.commit_queue.push(world.now, queued);
         if !std::mem::replace(&mut process.is_committing, true) {
             self.schedule_soon(world, HostEvent::CommitBatches);
         }
     }
 
-    /// The writer: commits all waiting batches in one transaction.
-    pub(super) fn commit_queued_batches(&mut self, world: &mut World) {
-        let process = self.process();
-        let mut group = CommitGroup::default();
-        let mut blocks = Vec::new();
-        while !group.is_full(false)
-            && let Some((batch, mut waiter)) = process.commit_queue.pop_front()
-        {
-            blocks.extend(waiter.deferred.take());
-            group.push(batch, waiter);
+    /// Fails the background batches that give up their wait for the writer.
+    fn fail_abandoned_batches(&mut self, world: &mut World) {
+        let Process { commit_queue, tasks, .. } = self.process();
+        let is_abandoned = |waiter: &CommitWaiter| {
+            let running = tasks.get(&waiter.task);
+            running.is_none_or(|running| !running.task.is_waiting_for(waiter.effect))
+        };
+        for waiter in commit_queue.remove_abandoned(world.now, is_abandoned) {
+            self.process().node.record_failed_store();
+            let failed = Completion::Committed(Err(PeerError::Busy));
+            self.schedule_soon(world, HostEvent::Complete(waiter.task, waiter.effect, failed));
         }
-        let committed = process.db.commit_with_blocks(group.batches(), &blocks);
+    }
+
+    /// The writer: commits the next group of the waiting batches in one transaction.
+    pub(super) fn commit_queued_batches(&mut self, world: &mut World) {
+        self.fail_abandoned_batches(world);
+        let process = self.process();
+        let mut group = process.commit_queue.take_group(world.now, false);
+        let waiters = group.waiters.iter_mut();
+        let blocks: Vec<_> = waiters.filter_map(|waiter| waiter.deferred.take()).collect();
+        let committed = process.db.commit_with_blocks(&group.batches, &blocks);
+        // A simulated commit takes no time. Some count as slow, so that requests pass the jobs.
+        let took =
+            Duration::from_millis(if world.stats.commits.is_multiple_of(3) { 1000 } else { 1 });
+        process.commit_queue.record_commit(world.now, &group, took);
         world.stats.commits += 1;
-        let count = group.batches().len();
+        let count = group.batches.len();
         world.trace.record(world.now, format_args!("{count} batches committed"));
         if let Err(error) = &committed
             && self.options.has_failing_disks
@@ -360,12 +378,12 @@ impl Host {
             self.exit(world, &error.to_string());
         }
         if let Ok(outcomes) = &committed {
-            world.last_copies.note_commit(group.batches());
-            let dropped = world.drop_check.note_commit(group.batches(), outcomes);
+            world.last_copies.note_commit(&group.batches);
+            let dropped = world.drop_check.note_commit(&group.batches, outcomes);
             world.removals.extend(dropped.into_iter().map(|removal| (self.number, removal)));
         }
-        let are_replicated: Vec<bool> = group.batches().iter().map(Batch::is_replicated).collect();
-        for (at, waiter) in group.take_waiters().into_iter().enumerate() {
+        let are_replicated: Vec<bool> = group.batches.iter().map(Batch::is_replicated).collect();
+        for (at, waiter) in group.waiters.into_iter().enumerate() {
             let outcome = match &committed {
                 Ok(outcomes) => outcomes[at].clone(),
                 Err(error) => Err(error.clone()),

@@ -1,9 +1,6 @@
 //! Boots and crashes the process of a host.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use mews_core::{
     admin::auth::Tokens,
@@ -78,7 +75,7 @@ impl Host {
             tasks: BTreeMap::new(),
             pending_effects: BTreeMap::new(),
             held_effects: Vec::new(),
-            commit_queue: VecDeque::new(),
+            commit_queue: Default::default(),
             is_committing: false,
             block_queue: Vec::new(),
             is_storing: false,

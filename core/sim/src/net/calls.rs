@@ -2,7 +2,7 @@
 
 use mews_core::{
     effect::PeerError,
-    wire::{Message, Rate, Rates},
+    wire::{Message, Priority, Rate, Rates},
 };
 
 use super::{CallToken, Caller, ConnectionEnd, FAST_RATE, Net, NetEvent, OpenCall, OutgoingCall};
@@ -53,7 +53,8 @@ impl Net {
             call.timeout.duration(),
             world::WorldEvent::Net(NetEvent::CallTimeout(token)),
         );
-        world.schedule(wait, world::WorldEvent::Net(NetEvent::Request(token, call.message)));
+        let request = NetEvent::Request(token, call.priority, call.message);
+        world.schedule(wait, world::WorldEvent::Net(request));
     }
 
     pub(super) fn deliver_request(
@@ -61,6 +62,7 @@ impl Net {
         world: &mut World,
         hosts: &mut [Host],
         token: CallToken,
+        priority: Priority,
         message: Message,
     ) {
         let Some(conn) = self.conns.get(&token.conn) else { return };
@@ -75,12 +77,13 @@ impl Net {
         if self.rng.one_in(every) {
             return self.reset_connection(world, hosts, token.conn);
         }
-        let Some(NetEvent::Request(token, message)) =
-            self.hold_if_blocked(world, token.conn, from, NetEvent::Request(token, message))
+        let request = NetEvent::Request(token, priority, message);
+        let Some(NetEvent::Request(token, priority, message)) =
+            self.hold_if_blocked(world, token.conn, from, request)
         else {
             return;
         };
-        hosts[there].serve_peer(world, link, token, message);
+        hosts[there].serve_peer(world, link, token, priority, message);
     }
 
     pub(super) fn deliver_reply(

@@ -210,10 +210,10 @@ impl Net {
         let Some(wire) = self.find_wire(conn, end) else { return };
         match event {
             wire::Event::Established { .. } => {}
-            wire::Event::Request { stream, mut message, .. } => {
+            wire::Event::Request { stream, priority, mut message } => {
                 let token = CallToken { conn, stream: message.head.get_u64(), from: 1 - end };
                 wire.peer_requests.insert(token.stream, stream);
-                self.deliver_request(world, hosts, token, message);
+                self.deliver_request(world, hosts, token, priority, message);
             }
             wire::Event::Response { stream, result } => {
                 let stream =

@@ -3,22 +3,24 @@
 use std::{
     fs, io,
     path::PathBuf,
-    sync::Arc,
+    pin::pin,
+    sync::{Arc, Weak},
     thread,
     time::{Duration, Instant},
 };
 
+use futures_util::future::maybe_done;
 use mews_core::{
     block::{deferred::DeferredBlock, files::BlockPin},
     daemon::messages,
     effect::PeerError,
     store::{
         self, Batch, Outcome, StoreError,
-        group::CommitGroup,
+        group::{CommitQueue, QueuedBatch},
         redb::{Db, is_page_damage},
         reserve::SpaceReserve,
     },
-    time::Timestamp,
+    time::{self, Timestamp},
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -34,9 +36,6 @@ const QUEUE_LEN: usize = store::group::GROUP_BATCHES_MAX;
 // A hung disk keeps a group and the queue. If these took all permits, no task with a detached effect could end.
 const _: () = assert!(store::group::GROUP_BATCHES_MAX + QUEUE_LEN < DETACHED_EFFECTS_MAX);
 
-/// Bytes of deferred blocks in a transaction, before its last one. Its record is a copy of them.
-const GROUP_BLOCK_BYTES_MAX: usize = 512 << 10;
-
 /// The block that a batch refers to.
 pub struct StoredBlock {
     /// Kept until the commit is over, even if its waiter is cancelled: until the batch has made its reference, only the
@@ -49,18 +48,24 @@ pub struct StoredBlock {
 /// The queue of the writer thread.
 #[derive(Clone)]
 pub struct Writer {
-    queue: mpsc::Sender<(Batch, CommitWaiter)>,
+    queue: mpsc::Sender<QueuedBatch<CommitWaiter>>,
     reserve: Arc<SpaceReserve>,
     ballast: Arc<Ballast>,
 }
 
 struct CommitWaiter {
-    done: oneshot::Sender<Result<Outcome, StoreError>>,
+    done: oneshot::Sender<Result<Outcome, PeerError>>,
     block: Option<Box<StoredBlock>>,
+    /// For a background batch: alive until it is abandoned or cancelled.
+    interest: Weak<()>,
 }
 
 impl CommitWaiter {
-    fn complete(self, outcome: Result<Outcome, StoreError>) {
+    fn is_abandoned(&self) -> bool {
+        self.interest.strong_count() == 0
+    }
+
+    fn complete(self, outcome: Result<Outcome, PeerError>) {
         // The waiter may be cancelled; the commit remains.
         drop(self.done.send(outcome));
     }
@@ -98,16 +103,20 @@ impl Writer {
             && let Ok(place) = self.queue.try_reserve()
         {
             let (done, _) = oneshot::channel();
-            place.send((Batch::new(Timestamp(0), Vec::new()), CommitWaiter { done, block: None }));
+            let batch = Batch::new(Timestamp(0), Vec::new());
+            let waiter = CommitWaiter { done, block: None, interest: Weak::new() };
+            place.send(QueuedBatch { batch, waiter, is_background: false, block_bytes: 0 });
         }
     }
 
     /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its disk is full.
-    /// Once `abandoned`, it does not wait for room in the queue.
+    /// Once `abandoned`, it does not wait for room in the queue, and a background batch
+    /// waits only briefly for its admission.
     pub async fn commit(
         &self,
         batch: Batch,
         block: Option<Box<StoredBlock>>,
+        is_background: bool,
         abandoned: impl Future<Output = ()>,
     ) -> Result<Outcome, PeerError> {
         if self.ballast.is_waiting() {
@@ -115,9 +124,22 @@ impl Writer {
         }
         self.ballast.retry_if_refused(|| self.reserve.admit(&batch))?;
         let (done, outcome) = oneshot::channel();
-        let place = reserve_place(&self.queue, abandoned).await?;
-        place.send((batch, CommitWaiter { done, block }));
-        outcome.await.unwrap_or(Err(StoreError::Closed)).map_err(PeerError::Store)
+        let mut abandoned = pin!(maybe_done(abandoned));
+        let place = reserve_place(&self.queue, abandoned.as_mut()).await?;
+        let deferred = block.as_ref().and_then(|block| block.deferred.as_ref());
+        let block_bytes = deferred.map_or(0, DeferredBlock::stored_len);
+        let interest = is_background.then(|| Arc::new(()));
+        let weak = interest.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let waiter = CommitWaiter { done, block, interest: weak };
+        place.send(QueuedBatch { batch, waiter, is_background, block_bytes });
+        let lose_interest = async {
+            if let Some(interest) = interest {
+                abandoned.await;
+                drop(interest);
+            }
+            std::future::pending().await
+        };
+        race(outcome, lose_interest).await.unwrap_or(Err(PeerError::Store(StoreError::Closed)))
     }
 }
 
@@ -144,41 +166,48 @@ fn run_writer(
     db: &Db,
     database_path: PathBuf,
     (space, commits): (&SpaceReserve, &CommitTimer),
-    queue: &mut mpsc::Receiver<(Batch, CommitWaiter)>,
+    arrivals: &mut mpsc::Receiver<QueuedBatch<CommitWaiter>>,
 ) -> Result<(), StoreError> {
-    let mut group = CommitGroup::default();
+    let started = Instant::now();
+    let now = || time::Instant(0).after(started.elapsed());
+    let mut queue = CommitQueue::default();
     let mut checkpoints = CheckpointSchedule { interval: CHECKPOINT_CHANGES_MAX, database_path };
-    while let Some(first) = queue.blocking_recv() {
+    loop {
+        for waiter in queue.remove_abandoned(now(), CommitWaiter::is_abandoned) {
+            waiter.complete(Err(PeerError::Busy));
+        }
+        if queue.is_empty() {
+            let Some(first) = arrivals.blocking_recv() else { return Ok(()) };
+            queue.push(now(), first);
+        }
         // A disk that does not report its space may be full.
         let full_disk = space.is_disk_full().unwrap_or(true);
-        let mut blocks = Vec::new();
-        let mut block_bytes = 0;
-        let waiting = std::iter::from_fn(|| queue.try_recv().ok());
-        for (batch, mut waiter) in std::iter::once(first).chain(waiting) {
-            if let Some(block) = waiter.block.as_mut().and_then(|block| block.deferred.take()) {
-                block_bytes += block.stored_len();
-                blocks.push(block);
-            }
-            group.push(batch, waiter);
-            if group.is_full(full_disk) || block_bytes >= GROUP_BLOCK_BYTES_MAX {
-                break;
-            }
+        let arrived_at = now();
+        while queue.has_room()
+            && let Ok(batch) = arrivals.try_recv()
+        {
+            queue.push(arrived_at, batch);
         }
+        let mut group = queue.take_group(arrived_at, full_disk);
+        let stored = group.waiters.iter_mut().filter_map(|waiter| waiter.block.as_mut());
+        let blocks: Vec<_> = stored.filter_map(|block| block.deferred.take()).collect();
         let began = Instant::now();
         commits.begin(began);
-        let committed = db.commit_with_blocks(group.batches(), &blocks);
+        let committed = db.commit_with_blocks(&group.batches, &blocks);
         drop(blocks);
         commits.end(Instant::now());
         let took = began.elapsed();
-        store::count_commit(db.metrics(), group.batches(), took);
-        let waiters = group.take_waiters();
+        store::count_commit(db.metrics(), &group.batches, took);
+        queue.record_commit(now(), &group, took);
+        drop(group.batches);
+        let waiters = group.waiters;
         match committed {
             Ok(outcomes) => {
                 if outcomes.iter().any(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))) {
                     commits.count_sync(took);
                 }
                 for (waiter, outcome) in waiters.into_iter().zip(outcomes) {
-                    waiter.complete(outcome);
+                    waiter.complete(outcome.map_err(PeerError::Store));
                 }
                 commits.begin(Instant::now());
                 checkpoints.checkpoint_if_due(db, space).or_else(survive_damage)?;
@@ -186,13 +215,12 @@ fn run_writer(
             }
             Err(error) => {
                 for waiter in waiters {
-                    waiter.complete(Err(error.clone()));
+                    waiter.complete(Err(PeerError::Store(error.clone())));
                 }
                 survive_damage(error)?;
             }
         }
     }
-    Ok(())
 }
 
 /// A damaged database refuses unsafe commits itself. The node must keep running, to report the damage and to salvage it.

@@ -177,6 +177,7 @@ impl<R: Runtime> Blocks<R> {
         block: Payload,
         then: Batch,
         writer: &Writer,
+        is_background: bool,
         abandoned: impl Future<Output = ()>,
     ) -> Result<Outcome, PeerError> {
         let hash = block.hash();
@@ -202,7 +203,7 @@ impl<R: Runtime> Blocks<R> {
         };
         let stored = Box::new(race(stored, given_up).await?);
         drop(block);
-        writer.commit(then.with_stored_block(hash), Some(stored), abandoned).await
+        writer.commit(then.with_stored_block(hash), Some(stored), is_background, abandoned).await
     }
 
     /// Boxed, because the future of each effect would have its size.
