@@ -7,6 +7,7 @@
 
 mod cx;
 mod meter;
+mod pages;
 mod record;
 mod wait;
 
@@ -27,6 +28,7 @@ use mews_base::{
     time::{Instant, Now},
 };
 use mews_http::ResponseHead;
+use mews_store::row_limit::RowLimit;
 
 use crate::{
     effect::{Completion, Effect, EffectId},
@@ -40,6 +42,7 @@ use meter::{TaskMeter, count_received_bytes};
 
 pub use cx::Cx;
 pub use meter::TransferredBytes;
+pub use pages::PageKind;
 pub use record::{ChangeProgress, list_log_fields};
 pub use wait::{CommandWait, Wait};
 
@@ -64,6 +67,8 @@ struct TaskContext {
     /// Goes with the task's calls to other nodes.
     origin: Origin,
     transferred: TransferredBytes,
+    /// At most one entry for each kind of work and node.
+    page_limits: BTreeMap<PageKind, RowLimit>,
     /// The declared length of the request's body.
     body_len: Option<u64>,
     failed: bool,
@@ -174,6 +179,7 @@ impl Task {
                 request: None,
                 origin: Origin::default(),
                 transferred: TransferredBytes::default(),
+                page_limits: BTreeMap::new(),
                 body_len: None,
                 failed: false,
                 progress: ChangeProgress::None,

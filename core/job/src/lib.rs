@@ -30,6 +30,7 @@ mod lifecycle;
 mod orphans;
 mod outcome;
 mod pacing;
+mod pages;
 pub mod pass;
 mod queue;
 mod quotas;

@@ -11,7 +11,16 @@ use super::{list_sources, read_code};
 const LAYERS: [(&str, &[&str]); 4] = [
     (
         "helpers",
-        &["file_presence", "outcome", "pacing", "pass", "row_origin", "rows", "version_name"],
+        &[
+            "file_presence",
+            "outcome",
+            "pacing",
+            "pages",
+            "pass",
+            "row_origin",
+            "rows",
+            "version_name",
+        ],
     ),
     ("facts", &["facts"]),
     ("rules for deleting", &["gc"]),

@@ -11,7 +11,7 @@ use mews_cluster::{
     effect::PeerError,
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
-    task::Cx,
+    task::{Cx, PageKind},
     view::View,
 };
 use mews_domain::{
@@ -20,7 +20,7 @@ use mews_domain::{
     pager::{Pager, Paging},
 };
 use mews_store::{
-    Batch, Read, Table,
+    Batch, Op, Read, Table,
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -34,9 +34,15 @@ use super::{
     veto::{self, CleanupError, Deletion, Doubt, Permit, Scope},
 };
 use crate::{
-    pacing::rest_after_page,
+    pacing::{rest_after_page, run_concurrently},
+    pages::split_into_pages,
     rows::{commit_local, commit_quorum, get_row, remove_op},
 };
+
+/// The references in one batch at most. A quorum does not wait for its slowest replica, so the
+/// pages may be too large for that disk. Its writer can admit small batches one by one, while those
+/// of a page share a sync on the other replicas.
+const REFERENCES_PER_BATCH: usize = 64;
 
 /// Data or an upload: both have rows under an id at a position, and an intent there.
 #[derive(Clone, Copy)]
@@ -146,10 +152,10 @@ impl DataRef<'_> {
         Ok(())
     }
 
-    /// Drops the references of the data to these blocks, in one batch for each replica set. The other replicas of the list
-    /// do the same, and the later ones find it done.
+    /// Drops the references of the data to these blocks, for one replica set after the other. The
+    /// other replicas of the list do the same, and the later ones find it done.
     async fn drop_references(self, blocks: Vec<Hash>) -> Result<(), PeerError> {
-        let Self { cx, id, .. } = self;
+        let Self { cx, .. } = self;
         if cx.view().is_left_out {
             // The drop may come from one side of a fork, while the present holders need the data.
             return Ok(());
@@ -167,17 +173,31 @@ impl DataRef<'_> {
             }
         }
         for (at, blocks) in groups {
-            let keys = blocks.iter().map(|block| (Table::BlockRef, key::block_ref(*block, id)));
-            let rows = quorum::read(cx, at, Read::Get(keys.collect())).await?.into_values();
-            let mut ops = Vec::new();
-            for (block, value) in blocks.into_iter().zip(rows) {
-                if table::decode_optional(Table::BlockRef, value)? != Some(BlockRefRow::Dropped) {
-                    ops.push(drop_reference_op(cx.view(), block, id));
-                }
+            let ops = self.list_missing_drops(at, &blocks).await?;
+            for page in split_into_pages(cx, PageKind::at_quorum("drop references"), &ops) {
+                let batches = page.chunks(REFERENCES_PER_BATCH);
+                let commits: Vec<_> =
+                    batches.map(|ops| commit_quorum(cx, at, ops.to_vec())).collect();
+                run_concurrently(commits.len(), commits).await?;
             }
-            commit_quorum(cx, at, ops).await?;
         }
         Ok(())
+    }
+
+    /// The changes that drop the references to these blocks, except those that are dropped already.
+    async fn list_missing_drops(self, at: Position, blocks: &[Hash]) -> Result<Vec<Op>, PeerError> {
+        let Self { cx, id, .. } = self;
+        let mut ops = Vec::new();
+        for page in split_into_pages(cx, PageKind::at_quorum("read references"), blocks) {
+            let keys = page.iter().map(|block| (Table::BlockRef, key::block_ref(*block, id)));
+            let rows = quorum::read(cx, at, Read::Get(keys.collect())).await?.into_values();
+            for (block, value) in page.iter().zip(rows) {
+                if table::decode_optional(Table::BlockRef, value)? != Some(BlockRefRow::Dropped) {
+                    ops.push(drop_reference_op(cx.view(), *block, id));
+                }
+            }
+        }
+        Ok(ops)
     }
 
     /// [`Self::drop_if_unused`] for data that nobody has given up. During a doubt, the data is not marked as abandoned, so

@@ -2,10 +2,10 @@
 //! deleted later. For data on several nodes see [`super::drop_replicated`].
 
 use mews_base::id::Position;
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, view::View};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::PageKind, view::View};
 use mews_domain::{
     data::drop_reference_op,
-    pager::{Pager, Paging},
+    pager::{PAGE_ROWS, Pager, Paging},
 };
 use mews_store::{
     Table,
@@ -15,6 +15,7 @@ use mews_store::{
 use super::{drop_replicated::DataRef, veto::Permit};
 use crate::{
     pacing::{rest_after_page, run_concurrently},
+    pages::PageTimer,
     rows::{commit_quorum, remove_op},
 };
 
@@ -34,7 +35,11 @@ impl DataRef<'_> {
         let list = key::data_range(position, id);
         let mut pager =
             Pager::quorum(cx, position, Table::BlockList, list).paging(Paging::Draining);
-        while let Some(rows) = pager.next_page().await? {
+        let kind = PageKind::at_quorum("drop listed blocks");
+        loop {
+            pager = pager.limit_at_most(cx.page_rows(kind).min(PAGE_ROWS));
+            let Some(rows) = pager.next_page().await? else { return Ok(()) };
+            let count = rows.len();
             let mut ops = Vec::with_capacity(2 * rows.len());
             let mut elsewhere = Vec::new();
             for (row_key, value) in rows {
@@ -49,10 +54,11 @@ impl DataRef<'_> {
                 ops.push(remove_op(Table::BlockList, row_key));
             }
             run_concurrently(CONCURRENT_DROPS, elsewhere).await?;
+            let timer = PageTimer::begin(cx, kind);
             commit_quorum(cx, position, ops).await?;
+            timer.end(count);
             rest_after_page(&pager, WorkKind::Backlog).await;
         }
-        Ok(())
     }
 }
 

@@ -12,7 +12,11 @@ use mews_base::{
     id::{NodeId, Position},
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, task::Cx, view::OwnTime};
+use mews_cluster::{
+    effect::PeerError,
+    task::{Cx, PageKind},
+    view::OwnTime,
+};
 use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Op, Read, Table,
@@ -23,7 +27,8 @@ use mews_store::{
 use crate::{
     facts::offload_progress::{PROGRESS_ROW, Phase},
     pacing::{backoff_since, run_concurrently},
-    rows::{commit_local, malformed_key, parse_position, remove_op},
+    pages::split_into_pages,
+    rows::{malformed_key, parse_position, remove_op},
 };
 
 /// Retry delays of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
@@ -108,7 +113,17 @@ pub(crate) async fn collect_tombstones(
     }
     let groups = groups.into_iter().map(|(nodes, group)| collect_group(cx, nodes, group)).collect();
     ops.extend(run_concurrently(CONCURRENT_GROUPS, groups).await?.into_iter().flatten());
-    commit_local(cx, ops).await
+    commit_collections(cx, cx.view().node, &ops).await
+}
+
+/// Commits in pages. Each page begins with a collection, so that the two changes that postpone a
+/// job stay in one batch.
+async fn commit_collections(cx: &Cx, node: NodeId, ops: &[Op]) -> Result<(), PeerError> {
+    let units: Vec<&[Op]> = ops.chunk_by(|_, next| !matches!(next, Op::Collect { .. })).collect();
+    for page in split_into_pages(cx, PageKind::at(node, "collect tombstones"), &units) {
+        cx.commit(node, Batch::new(cx.now().wall, page.concat())).await?;
+    }
+    Ok(())
 }
 
 /// The nodes that may have a deleted row.
@@ -161,7 +176,7 @@ async fn collect_group(
         }
         let forget: Vec<Op> =
             collectable.iter().map(Tombstone::collect_op).collect::<Result<_, _>>()?;
-        if let Err(error) = cx.commit(*node, Batch::new(cx.now().wall, forget)).await {
+        if let Err(error) = commit_collections(cx, *node, &forget).await {
             // That node collects them later. Nodes that have collected them sync them back from it, and wait again.
             log::debug!("cannot collect {} tombstones on {node}: {error}", collectable.len());
             waiting.append(&mut collectable);

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use mews_base::id::{Hash, NodeId, Position};
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::PageKind};
 use mews_domain::{
     meta::{self, MetaRows},
     pager::{PAGE_ROWS, Pager, ScanSource, page_limit},
@@ -32,6 +32,7 @@ use super::{
 };
 use crate::{
     pacing::rest_after_page,
+    pages::split_into_pages,
     rows::{commit_if_unchanged, commit_local, parse_position, remove_op},
 };
 
@@ -174,6 +175,7 @@ impl Keeper<'_> {
         let pin_data = |id| pin_op(DATA_PIN_PREFIX, &key::intent(position, id), &stored.0);
         let Some(lists) = reader.list_data(position, content).await? else { return Ok(false) };
         let mut ops = Vec::from_iter(content.data_id().map(pin_data));
+        let kind = PageKind::at(cx.view().node, "pin blocks");
         for mut list in lists {
             ops.push(pin_data(list.data));
             while let Some(page) = reader.read_blocks(position, &mut list).await? {
@@ -181,7 +183,10 @@ impl Keeper<'_> {
                     page.iter().map(|(_, it)| pin_op(BLOCK_PIN_PREFIX, &it.block.0, &stored.0)),
                 );
                 if ops.len() >= PAGE_ROWS {
-                    commit_local(cx, std::mem::take(&mut ops)).await?;
+                    for page in split_into_pages(cx, kind, &ops) {
+                        commit_local(cx, page.to_vec()).await?;
+                    }
+                    ops.clear();
                 }
             }
             if !list.is_at_end() {

@@ -6,7 +6,9 @@ use mews_base::{
     id::{NodeId, Position},
     time::Instant,
 };
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, view::SyncLimits};
+use mews_cluster::{
+    effect::PeerError, node::pace::WorkKind, quorum, task::PageKind, view::SyncLimits,
+};
 use mews_domain::meta;
 use mews_store::{
     Guard, Op, StoreError, Table,
@@ -23,6 +25,7 @@ use mews_store::{
 use super::{SyncError, SyncRun};
 use crate::{
     pacing::{run_concurrently, yield_to_requests},
+    pages::split_into_pages,
     rows::commit_if,
 };
 
@@ -445,15 +448,22 @@ impl SyncRun<'_> {
         ops: Vec<Op>,
         guard: Guard,
     ) -> Result<bool, PeerError> {
-        if ops.is_empty() {
-            return Ok(true);
+        let kind = PageKind::at(self.cx.view().node, "merge rows");
+        for page in split_into_pages(self.cx, kind, &ops) {
+            if !self.merge_page(peer, page, &guard).await? {
+                return Ok(false);
+            }
         }
-        match commit_if(self.cx, ops.clone(), guard.clone()).await {
+        Ok(true)
+    }
+
+    async fn merge_page(&self, peer: NodeId, ops: &[Op], guard: &Guard) -> Result<bool, PeerError> {
+        match commit_if(self.cx, ops.to_vec(), guard.clone()).await {
             Err(PeerError::Store(StoreError::Damaged { .. })) => {}
             done => return done,
         }
         for op in ops {
-            match commit_if(self.cx, vec![op], guard.clone()).await {
+            match commit_if(self.cx, vec![op.clone()], guard.clone()).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {

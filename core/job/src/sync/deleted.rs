@@ -30,7 +30,7 @@ use mews_cluster::{
     effect::PeerError,
     node::pace::WorkKind,
     rpc::{RPC_TIMEOUT, RPC_TIMEOUT_MAX},
-    task::Reason,
+    task::{PageKind, Reason},
     view::{Consistency, View},
 };
 use mews_domain::pager::{PAGE_ROWS, Pager};
@@ -60,6 +60,7 @@ use crate::{
         remains::{DataRemains, read_remains},
     },
     pacing::{rest_after_page, run_concurrently},
+    pages::split_into_pages,
     row_origin,
     rows::remove_op,
 };
@@ -249,7 +250,10 @@ impl SyncRun<'_> {
                 deleted = self.filter_unlisted(deleted).await;
             }
             removed += deleted.len();
-            self.remove_rows(&deleted).await?;
+            let kind = PageKind::at(self.cx.view().node, "remove deleted rows");
+            for page in split_into_pages(self.cx, kind, &deleted) {
+                self.remove_rows(page).await?;
+            }
             let doubtful: Vec<_> =
                 doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
             doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
@@ -391,9 +395,6 @@ impl SyncRun<'_> {
             });
             Batch { guards: unchanged.collect(), ..Batch::new(now, ops) }
         };
-        if rows.is_empty() {
-            return Ok(());
-        }
         if let Outcome::Refused { .. } = self.cx.commit(self.cx.view().node, batch(rows)).await? {
             for row in rows {
                 self.cx.commit(self.cx.view().node, batch(&[row])).await?;

@@ -21,6 +21,7 @@ mod objects;
 mod offload;
 mod old_drops;
 mod origin;
+mod page_sizes;
 mod passes;
 mod pause;
 mod presence;

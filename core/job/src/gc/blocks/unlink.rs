@@ -2,7 +2,11 @@
 //! and after a disk was away or has failed.
 
 use mews_base::id::Hash;
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx};
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    task::{Cx, PageKind},
+};
 use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Op, Outcome, StoreError, Table,
@@ -14,6 +18,7 @@ use crate::{
     JobOutcome,
     gc::veto::{Deletion, Permit},
     pacing::rest_after_page,
+    pages::split_into_pages,
     pass::RowPass,
     rows::{commit_local, is_database_failure, remove_op},
 };
@@ -32,35 +37,48 @@ pub(crate) struct Reaped {
     pub(crate) failed: Vec<(ReapEntry, PeerError)>,
 }
 
-/// Deletes unreferenced blocks and their entries in one transaction. If a row is damaged, tries each block alone to find it.
+/// Deletes unreferenced blocks and their entries, and then unlinks their files.
 pub(crate) async fn reap_entries(
     cx: &Cx,
     permit: Permit,
     entries: Vec<ReapEntry>,
 ) -> Result<Reaped, PeerError> {
     debug_assert!(permit.is_for(Deletion::UnreferencedBlock));
-    match commit_reaps(cx, &entries).await {
-        Ok(deleted) => return Ok(Reaped { deleted, failed: Vec::new() }),
+    let mut reaped = Reaped::default();
+    let mut result = Ok(());
+    for page in split_into_pages(cx, PageKind::at(cx.view().node, "reap blocks"), &entries) {
+        result = reap_page(cx, page, &mut reaped).await;
+        if result.is_err() {
+            break;
+        }
+    }
+    // Also after a failure, which a full disk may have caused.
+    let unlinked = unlink_files(cx, reaped.deleted.clone()).await;
+    result.and(unlinked).map(|()| reaped)
+}
+
+/// Reaps blocks in one transaction. If a row is damaged, tries each block alone to find it.
+async fn reap_page(cx: &Cx, entries: &[ReapEntry], reaped: &mut Reaped) -> Result<(), PeerError> {
+    match commit_reaps(cx, entries).await {
+        Ok(deleted) => {
+            reaped.deleted.extend(deleted);
+            return Ok(());
+        }
         Err(PeerError::Store(StoreError::Damaged { .. })) => {}
         Err(error) => return Err(error),
     }
-    let mut reaped = Reaped::default();
     for entry in entries {
-        let committed = commit_reaps(cx, std::slice::from_ref(&entry)).await;
-        match committed {
+        match commit_reaps(cx, std::slice::from_ref(entry)).await {
             Ok(deleted) => reaped.deleted.extend(deleted),
             Err(error) if is_database_failure(&error) => return Err(error),
-            Err(error) => reaped.failed.push((entry, error)),
+            Err(error) => reaped.failed.push((entry.clone(), error)),
         }
     }
-    Ok(reaped)
+    Ok(())
 }
 
-/// [Reaps](Op::Reap) the blocks, removes their entries, and then unlinks their files. Returns the reaped blocks.
+/// [Reaps](Op::Reap) the blocks, and removes their entries. Returns the reaped blocks.
 async fn commit_reaps(cx: &Cx, entries: &[ReapEntry]) -> Result<Vec<Hash>, PeerError> {
-    if entries.is_empty() {
-        return Ok(Vec::new());
-    }
     let mut ops = Vec::new();
     for (row_key, block) in entries {
         ops.push(Op::Reap { block: *block });
@@ -74,7 +92,6 @@ async fn commit_reaps(cx: &Cx, entries: &[ReapEntry]) -> Result<Vec<Hash>, PeerE
         reaped.iter().all(|block| entries.iter().any(|(_, queued)| queued == block)),
         "only queued blocks are reaped"
     );
-    unlink_files(cx, reaped.clone()).await?;
     Ok(reaped)
 }
 
