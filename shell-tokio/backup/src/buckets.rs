@@ -49,7 +49,7 @@ pub struct BucketPlan {
     pub objects_left_in_place: u64,
     /// The folders of the buckets that a restore has not finished, selected or not.
     pub unfinished: BTreeSet<String>,
-    /// The folders of the unfinished buckets that the run cannot copy. Their missing objects must
+    /// The folders of the incomplete buckets that the run cannot copy. Their missing objects must
     /// neither count as deleted, nor become part of a run with other access settings.
     pub left_out: Vec<String>,
 }
@@ -107,7 +107,7 @@ pub fn plan_buckets(
             let may_lack_objects = coverage == Coverage::AfterLoss || is_unfinished(new);
             if may_lack_objects && is_equally_public(&old.bucket, &new.bucket) {
                 plan.keeping_vanished_keys.insert(old.folder);
-            } else if is_unfinished(new) {
+            } else if may_lack_objects {
                 plan.selected.remove(&old.folder);
                 plan.left_out.push(old.folder.clone());
                 *new = old;

@@ -184,8 +184,8 @@ fn note_unfinished_restores(
     }
     for bucket in left_out {
         report.omissions.add(format!(
-            "bucket {bucket}: not copied, because its restore has not finished and its access \
-             settings differ from the backup's; see `mews fix`"
+            "bucket {bucket}: not copied, because it may lack objects of the backup, and its \
+             access settings differ from the backup's; see `mews fix`"
         ));
         report.lasting_omissions += 1;
     }

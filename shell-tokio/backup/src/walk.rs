@@ -327,9 +327,16 @@ impl BucketWalk<'_> {
     /// deleted. `old` has the key's entries in the catalog.
     fn may_be_lost(&self, old: &[Entry], listed: &[ObjectRecord]) -> bool {
         let Some(entry) = old.first() else { return false };
+        let is_outdated = match self.run.coverage {
+            Coverage::AfterLoss => is_rolled_back(old, listed),
+            // The unfinished restore may have yet to override this delete marker.
+            Coverage::Whole | Coverage::Partial => {
+                listed.last().is_some_and(|newest| newest.delete_marker)
+                    && list_present_versions(old).last().is_some_and(|it| !it.delete_marker)
+            }
+        };
         self.run.keeping_vanished_keys.contains(self.bucket_folder)
-            && (is_cut_short(old, listed)
-                || (self.run.coverage == Coverage::AfterLoss && is_rolled_back(old, listed)))
+            && (is_cut_short(old, listed) || is_outdated)
             && !self.run.source.excludes_key(self.bucket, &entry.object.key)
     }
 

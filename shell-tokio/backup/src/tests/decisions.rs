@@ -401,8 +401,10 @@ fn vanished_keys_and_buckets_stay_in_place_while_the_store_reports_a_loss() {
     // The private object must not become a part of a run in which its bucket is public.
     let mut published = after_loss();
     published.buckets[0].public_prefixes = Some(Vec::new());
-    bench.run_with(&build_store("b=3 c=4"), published);
-    assert_eq!(bench.list_files("files"), ["/b=3", "/c=4"]);
+    let report = bench.run_with(&build_store("b=3 c=4 d=5"), published);
+    assert_eq!(bench.list_files("files"), ["/a=1", "/b=3", "/c=4"]);
+    let run = Folder::open_for_reading(&bench.dir).unwrap().read_run(report.run).unwrap();
+    assert_eq!(run.buckets[0].bucket.public_prefixes, None);
 }
 
 #[test]

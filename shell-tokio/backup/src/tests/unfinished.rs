@@ -25,6 +25,13 @@ fn missing_keys_and_versions_stay_until_the_restore_has_ended() {
 }
 
 #[test]
+fn a_delete_marker_that_the_restore_has_yet_to_override_is_not_recorded() {
+    let mut bench = Bench::begin_short_backup("a=1 b=2,-");
+    let report = run_during_restore(&mut bench, "a=1,- b=2,-", |_| {});
+    assert_eq!(bench.read_state(report.run), parse_objects("a=1 b=2,-"));
+}
+
+#[test]
 fn a_bucket_that_the_restore_has_yet_to_create_stays() {
     let mut bench = Bench::begin_short_backup("a=1");
     bench.day += 1;
