@@ -114,6 +114,8 @@ impl RestoreArgs {
         parts.retain(|pattern| pattern.contains(['/', '*', '?']));
         parts.sort();
         parts.extend(self.prefix.iter().map(|prefix| format!("--prefix {prefix}")));
+        // Another bucket, such as that of held objects, completes no restore of the target.
+        parts.extend(self.to.iter().map(|name| format!("--to {name}")));
         if only_missing {
             parts.push("only missing".to_owned());
         }

@@ -71,10 +71,13 @@ pub fn apply_plan(
     let marked = add_copy_marks(session, &surveys, &mut applier);
 
     let mut ready = Vec::new();
+    let mut lacks_bucket = false;
     for (position, survey) in surveys.into_iter().enumerate() {
         let name = session.name_bucket(position);
+        let Some(survey) = survey else { continue };
         // A bucket has no ID if its creation has failed. The applier reports that.
-        let (Some(id), Some(survey)) = (applier.bucket_ids.get(&name).cloned(), survey) else {
+        let Some(id) = applier.bucket_ids.get(&name).cloned() else {
+            lacks_bucket = true;
             continue;
         };
         match configure_bucket(session, position, id, survey) {
@@ -90,7 +93,9 @@ pub fn apply_plan(
     let filled = fill_buckets(session, ready, &progress, &mut summary);
     applier
         .apply_each(session.plan.changes.iter().filter(|change| is_last_change(session, change)));
-    for bucket in filled {
+    for mut bucket in filled {
+        // A missing bucket has no mark, so only the marks of the others keep it in the backup.
+        bucket.has_all_objects &= !lacks_bucket;
         if let Err(failure) = finish_bucket(session, &bucket, &marked, &mut summary) {
             let name = session.name_bucket(bucket.position);
             summary.record_failure(format!("bucket {name}: {failure}"));
