@@ -182,7 +182,8 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
             ],
         ),
         Question::Restore => (
-            "Repeat the restore, or keep the bucket as it is? If it is still running, wait.",
+            "Repeat the restore, or keep the bucket as it is? If it is still running, wait. If \
+             `mews fix` has begun it, give that answer again before you accept the loss.",
             vec![
                 (Kind::Leave, "Repeat it: I will run the same `mews restore` command again"),
                 (Kind::KeepBucket, "Keep the bucket as it is, without the missing objects"),

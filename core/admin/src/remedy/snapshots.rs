@@ -80,7 +80,9 @@ pub(super) fn name_snapshots(status: &Status, problem: &Problem, mut remedy: Rem
          restore --from SNAPSHOT`, and start it once with `--adopt-data`.",
         known.join(", ")
     );
-    if status.lineage.copies() == 1 {
+    if status.lineage.copies() == 1 && status.list_storage_nodes().len() > 1 {
+        advice += " Before that, run `mews settings copies 2`, and wait for the copies.";
+    } else if status.lineage.copies() == 1 {
         advice += " With one copy, this discards the node's present metadata, including all writes \
                    since the loss.";
     }
