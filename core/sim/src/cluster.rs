@@ -171,6 +171,7 @@ impl Cluster {
                 WorldEvent::Host(host, event) => {
                     self.hosts[host].handle_event(&mut self.world, event);
                     self.check_removals(host);
+                    self.make_due_wrong_drop(host);
                 }
                 WorldEvent::Net(event) => {
                     self.net.handle_event(&mut self.world, &mut self.hosts, event)
@@ -186,8 +187,9 @@ impl Cluster {
 
     /// Checks the deletions of a host's last event.
     fn check_removals(&mut self, host: usize) {
-        let World { removals, drop_check, last_copies, errors, is_split_brain, .. } =
+        let World { removals, drop_check, last_copies, errors, is_split_brain, now, .. } =
             &mut self.world;
+        drop_check.note_time(*now);
         let unlinked = self.hosts[host].disk().take_unlinked_blocks();
         errors.extend(last_copies.check_event(&self.hosts, host, !unlinked.is_empty()).err());
         removals.extend(unlinked.into_iter().map(|block| (host, Removal::File(block))));
@@ -196,6 +198,20 @@ impl Cluster {
                 drop_check.note_loss();
             }
             errors.extend(drop_check.check_removal(&self.hosts, at, removal).err());
+        }
+    }
+
+    /// Drops live data if a job of a recovery has just ended on this host.
+    fn make_due_wrong_drop(&mut self, host: usize) {
+        let Some(occasion) = self.hosts[host].take_due_drop() else { return };
+        let world = &mut self.world;
+        let time = world.true_time();
+        let dropped = world.drop_check.drop_live_data(&self.hosts, host, &mut world.rng, time);
+        for key in dropped.map_err(|error| world.errors.push(error)).unwrap_or_default() {
+            world.trace.record(world.now, format_args!("host {host} wrongly drops {key}"));
+            world.stats.wrong_drops += 1;
+            world.last_copies.exempt_key(key);
+            self.hosts[host].note_wrong_drop(occasion);
         }
     }
 

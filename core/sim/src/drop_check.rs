@@ -3,9 +3,15 @@
 //!
 //! * After a commit that drops data, no write quorum may have a row that refers to that data.
 //! * After the unlink of a block's last sound file, the same holds for all data that lists the
-//!   block and is not dropped.
+//!   block and is not dropped. Data that the simulator has dropped wrongly on purpose counts as not
+//!   dropped for as long as expiry must pause (`wrong_drops`).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod wrong_drops;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use mews_core::{
     id::{Hash, Position, VersionId},
@@ -18,8 +24,9 @@ use mews_core::{
         upload::{IntentRow, ManifestRow},
     },
 };
+pub(crate) use wrong_drops::PAUSE_MAX;
 
-use crate::host::Host;
+use crate::{host::Host, planted::KEEPS_FILES_IN_DOUBT};
 
 /// Data, or the parts of an upload: the position of its list, and its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +62,8 @@ pub struct DropCheck {
     listers: BTreeMap<Hash, BTreeSet<DataKey>>,
     dropped_before_loss: BTreeSet<DataKey>,
     dropped_since_loss: BTreeSet<DataKey>,
+    /// The victims of wrong drops whose files must still be kept.
+    wrongly_dropped: BTreeSet<DataKey>,
 }
 
 impl DropCheck {
@@ -99,7 +108,7 @@ impl DropCheck {
     }
 
     fn check_drop(&mut self, hosts: &[Host], at: usize, data: DataKey) -> Result<(), String> {
-        if self.dropped_before_loss.contains(&data) {
+        if self.dropped_before_loss.contains(&data) || self.wrongly_dropped.contains(&data) {
             return Ok(());
         }
         if hosts[at].view().is_some_and(|view| view.is_left_out) {
@@ -120,12 +129,14 @@ impl DropCheck {
         if live.is_empty() || hosts.iter().any(|host| host.keeps_block(block)) {
             return Ok(());
         }
-        match live.into_iter().find_map(|data| find_quorum_referrer(hosts, at, data)) {
-            Some(referrer) => Err(format!(
-                "host {at} deletes the last file of block {block:?}, and {referrer} needs it"
-            )),
-            None => Ok(()),
+        let find_need = |data| Some((data, find_quorum_referrer(hosts, at, data)?));
+        let Some((data, referrer)) = live.into_iter().find_map(find_need) else { return Ok(()) };
+        let error =
+            format!("host {at} deletes the last file of block {block:?}, and {referrer} needs it");
+        if self.wrongly_dropped.contains(&data) {
+            return Err(format!("{KEEPS_FILES_IN_DOUBT}: {error}"));
         }
+        Err(error)
     }
 
     fn is_dropped(&self, data: DataKey) -> bool {
@@ -157,10 +168,22 @@ fn find_dropped(op: &Op) -> Option<DataKey> {
     }
 }
 
+/// An object that refers to some data, and the hosts that have its row.
+struct Referrer {
+    key: String,
+    hosts: Vec<usize>,
+}
+
+impl fmt::Display for Referrer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on hosts {:?}", self.key, self.hosts)
+    }
+}
+
 /// Describes an object that refers to this data on a write quorum, if there is one. The layout of
 /// host `at` names the replicas, so each side of a fork is judged by its own rows. During a layout
 /// change, only the replicas that reads use count, because the others may have old rows.
-fn find_quorum_referrer(hosts: &[Host], at: usize, data: DataKey) -> Option<String> {
+fn find_quorum_referrer(hosts: &[Host], at: usize, data: DataKey) -> Option<Referrer> {
     let view = hosts[at].view()?;
     let replicas = view.ring.replicas(data.position);
     let holders = hosts.iter().filter(|host| replicas.nodes.contains(&host.node));
@@ -172,7 +195,7 @@ fn find_quorum_referrer(hosts: &[Host], at: usize, data: DataKey) -> Option<Stri
         return None;
     }
     let hosts: Vec<usize> = naming.iter().map(|(host, _)| *host).collect();
-    Some(format!("{key} on hosts {hosts:?}"))
+    Some(Referrer { key: key.clone(), hosts })
 }
 
 /// The key of an object that refers to this data, if any.

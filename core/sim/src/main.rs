@@ -212,6 +212,8 @@ fn format_stats(stats: &RunStats) -> String {
         (stats.absences, "long absences"),
         (stats.skews, "clocks set wrong"),
         (stats.layouts, "layouts"),
+        (stats.wrong_drops, "wrong drops"),
+        (stats.stranded_writes, "stranded writes"),
         (stats.upgrades, "releases installed"),
         (stats.reshards, "buckets resharded"),
         (stats.unavailable, "answers of 503"),

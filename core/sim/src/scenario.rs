@@ -217,6 +217,8 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             plan.moves = value.split(',').map(str::trim).map(find).collect::<Result<_, _>>()?;
         }
         "operator_client" => crate::operator::set_client(plan, seed, value)?,
+        "recoveries" if value == "yes" => plan.enable_recoveries(seed)?,
+        "wrong_drops" if value == "yes" => plan.enable_wrong_drops(seed)?,
         "bad_day" if value == "yes" => plan.enable_bad_day(seed),
         "bad_day" if value == "random" => {
             if swarm::has_bad_day(seed) {

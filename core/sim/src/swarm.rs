@@ -3,6 +3,7 @@
 
 mod bad_day;
 mod independent;
+mod recoveries;
 
 use std::time::Duration;
 
@@ -81,6 +82,8 @@ pub struct RunPlan {
     pub moves: Vec<Move>,
     /// If set, a [careful operator](crate::operator::careful) has this day, in place of the clients and faults.
     pub bad_day: Option<BadDay>,
+    /// Whether the careful operator sometimes waits for a week before acting.
+    pub waits_a_week: bool,
     /// The kinds of rounds of the [aimed clients](crate::stress::aimed), which work beside the
     /// others.
     pub(crate) aims: Vec<Aim>,
@@ -481,6 +484,7 @@ impl RunPlan {
             sleeps_long: false,
             moves: Vec::new(),
             bad_day: None,
+            waits_a_week: false,
             aims: Vec::new(),
             operator_client: crate::operator::OperatorClient::Plain,
             script: None,

@@ -72,6 +72,10 @@ pub struct RunStats {
     /// Clocks that were set wrong.
     pub skews: u64,
     pub layouts: u64,
+    /// Live data that was dropped on purpose during a recovery.
+    pub wrong_drops: u64,
+    /// Writes and deletions that only nodes which were declared lost had.
+    pub stranded_writes: u64,
     /// Hosts that got another release.
     pub upgrades: u64,
     /// Buckets that had moved to more shards when the faults ended.
@@ -120,6 +124,8 @@ impl std::ops::AddAssign for RunStats {
         self.absences += more.absences;
         self.skews += more.skews;
         self.layouts += more.layouts;
+        self.wrong_drops += more.wrong_drops;
+        self.stranded_writes += more.stranded_writes;
         self.upgrades += more.upgrades;
         self.reshards += more.reshards;
         self.unavailable += more.unavailable;

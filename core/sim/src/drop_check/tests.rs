@@ -9,8 +9,10 @@ use mews_core::{
 
 use crate::{
     client::{ClientRequest, TestContent},
+    cluster::Cluster,
     database::Engine,
     host::Crash,
+    planted::KEEPS_FILES_IN_DOUBT,
     stress::Stress,
     swarm::RunPlan,
 };
@@ -90,4 +92,32 @@ fn unlink_is_reported_only_for_the_last_file_of_a_needed_block() {
         let errors = take_errors(&mut stress);
         assert!(errors.starts_with("host 2 deletes the last file of block"), "{errors}");
     }
+}
+
+/// Drops the data of all objects wrongly, and unlinks one block on all hosts but the last.
+fn drop_wrongly_and_unlink_two_files() -> Stress {
+    let mut stress = store_object(Engine::Map);
+    let Cluster { hosts, world, .. } = &mut stress.cluster;
+    let time = world.true_time();
+    while !world.drop_check.drop_live_data(hosts, 0, &mut world.rng, time).unwrap().is_empty() {}
+    unlink_block(&stress, 0);
+    unlink_block(&stress, 1);
+    assert_eq!(take_errors(&mut stress), "");
+    stress
+}
+
+#[test]
+fn last_file_of_wrongly_dropped_data_must_outlast_the_pause() {
+    let mut stress = drop_wrongly_and_unlink_two_files();
+    unlink_block(&stress, 2);
+    let errors = take_errors(&mut stress);
+    assert!(errors.starts_with(KEEPS_FILES_IN_DOUBT), "{errors}");
+}
+
+#[test]
+fn wrongly_dropped_data_may_expire_after_the_pause() {
+    let mut stress = drop_wrongly_and_unlink_two_files();
+    stress.cluster.world.drop_check.end_pause();
+    unlink_block(&stress, 2);
+    assert_eq!(take_errors(&mut stress), "");
 }

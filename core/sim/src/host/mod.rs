@@ -23,6 +23,7 @@ mod snapshots;
 mod start;
 mod timing_faults;
 mod trust;
+mod wrong_drops;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -207,6 +208,7 @@ pub struct Host {
     damage: damage::DamageRecord,
     salvage: salvage::SalvageState,
     history: history::History,
+    wrong_drops: wrong_drops::DropSchedule,
 }
 
 impl Host {
@@ -240,6 +242,7 @@ impl Host {
             damage: damage::DamageRecord::default(),
             salvage: salvage::SalvageState::default(),
             history: history::History::new(),
+            wrong_drops: wrong_drops::DropSchedule::default(),
         }
     }
 

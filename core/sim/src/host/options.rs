@@ -29,6 +29,9 @@ pub struct HostOptions {
     /// Whether the process sometimes crashes just after a job's commit. Only while the random
     /// faults of a cluster go on.
     pub crashes_after_jobs: bool,
+    /// Whether each recovery of lost rows, and the hand-over of a node that was declared lost,
+    /// drops live data. No [`PlantedFault`], because the product must withstand these drops.
+    pub drops_during_recovery: bool,
     /// The lines of one file of the history. Without this number, the host keeps no history.
     pub history_lines: Option<usize>,
     /// Whether it is a single-node cluster.
@@ -67,6 +70,7 @@ impl Default for HostOptions {
             shrinks_downloads: false,
             delays_commits: false,
             crashes_after_jobs: false,
+            drops_during_recovery: false,
             history_lines: None,
             is_single_node: true,
             level: Level::CURRENT,

@@ -190,6 +190,7 @@ impl Host {
                     world
                         .trace
                         .record(world.now, format_args!("host {} job {}", self.number, job.name()));
+                    self.plan_wrong_drop(world, job.name(), id);
                     self.run_task(world, job, TaskKind::Job(id));
                 }
                 NodeEffect::Stop(run) => self.abort_job(world, run),
@@ -290,6 +291,7 @@ impl Host {
                 self.drain_node(world);
             }
             TaskKind::Job(id) => {
+                self.wrong_drops.note_job_end(self.boots, id);
                 self.process().node.handle_event(now, id, NodeEvent::Done);
                 self.drain_node(world);
             }

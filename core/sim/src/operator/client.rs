@@ -53,7 +53,7 @@ pub(crate) fn set_client(plan: &mut RunPlan, seed: u64, value: &str) -> Result<(
 
 /// The bytes of an object: a concatenation of contents.
 #[derive(Clone, Debug)]
-pub(super) struct Body(Vec<TestContent>);
+pub(super) struct Body(pub Vec<TestContent>);
 
 impl Body {
     pub(super) fn size(&self) -> usize {
@@ -67,14 +67,14 @@ impl Body {
 
 /// A key or a version whose contents are certain.
 #[derive(Clone, Debug)]
-struct Source {
+pub(super) struct Source {
     /// As in `x-amz-copy-source`.
     path: String,
     body: Body,
 }
 
 #[derive(Debug)]
-enum Change {
+pub(super) enum Change {
     Put(TestContent),
     Upload {
         /// Sent first, and then replaced by the first part.
@@ -84,6 +84,8 @@ enum Change {
         copied: Option<Source>,
     },
     Copy(Source),
+    /// Older contents of the key, followed by a few bytes that make the length unique.
+    Restore(Body),
     Delete,
 }
 
@@ -96,6 +98,7 @@ impl Change {
                 Some(Body(parts.iter().chain(copied).copied().collect()))
             }
             Self::Copy(source) => Some(source.body.clone()),
+            Self::Restore(body) => Some(body.clone()),
             Self::Delete => None,
         }
     }
@@ -136,8 +139,7 @@ impl Operator<'_> {
             }
             let host = self.rng.pick(&hosts);
             self.stress.sent += 1;
-            let keys = if self.ledger.is_versioned { VERSIONED_KEYS } else { KEYS };
-            let key = format!("k{}", self.rng.below(keys));
+            let key = self.choose_key();
             let before = self.check_last_copies("a power failure or a start")?;
             if let Some(index) = self.choose_version_to_delete(&key) {
                 self.delete_version(host, &key, index, &before)?;
@@ -150,6 +152,33 @@ impl Operator<'_> {
             self.wait(SECOND / 100)?;
         }
         Ok(())
+    }
+
+    pub(super) fn choose_key(&mut self) -> String {
+        let keys = if self.ledger.is_versioned { VERSIONED_KEYS } else { KEYS };
+        format!("k{}", self.rng.below(keys))
+    }
+
+    /// Sends one change of a key. Returns its entry in the ledger.
+    pub(super) fn write_key(
+        &mut self,
+        host: usize,
+        key: &str,
+        change: &Change,
+    ) -> Result<&Write, String> {
+        self.stress.sent += 1;
+        let before = self.check_last_copies("a power failure or a start")?;
+        self.change_key(host, key, change, &before)?;
+        self.watch_debts()?;
+        self.wait(SECOND / 100)?;
+        Ok(self.ledger.list_writes(key).last().expect("the write has begun"))
+    }
+
+    /// The least length from `len` on that no write of the key has.
+    pub(super) fn find_unique_len(&self, key: &str, len: usize) -> usize {
+        let writes = self.ledger.list_writes(key);
+        let is_unique = |len: &usize| writes.iter().all(|write| write.size() != Some(*len));
+        (len..=len + writes.len()).find(is_unique).expect("there are more lengths than writes")
     }
 
     /// In half of the cases, the newest remaining version.
@@ -166,7 +195,7 @@ impl Operator<'_> {
         if self.rng.one_in(2) { left.last().copied() } else { Some(self.rng.pick(&left)) }
     }
 
-    fn choose_change(&mut self, key: &str) -> Change {
+    pub(super) fn choose_change(&mut self, key: &str) -> Change {
         let block = self.stress.plan.options.config.block_size as usize;
         let earlier = self.ledger.list_writes(key).len();
         let kind = self.rng.below(6);
@@ -235,6 +264,7 @@ impl Operator<'_> {
         before: &Remains,
     ) -> Result<(), String> {
         let index = self.ledger.begin_write(key, change.body());
+        self.fire.iter_mut().for_each(|fire| fire.note_change(key));
         // The new contents may replace the old ones before the answer.
         self.watch_debts()?;
         let response = self.send_change(host, key, change);
@@ -246,7 +276,7 @@ impl Operator<'_> {
         let is_object = |it: &StoredObject| !key::is_version(&it.row_key) && it.size().is_some();
         let deletion = match change {
             Change::Delete => self.find_deletion(host, key, is_object, before),
-            Change::Put(_) | Change::Upload { .. } | Change::Copy(_) => None,
+            Change::Put(_) | Change::Upload { .. } | Change::Copy(_) | Change::Restore(_) => None,
         };
         let version = response.header("x-amz-version-id");
         if version.is_some() != self.ledger.is_versioned {
@@ -267,6 +297,10 @@ impl Operator<'_> {
         before: &Remains,
     ) -> Result<(), String> {
         self.ledger.begin_version_deletion(key, index);
+        if let Some(fire) = &mut self.fire {
+            let version = &self.ledger.list_writes(key)[index].version;
+            fire.release_writes(|write| write.version == *version);
+        }
         self.watch_debts()?;
         let write = self.ledger.edit_write(key, index);
         let size = write.size();
@@ -297,6 +331,7 @@ impl Operator<'_> {
         let request = match change {
             Change::Put(content) => ClientRequest::Put(key.to_owned(), *content),
             Change::Copy(source) => ClientRequest::Copy(source.path.clone(), key.to_owned()),
+            Change::Restore(body) => ClientRequest::PutConcatenated(key.to_owned(), body.0.clone()),
             Change::Delete => ClientRequest::Delete(key.to_owned()),
             Change::Upload { replaced, parts, copied } => {
                 self.upload_parts(host, key, *replaced, parts, copied.as_ref())?
@@ -363,14 +398,18 @@ impl Operator<'_> {
         host: usize,
         request: &ClientRequest,
     ) -> Option<HttpResponse> {
-        let response = self.stress.call(host, request).ok()?;
+        let response = if self.is_imaging {
+            self.call_and_take_image(host, request).ok()?
+        } else {
+            self.stress.call(host, request).ok()?
+        };
         let is_error = response.body.windows(7).any(|bytes| bytes == b"<Error>");
         (response.head.status / 100 == 2 && !is_error).then_some(response)
     }
 
     /// The network of some seeds keeps breaking connections, and a client repeats a request that
     /// gets 503.
-    fn call_despite_resets(
+    pub(super) fn call_despite_resets(
         &mut self,
         host: usize,
         request: &ClientRequest,

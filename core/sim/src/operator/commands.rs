@@ -61,6 +61,7 @@ impl Operator<'_> {
         status: &GetClusterStatusResponse,
         change: &Value,
     ) -> bool {
+        self.expect_roles(host, change);
         let version = json!({ "version": status.layout_version + 1 });
         let is_applied = self.command(host, Call::UpdateClusterLayout, change)
             && self.command(host, Call::ApplyClusterLayout, &version);
@@ -186,6 +187,7 @@ impl Operator<'_> {
         let is_named = |key: &str| {
             held.rows > held.objects.len() as u64 || held.objects.iter().any(|it| it.key == key)
         };
+        self.note_held_objects(host, "self", ChoiceKind::Discard)?;
         let deletion = json!({ "warning": "deletion" });
         self.destroy_named(is_named, |it| _ = it.command(host, Call::ConfirmNodeWarning, &deletion))
     }
@@ -214,8 +216,12 @@ impl Operator<'_> {
             }
             let choice = self.rng.pick(&choices);
             if let Ok(plan) = self.plan_choice(host, &remedy, choice) {
+                if problem.code == code::HELD_ROWS.name {
+                    self.expect_answer_about_held_rows(host, &remedy, choice)?;
+                }
                 self.expect_choice(choice, &plan)?;
                 _ = self.take_step(&plan);
+                self.follow_fire()?;
             }
         }
         Ok(())

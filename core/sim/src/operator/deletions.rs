@@ -106,6 +106,9 @@ impl Operator<'_> {
     /// Call before the operator acts on a plan. A restoration asks for the deleted objects that its
     /// plan names, and for those in held rows, which not every plan can name.
     pub(super) fn expect_choice(&mut self, choice: &ChoiceResp, plan: &Plan) -> Result<(), String> {
+        if [ChoiceKind::AcceptLoss, ChoiceKind::DeleteObjects].contains(&choice.kind) {
+            self.stress.cluster.world.drop_check.end_pause();
+        }
         if choice.kind != ChoiceKind::Restore {
             return Ok(());
         }
@@ -114,6 +117,9 @@ impl Operator<'_> {
             let is_held = remains.list_rows(name).any(|(_, it)| it.is_held && it.size().is_some());
             if is_held || plan.names_key(name) {
                 writes.iter_mut().for_each(|write| write.deletion = None);
+                if let Some(fire) = &mut self.fire {
+                    fire.release_writes(|write| write.key == *name && write.body.is_none());
+                }
             }
         }
         self.watch_debts()

@@ -12,8 +12,9 @@ use super::{
     Operator,
     ledger::Debt,
     remains::{HostRemains, Remains},
+    stranded::Fire,
 };
-use crate::{host::Host, planted::KEEPS_LAST_COPY};
+use crate::host::Host;
 
 /// The part of an operator's records that the cluster consults after each event. Idle in runs
 /// without an operator.
@@ -31,6 +32,8 @@ pub(crate) struct LastCopies {
     /// The machines that have lost their node. Their files count again if they join as its
     /// successor.
     pub(super) detached_hosts: BTreeSet<usize>,
+    /// The victims of wrong drops, which `drop_check` judges.
+    exempt_keys: BTreeSet<String>,
 }
 
 fn may_remove_copy(op: &Op) -> bool {
@@ -58,6 +61,16 @@ fn may_remove_copy(op: &Op) -> bool {
 }
 
 impl LastCopies {
+    pub(super) fn release_debts(&mut self, property: &str) {
+        self.debts.retain(|debt| debt.property != property);
+    }
+
+    /// Ends the watch over this key for the rest of the run.
+    pub(crate) fn exempt_key(&mut self, key: String) {
+        self.debts.retain(|debt| debt.key != key);
+        self.exempt_keys.insert(key);
+    }
+
     pub(crate) fn note_commit(&mut self, batches: &[Batch]) {
         let mut ops = batches.iter().flat_map(|batch| &batch.ops);
         self.has_removed |= !self.debts.is_empty() && ops.any(may_remove_copy);
@@ -90,7 +103,7 @@ impl LastCopies {
             self.debts.drain(..).partition(|debt| debt.has_copy(&self.remains));
         self.debts = kept;
         match lost.first() {
-            Some(debt) => Err(format!("{KEEPS_LAST_COPY}: {cause} has destroyed {debt}")),
+            Some(debt) => Err(format!("{}: {cause} has destroyed {debt}", debt.property)),
             None => Ok(()),
         }
     }
@@ -135,8 +148,10 @@ impl Operator<'_> {
         is_exempt: impl Fn(&Debt) -> bool,
     ) -> Result<(), String> {
         let remains = self.inspect_disks()?;
-        let mut debts = self.ledger.list_debts();
-        debts.retain(|debt| !is_exempt(debt) && debt.has_copy(&remains));
+        let mut debts = self.fire.as_ref().map(Fire::list_debts).unwrap_or_default();
+        debts.extend(self.ledger.list_debts().into_iter().filter(|debt| !is_exempt(debt)));
+        let victims = &self.last_copies().exempt_keys;
+        debts.retain(|debt| !victims.contains(&debt.key) && debt.has_copy(&remains));
         self.last_copies().debts = debts;
         self.last_copies().remains = remains;
         Ok(())
@@ -157,6 +172,7 @@ impl Operator<'_> {
     /// Returns the contents of the disks for [`Operator::excuse_destroyed`].
     pub(super) fn begin_loss(&mut self, hosts: &[usize]) -> Result<Remains, String> {
         self.follow_layouts();
+        self.end_fire();
         let cluster = &mut self.stress.cluster;
         self.ledger.strike_nodes(hosts.iter().map(|host| cluster.hosts[*host].node));
         cluster.world.drop_check.note_loss();

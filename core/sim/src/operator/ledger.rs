@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use mews_core::id::NodeId;
 
 use super::{client::Body, deletions::Deletion, remains::Remains};
+use crate::planted::KEEPS_LAST_COPY;
 
 pub(super) struct Write {
     /// `None` for the deletion of the key. No two writes of a key have the same length.
@@ -43,10 +44,17 @@ pub(super) struct Debt {
     pub version: Option<String>,
     /// It may have any of these.
     pub bodies: Vec<Body>,
+    /// The property that the loss of its last copy violates.
+    pub property: &'static str,
     is_apart: bool,
 }
 
 impl Debt {
+    /// A write that must keep a copy because of another property than the ledger's.
+    pub(super) fn for_property(property: &'static str, key: &str, body: Body) -> Self {
+        Self { key: key.to_owned(), version: None, bodies: vec![body], property, is_apart: false }
+    }
+
     pub(super) fn has_copy(&self, remains: &Remains) -> bool {
         self.bodies.iter().any(|body| remains.has_copy(&self.key, body.size()))
     }
@@ -92,6 +100,7 @@ fn find_current_debt(key: &str, writes: &[Write]) -> Option<Debt> {
         key: key.to_owned(),
         version: None,
         bodies: possible.filter_map(|write| write.body.clone()).collect(),
+        property: KEEPS_LAST_COPY,
         // Only one side of a fork may have deleted a later version.
         is_apart: owed.iter().any(|write| write.is_apart),
     })
@@ -105,6 +114,7 @@ fn find_version_debt(key: &str, write: &Write) -> Option<Debt> {
         key: key.to_owned(),
         version: Some(write.version.clone()?),
         bodies: vec![write.body.clone()?],
+        property: KEEPS_LAST_COPY,
         is_apart: write.is_apart,
     })
 }

@@ -5,32 +5,40 @@
 //! end, when the operator has brought all machines back and has done what the status asks for, each key must have its last
 //! acknowledged contents. A loss of disks and a confirmed deletion excuse only the writes whose
 //! last copy they have destroyed (`last_copies`). Deleted objects stay deleted (`deletions`), and
-//! the replicas converge (`ending`).
+//! the replicas converge (`ending`). What only lost nodes had is readable or named (`stranded`).
 
 pub mod careful;
 mod client;
 mod commands;
+mod days;
 mod deletions;
 mod ending;
 mod last_copies;
 mod ledger;
 mod moves;
+mod recoveries;
 mod remains;
 mod remedies;
 pub(crate) mod scripts;
+mod stranded;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 pub use client::OperatorClient;
 pub(crate) use client::set_client;
 use ending::{Convergence, Queues};
 pub(crate) use last_copies::LastCopies;
 use ledger::Ledger;
-use mews_core::id::NodeId;
+use mews_core::{id::NodeId, time::Instant};
 pub use moves::Move;
 use remains::HostRemains;
+use stranded::Fire;
 
 use crate::{
+    drop_check::PAUSE_MAX,
     host::{DatabaseSnapshot, HostSnapshot},
     planted::CONVERGES_AFTER_REMEDIES,
     reference_check,
@@ -40,6 +48,7 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// After this time, each periodic job has run, and each hold has ended.
@@ -59,6 +68,14 @@ struct Operator<'a> {
     snapshots: Vec<Option<(DatabaseSnapshot, HostRemains)>>,
     /// The last backup of all disks of each host.
     images: Vec<Option<HostSnapshot>>,
+    /// The host whose image was last taken during an upload.
+    imaged_host: Option<usize>,
+    /// Whether that upload is still going on.
+    is_imaging: bool,
+    /// The last backup of the objects: for each key, an index among its writes in the ledger.
+    backup: BTreeMap<String, usize>,
+    /// The last fire, for as long as its writes must become readable or be named.
+    fire: Option<Fire>,
     /// The nodes that the operator has skipped since the cluster last settled.
     skipped: BTreeSet<NodeId>,
     /// The most copies that any layout has had.
@@ -75,9 +92,11 @@ pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
     operator.prepare_bucket()?;
     operator.write_objects(8)?;
     operator.wait(MINUTE)?;
+    if operator.stress.plan.options.drops_during_recovery {
+        return operator.suffer_wrong_drops(&moves);
+    }
     for next in moves {
-        operator.record(next.name());
-        operator.make_move(next).map_err(|error| format!("{}: {error}", next.name()))?;
+        operator.make_move(next)?;
         operator.repair_at_random();
         operator.wait_at_random()?;
         operator.check_if_settled()?;
@@ -89,6 +108,7 @@ pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
     operator.skipped.clear();
     operator.check_objects()?;
     operator.converge_with_advice(Queues::Ignored)?;
+    operator.check_stranded_writes()?;
     operator.check_objects_in_a_month()?;
     operator.converge_with_advice(Queues::Empty)
 }
@@ -105,10 +125,28 @@ impl<'a> Operator<'a> {
             ledger: Ledger::default(),
             snapshots,
             images,
+            imaged_host: None,
+            is_imaging: false,
+            backup: BTreeMap::new(),
+            fire: None,
             skipped: BTreeSet::new(),
             copies_max: 0,
             has_lost_all_metadata: false,
         }
+    }
+
+    /// Makes the moves, and then does nothing until shortly before the pause of expiry may end.
+    /// No remedy brings the victims of wrong drops back, so only the checks of deletions apply.
+    fn suffer_wrong_drops(&mut self, moves: &[Move]) -> Result<(), String> {
+        for next in moves {
+            self.make_move(*next)?;
+            let time = self.rng.pick(&[20 * SECOND, 2 * MINUTE]);
+            self.wait(time)?;
+            let count = self.rng.below(3);
+            self.write_objects(count)?;
+        }
+        let elapsed = self.stress.cluster.world.now.since(Instant(0));
+        self.pass_days(PAUSE_MAX.saturating_sub(elapsed + HOUR))
     }
 
     fn record(&mut self, what: &str) {

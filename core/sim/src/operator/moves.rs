@@ -2,7 +2,7 @@
 
 use mews_core::{daemon::startup::StartupError, trust::Secret};
 
-use super::{DAY, MINUTE, Operator, SECOND, remains::HostRemains};
+use super::{DAY, MINUTE, Operator, SECOND, recoveries::Line, remains::HostRemains};
 use crate::{
     host::{Crash, FailedStart},
     rng::Rng,
@@ -49,6 +49,26 @@ pub enum Move {
     RemoveNode,
     /// Wants one to three copies.
     SetCopies,
+    /// Nobody looks for a week, so daily holds and the trash are overdue.
+    WaitWeek,
+    StopOne,
+    /// One stopped host starts, and gets the time for its hand-over.
+    StartOne,
+    /// Takes a backup of a whole host in the middle of an upload.
+    ImageUpload,
+    /// Puts that backup back. The host usually runs alone for a while.
+    RestoreImage,
+    /// All serving hosts but one lose power, just after writes that the survivor has missed.
+    Burn,
+    /// The same, but the survivor has the rows of these writes, and only lacks their blocks.
+    BurnBehindThinLine,
+    /// Creates a bucket again that the survivor of a fire has missed, and deletes one that looks
+    /// empty.
+    CreateBuckets,
+    /// Writes the older contents of keys again, as `mews restore` does.
+    RestoreBackup,
+    /// Deletes the objects that the status calls lost.
+    DeleteLost,
 }
 
 const NAMES: [(Move, &str); 20] = [
@@ -74,6 +94,24 @@ const NAMES: [(Move, &str); 20] = [
     (Move::SetCopies, "set-copies"),
 ];
 
+/// Apart from [`NAMES`], because more moves there would change the meaning of recorded seeds.
+const RECOVERY_NAMES: [(Move, &str); 10] = [
+    (Move::WaitWeek, "wait-week"),
+    (Move::StopOne, "stop-one"),
+    (Move::StartOne, "start-one"),
+    (Move::ImageUpload, "image-upload"),
+    (Move::RestoreImage, "restore-image"),
+    (Move::Burn, "burn"),
+    (Move::BurnBehindThinLine, "burn-behind-thin-line"),
+    (Move::CreateBuckets, "create-buckets"),
+    (Move::RestoreBackup, "restore-backup"),
+    (Move::DeleteLost, "delete-lost"),
+];
+
+fn list_names() -> Vec<(Move, &'static str)> {
+    [NAMES.as_slice(), &RECOVERY_NAMES].concat()
+}
+
 /// Orders of moves that operators are likely to make. Single random moves rarely get that far.
 const STORIES: [&[Move]; 11] = {
     use Move::*;
@@ -95,11 +133,16 @@ const STORIES: [&[Move]; 11] = {
 impl Move {
     /// The name in scenarios.
     pub fn name(self) -> &'static str {
-        NAMES.iter().find(|(each, _)| *each == self).map_or("", |(_, name)| name)
+        list_names().into_iter().find(|(each, _)| *each == self).map_or("", |(_, name)| name)
     }
 
     pub fn from_name(name: &str) -> Option<Self> {
-        NAMES.into_iter().find(|(_, each)| *each == name).map(|(found, _)| found)
+        list_names().into_iter().find(|(_, each)| *each == name).map(|(found, _)| found)
+    }
+
+    /// Any move, including those for recoveries.
+    pub(crate) fn choose_any(rng: &mut Rng) -> Self {
+        rng.pick(&list_names()).0
     }
 
     /// One or two stories, with other moves anywhere among theirs.
@@ -126,6 +169,12 @@ pub(super) struct MetadataLoss {
 
 impl Operator<'_> {
     pub(super) fn make_move(&mut self, next: Move) -> Result<(), String> {
+        self.record(next.name());
+        self.perform_move(next).map_err(|error| format!("{}: {error}", next.name()))?;
+        self.follow_fire()
+    }
+
+    fn perform_move(&mut self, next: Move) -> Result<(), String> {
         let Some(host) = self.pick_running() else { return self.start_all() };
         match next {
             Move::Cut => self.cut_lines()?,
@@ -166,6 +215,16 @@ impl Operator<'_> {
             }
             Move::RemoveNode => self.remove_nodes(host),
             Move::SetCopies => self.set_copies(host),
+            Move::WaitWeek => self.pass_days(7 * DAY)?,
+            Move::StopOne => self.stop(host),
+            Move::StartOne => self.start_one()?,
+            Move::ImageUpload => self.image_upload()?,
+            Move::RestoreImage => self.restore_image()?,
+            Move::Burn => self.burn(Line::Down)?,
+            Move::BurnBehindThinLine => self.burn(Line::Thin)?,
+            Move::CreateBuckets => self.create_buckets()?,
+            Move::RestoreBackup => self.restore_backup()?,
+            Move::DeleteLost => self.delete_lost_objects()?,
         }
         Ok(())
     }
@@ -200,6 +259,7 @@ impl Operator<'_> {
 
     /// Starts a host, and does what its refusals ask for.
     pub(super) fn start(&mut self, host: usize) -> Result<(), String> {
+        self.note_return(host)?;
         let mut started = self.start_or_adopt(host);
         let lacks_ban = started.as_ref().is_err_and(|failed| failed.error == StartupError::LostBan);
         if lacks_ban && self.has_lost_all_metadata {
@@ -245,6 +305,7 @@ impl Operator<'_> {
                 Some((machine.take_snapshot()?, HostRemains::inspect_rows(machine)?));
             self.images[host] = Some(machine.snapshot_disks());
         }
+        self.back_up_objects();
         // A host does not notice a restore to a state of the same process that is younger than 30 s.
         self.wait(MINUTE)
     }
@@ -272,7 +333,7 @@ impl Operator<'_> {
         cluster.hosts[host].restore_snapshot(&mut cluster.world, snapshot).map(drop)
     }
 
-    fn restore_host(&mut self, host: usize) -> Result<(), String> {
+    pub(super) fn restore_host(&mut self, host: usize) -> Result<(), String> {
         let Some(image) = self.images[host].take() else { return Ok(()) };
         self.lose_disks(&[host], |operator| {
             operator.stop(host);

@@ -19,6 +19,8 @@
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
 //! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |
 //! | [`KEEPS_LAST_COPY`] | `operator::last_copies` | origin, blind-searches |
+//! | [`KEEPS_FILES_IN_DOUBT`] | `drop_check::wrong_drops` | no-pause |
+//! | [`NAMES_RETURNED_WRITES`] | `operator::stranded` | hand-over |
 //! | [`STAYS_DELETED`] | `operator::deletions` | tombstones |
 //! | [`CONVERGES_AFTER_REMEDIES`] | `operator::ending` | sync |
 //! | [`KEEPS_REFERENCES`] | `reference_check` | restoration |
@@ -98,6 +100,12 @@ pub const COUNTS_ON_EVIDENCE: &str = "a copy counts without evidence";
 
 /// No commit, unlink or wiping takes the last copy of a write that an operator's ledger owes.
 pub const KEEPS_LAST_COPY: &str = "a last copy is deleted";
+
+/// An object whose data a recovery has dropped keeps a file of each block while expiry pauses.
+pub const KEEPS_FILES_IN_DOUBT: &str = "a last file expires while data is in doubt";
+
+/// A write that only lost nodes had becomes readable when they return, or they name it.
+pub const NAMES_RETURNED_WRITES: &str = "a returned write is neither readable nor named";
 
 /// A deleted object returns only after the loss of the nodes that knew of its deletion, or on
 /// request.

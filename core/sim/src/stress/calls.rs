@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::{NEMESIS_WAKE, RECOVERY_TIME, Stress};
 use crate::{
     client::ClientRequest,
+    cluster::Cluster,
     host::{ADMIN_TOKEN, ClientEvent, HttpResponse, OPERATOR, SentRequest},
 };
 
@@ -57,6 +58,17 @@ impl Stress {
     ) -> Result<HttpResponse, String> {
         let request = self.send(host, s3_op);
         self.wait_for_response(host, request, s3_op)
+    }
+
+    /// Like [`Stress::call`], and shows the cluster to `observe` after each event.
+    pub(crate) fn call_observed(
+        &mut self,
+        host: usize,
+        s3_op: &ClientRequest,
+        observe: impl FnMut(&Cluster),
+    ) -> Result<HttpResponse, String> {
+        let request = self.send(host, s3_op);
+        self.observe_until_response(host, request, s3_op, observe)
     }
 
     /// Makes a call of the Admin API. Returns its answer, or the text of its refusal.
@@ -137,9 +149,20 @@ impl Stress {
         request: u64,
         s3_op: &impl Debug,
     ) -> Result<HttpResponse, String> {
+        self.observe_until_response(host, request, s3_op, |_| {})
+    }
+
+    fn observe_until_response(
+        &mut self,
+        host: usize,
+        request: u64,
+        s3_op: &impl Debug,
+        mut observe: impl FnMut(&Cluster),
+    ) -> Result<HttpResponse, String> {
         let end = self.cluster.world.now.after(RECOVERY_TIME);
         while self.cluster.world.now < end {
             let happened = self.cluster.step().ok_or("nothing happens any more")?;
+            observe(&self.cluster);
             for happened in happened {
                 match happened {
                     ClientEvent::Response(answered, response) if answered == request => {

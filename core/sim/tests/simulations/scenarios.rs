@@ -28,6 +28,7 @@ test_scenarios! {
     all_features_on_household_lines,
     asked_of_the_other_copy,
     bad_days,
+    bad_days_after_a_week,
     bad_days_with_full_client,
     bad_days_with_defaults,
     bad_starts,
@@ -105,6 +106,7 @@ test_scenarios! {
     only_data_disk_is_bad,
     only_host_away,
     operator,
+    operator_in_recoveries,
     operator_with_full_client,
     operator_with_defaults,
     orphan_dated_by_a_fast_clock,
@@ -150,6 +152,7 @@ test_scenarios! {
     wiped_in_the_first_seconds,
     written_again_after_a_copy,
     written_over_a_damaged_row,
+    wrong_drops,
 }
 
 fn to_file_name(test: &str) -> String {

@@ -96,12 +96,19 @@ impl CarefulOperator<'_> {
         let rng = &mut self.operator.rng;
         let time = if rng.one_in(32) { 2 * DAY } else { rng.pick(&waits) };
         let count = rng.below(4);
-        self.operator.wait(time)?;
+        let waits_a_week = self.operator.stress.plan.waits_a_week && rng.one_in(3);
+        if waits_a_week {
+            self.operator.pass_days(7 * DAY)?;
+            // A join line that the mishap itself has shown expires within the week.
+            self.invitations.iter_mut().for_each(|invitation| invitation.is_doubtful = true);
+        } else {
+            self.operator.wait(time)?;
+        }
         self.wait_for_restarts()?;
         if self.is_quiet() {
             self.check_failures_are_named()?;
         }
-        if time >= 2 * MINUTE {
+        if waits_a_week || time >= 2 * MINUTE {
             self.try_promises()?;
         }
         self.operator.write_objects(count)

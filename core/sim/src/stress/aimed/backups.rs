@@ -26,7 +26,7 @@ impl Stress {
     }
 }
 
-fn has_open_intent(rows: &dyn Snapshot, writer: NodeId) -> Result<bool, StoreError> {
+pub(crate) fn has_open_intent(rows: &dyn Snapshot, writer: NodeId) -> Result<bool, StoreError> {
     let mut cursor = rows.cursor(Table::Intent, &[], None)?;
     while cursor.advance()? {
         let intent = decode(Table::Intent, cursor.value())?;

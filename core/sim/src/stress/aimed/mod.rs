@@ -2,7 +2,7 @@
 //! requests that race with each other, at random hosts and times. Each round has its own key in a
 //! bucket of its own, so the verdict needs no timeline.
 
-mod backups;
+pub(crate) mod backups;
 mod purges;
 mod round;
 
