@@ -89,6 +89,10 @@ pub enum PlantedFault {
     BlindOrphanGc,
     /// The searches `versions`, `uploads`, `block-refs` and `orphans` call everything unclaimed.
     BlindSearches,
+    /// Each pause of expiry ends as soon as it has begun.
+    NoPause,
+    /// A node with an old database does not forget its drops.
+    KeptOldDrops,
     /// No node restores references after a loss.
     NoRestoration,
     /// Data with an old intent is dropped without a check of the rows that may refer to it. A
@@ -221,7 +225,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 71] = [
+    pub const CLUSTER: [Self; 73] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -252,6 +256,8 @@ impl PlantedFault {
         Self::AdoptedRecovery,
         Self::ForgedOrigin,
         Self::LostTombstones,
+        Self::NoPause,
+        Self::KeptOldDrops,
         Self::BlindSearches,
         Self::NoRestoration,
         Self::BlindBlockCopy,
@@ -339,6 +345,8 @@ impl PlantedFault {
             Self::ReplacedRowRead => "replaced",
             Self::RevivedRows => "collected",
             Self::BlindOrphanGc => "orphans",
+            Self::NoPause => "no-pause",
+            Self::KeptOldDrops => "old-drops",
             Self::BlindSearches => "blind-searches",
             Self::NoRestoration => "restoration",
             Self::BlindIntentDrop => "old-intents",

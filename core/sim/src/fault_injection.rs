@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_core::{
     block::chore::{BlockChore, ChoreReport},
     effect::{Completion, Effect, LocalEffect, PeerEffect, PeerError},
-    job::Job,
+    job::{Job, gc::pause::PauseRow},
     store::{
         Answer, Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, Read, StoreError, Table,
         digest::{CompareQuery, CompareResult},
@@ -60,6 +60,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
             !matches!(op, Op::Merge { table: Table::Meta, key, .. } if key == MetaKey::RestorationDue.bytes())
         }),
         PlantedFault::ForgedOrigin => batch.ops.iter_mut().for_each(hide_foreign_rows),
+        PlantedFault::NoPause => batch.ops.iter_mut().for_each(end_pause),
         PlantedFault::NoReshardFreeze => batch.ops.iter_mut().for_each(unfreeze_keys),
         PlantedFault::RevivedRows => disable_guards(batch, is_tombstone_gc_guard),
         PlantedFault::NoDatabaseSync
@@ -88,6 +89,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::ReplacedRowRead
         | PlantedFault::BlindOrphanGc
         | PlantedFault::BlindSearches
+        | PlantedFault::KeptOldDrops
         | PlantedFault::BlindIntentDrop
         | PlantedFault::LocalProofsOnly
         | PlantedFault::NoHandOver
@@ -126,6 +128,16 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::HiddenCompletion
         | PlantedFault::DeniedBlock
         | PlantedFault::AlwaysHealthy => {}
+    }
+}
+
+fn end_pause(op: &mut Op) {
+    if let Op::Merge { table: Table::Meta, key, value, .. } = op
+        && key == MetaKey::ExpiryPause.bytes()
+        && let Ok(mut row) = table::decode::<PauseRow>(Table::Meta, &*value)
+    {
+        row.cut_short();
+        *value = table::encode(&row);
     }
 }
 

@@ -23,6 +23,12 @@ pub(crate) fn forge_answer(fault: PlantedFault, task: &str, effect: &Effect) -> 
         return Some(Completion::Loaded(Err(PeerError::Missing)));
     }
     let PeerEffect::Read(read) = effect else { return None };
+    if fault == PlantedFault::KeptOldDrops
+        && task == Job::Sync.name()
+        && matches!(read, Read::Scan { table: Table::Queue | Table::Intent | Table::BlockRef, .. })
+    {
+        return Some(Completion::Read(Ok(Answer::Rows(Vec::new()))));
+    }
     if task != Job::Queue.name() {
         return None;
     }

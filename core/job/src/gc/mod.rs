@@ -6,7 +6,7 @@ pub(crate) mod drop_replaced;
 pub(crate) mod drop_replicated;
 pub(crate) mod drop_single;
 pub mod own_drops;
-pub(crate) mod pause;
+pub mod pause;
 pub(crate) mod reference_check;
 pub(crate) mod remains;
 pub(crate) mod stale_intent;

@@ -1,6 +1,6 @@
 //! Keeps daily holds and the trash from expiring while data is in doubt, or a node recovers.
 //!
-//! **Invariant:** only [`review_pause`] advances the time by which deleted data expires. It reads
+//! **Invariant:** only `review_pause` advances the time by which deleted data expires. It reads
 //! the agreed time first, and then looks for doubts. So no job acts on a time for which nobody has
 //! looked, whichever event has brought the agreed time back.
 
@@ -50,8 +50,9 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 /// A shortening of the undo that arrives later than this was not meant for an undated pause.
 const SHORTENING_AGE_MAX: Duration = Duration::from_secs(3600);
 
+/// The local row with the dates of the pause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct PauseRow {
+pub struct PauseRow {
     /// Nothing has expired by a later time. 0 if unknown.
     #[serde(rename = "t")]
     expiry_bound: Timestamp,
@@ -165,6 +166,14 @@ fn has_unreadable(codes: &[String]) -> bool {
 }
 
 impl PauseRow {
+    /// Ends the present pause and the present wait.
+    pub fn cut_short(&mut self) {
+        self.skips_wait = true;
+        if let Some(doubt) = &mut self.doubt {
+            doubt.is_cut_short = true;
+        }
+    }
+
     /// Returns whether deleted data may expire by the time of these facts.
     fn advance(&mut self, facts: &Facts) -> bool {
         self.advance_doubt(facts);
@@ -385,9 +394,6 @@ pub(crate) async fn prepare_end_of_pause(
     if set_at < since.unwrap_or(cx.own_time().date().before(SHORTENING_AGE_MAX)) {
         return Ok(None);
     }
-    row.skips_wait = true;
-    if let Some(doubt) = &mut row.doubt {
-        doubt.is_cut_short = true;
-    }
+    row.cut_short();
     Ok(Some(PAUSE_ROW.set_op(&row)))
 }

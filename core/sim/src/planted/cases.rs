@@ -2,9 +2,10 @@
 
 use super::{
     ADVISED_AGAIN, BECOMES_WHOLE, BOUNDS_TRASH, CONVERGES_AFTER_REMEDIES, COUNTS_ON_EVIDENCE,
-    DOES_NO_HARM, FaultCase, FaultSetting, KEEPS_LAST_COPY, KEEPS_PROMISES, KEEPS_READABLE,
-    NAMES_FAILURES, NAMES_ITS_LOSSES, REACHES_THE_GOAL, STAYS_DELETED, UNDO_GIVES_NO_ACCESS,
-    UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_HAS_NO_GAP, UNDO_KEEPS_WRITES, UNDO_RETURNS,
+    DOES_NO_HARM, FaultCase, FaultSetting, KEEPS_FILES_IN_DOUBT, KEEPS_LAST_COPY, KEEPS_PROMISES,
+    KEEPS_READABLE, NAMES_FAILURES, NAMES_ITS_LOSSES, NAMES_RETURNED_WRITES, REACHES_THE_GOAL,
+    STAYS_DELETED, UNDO_GIVES_NO_ACCESS, UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_HAS_NO_GAP,
+    UNDO_KEEPS_WRITES, UNDO_RETURNS,
 };
 use crate::{
     disaster::Disaster,
@@ -64,7 +65,16 @@ const fn with_operator(
     property: &'static str,
     moves: &'static str,
 ) -> FaultCase {
-    FaultCase { fault, setting: FaultSetting::Operator { property, moves } }
+    in_recovery(fault, property, &[], moves)
+}
+
+const fn in_recovery(
+    fault: PlantedFault,
+    property: &'static str,
+    lines: &'static [(&'static str, &'static str)],
+    moves: &'static str,
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Operator { property, lines, moves } }
 }
 
 const fn on_bad_day(
@@ -88,7 +98,7 @@ const fn in_undo_menu(fault: PlantedFault, property: &'static str) -> FaultCase 
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 98] = [
+pub const ALL: [FaultCase; 101] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -228,6 +238,12 @@ pub const ALL: [FaultCase; 98] = [
     in_aimed(PlantedFault::BlindIntentDrop, RESTORED_WRITES),
     in_script(PlantedFault::LocalProofsOnly, scripts::proofs::REPLACED_ON_ONE_REPLICA),
     in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
+    in_recovery(
+        PlantedFault::NoHandOver,
+        NAMES_RETURNED_WRITES,
+        &[("recoveries", "yes"), ("hosts", "3"), ("spare", "0"), ("replication", "3")],
+        "burn, recover, create-buckets, restore-backup, start-one, wipe-drained",
+    ),
     in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
     // The lost database must not excuse the earlier deletion.
     with_operator(
@@ -236,6 +252,23 @@ pub const ALL: [FaultCase; 98] = [
         "back-up, wait, lose-all-metadata, wait, adopt-data",
     ),
     with_operator(PlantedFault::LostTombstones, STAYS_DELETED, "mend, mend, mend"),
+    in_recovery(
+        PlantedFault::NoPause,
+        KEEPS_FILES_IN_DOUBT,
+        &[("wrong_drops", "yes"), ("hosts", "3"), ("replication", "3")],
+        "adopt-data",
+    ),
+    in_cluster(
+        PlantedFault::KeptOldDrops,
+        &[
+            ("operator", "yes"),
+            ("recoveries", "yes"),
+            ("hosts", "1"),
+            ("spare", "2"),
+            ("replication", "1"),
+            ("moves", "image-upload, grow, wait, restore-image"),
+        ],
+    ),
     // Only through the operator's repairs. In `blind-searches.txt`, the same fault does no harm without them.
     in_cluster(PlantedFault::BlindSearches, &[("operator", "yes"), ("moves", "wait")]),
     in_cluster(

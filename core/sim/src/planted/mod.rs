@@ -9,7 +9,7 @@
 //! | no acknowledged object lost, nothing broken | `Stress::read_all` | fencing |
 //! | no resurrection | `KeyTimeline::find_violations` | early-forget |
 //! | replicas equal, byte for byte | `convergence::check_convergence` | sync |
-//! | no data is dropped while a write quorum names it | `drop_check` | twin-version, used-part, hidden-completion, old-intents |
+//! | no data is dropped while a write quorum names it | `drop_check` | twin-version, used-part, hidden-completion, old-intents, old-drops |
 //! | a purge deletes nothing while a node has the block | `stress::aimed` | denied-block |
 //! | references equal to blocks | `check_references`, `check_local_state` | references, fetch |
 //! | counters equal to a recount | `check_counters` | counters |
@@ -211,9 +211,13 @@ enum FaultSetting {
     FailingDisks { by: DiskFault, property: &'static str, is_alone: bool },
     /// The careful operator has the day of these lines, and the check of this property must catch the fault.
     BadDay { property: &'static str, lines: &'static [(&'static str, &'static str)] },
-    /// The careless operator makes these moves, and the check of this property must catch the
-    /// fault.
-    Operator { property: &'static str, moves: &'static str },
+    /// The careless operator makes these moves, in the setup of these lines, and the check of this
+    /// property must catch the fault.
+    Operator {
+        property: &'static str,
+        lines: &'static [(&'static str, &'static str)],
+        moves: &'static str,
+    },
     /// The operator undoes an accident, and the check of this property must catch the fault.
     Undo { script: &'static str, property: &'static str },
 }
@@ -289,9 +293,9 @@ impl FaultCase {
                 let day = PlanOverrides::default().with("bad_day", "yes");
                 run_cluster(&with_lines(day, lines), seed, fault)
             }
-            FaultSetting::Operator { moves, .. } => {
-                let lines = [("operator", "yes"), ("moves", moves)];
-                run_cluster(&with_lines(PlanOverrides::default(), &lines), seed, fault)
+            FaultSetting::Operator { lines, moves, .. } => {
+                let setup = with_lines(PlanOverrides::default().with("operator", "yes"), lines);
+                run_cluster(&setup.with("moves", moves), seed, fault)
             }
             FaultSetting::Undo { script, .. } => {
                 run_cluster(&PlanOverrides::default().with("undo", script), seed, fault)
