@@ -148,7 +148,11 @@ impl Host {
             return;
         }
         let dirs = self.list_data_dirs();
-        let has_tight_disk = dirs.iter().any(|dir| self.disk.space(&dir.path).is_ok_and(is_tight));
+        // A tiny disk can lack the room for a block although most of it is free.
+        let block = u64::from(self.options.config.block_size);
+        let lacks_room = |space: Space| is_tight(space) || space.available < block;
+        let has_tight_disk =
+            dirs.iter().any(|dir| self.disk.space(&dir.path).is_ok_and(lacks_room));
         for offer in self.offers.values_mut() {
             if has_tight_disk {
                 offer.since_tight = Some(RunningTime::begin(world.now));
