@@ -146,6 +146,26 @@ pub(super) fn is_hidden_by_promotion(late: &ObjectRow, current: &ObjectRow) -> b
     late.content != Content::Deleted && (is_newer || current.is_final_tombstone())
 }
 
+/// Queues a promotion if a version arrives without its object row, and a promotion hides it. A
+/// hand-over sends no object row that would lose.
+pub(super) fn reveal_late_version(
+    applier: &mut BatchApplier<'_>,
+    version_key: &[u8],
+    version: &ObjectRow,
+) -> Result<(), StoreError> {
+    let current: Option<ObjectRow> =
+        read_sound(&*applier.writer, Table::Object, &parse_current_key(version_key)?)?;
+    if current.is_some_and(|current| is_hidden_by_promotion(version, &current)) {
+        queue_promotion(applier, version_key)?;
+    }
+    Ok(())
+}
+
+/// Whether the row at this key keeps a version that is not deleted.
+pub(super) fn is_stored(snapshot: &dyn Snapshot, version_key: &[u8]) -> Result<bool, StoreError> {
+    row_matches(snapshot, version_key, |row| row.content != Content::Deleted)
+}
+
 /// Queues a promotion if the version of a new object row is deleted already. The tombstone has
 /// queued none, because another version was current then. Only a row that went through the
 /// register, or a promotion, can follow the row of its version.

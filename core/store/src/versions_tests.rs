@@ -258,3 +258,24 @@ fn tombstone_is_collected_if_tagging_races_with_expiration() {
         assert!(queued, "{:?}", store.rows(Table::Queue).collect::<Vec<_>>());
     }
 }
+
+#[test]
+fn promotion_of_one_side_of_a_fork_does_not_hide_a_newer_version_of_the_other() {
+    let with_id = Some(VersionSlot::Id);
+    let meta = Meta { size: 2, ..Meta::default() };
+    let old = ObjectRow { slot: with_id, ..ObjectRow::new(id_at(10), Content::Inline(meta)) };
+    let deleted = ObjectRow { version: id_at(12), ..old.clone() };
+    let value = table::encode(&ObjectRow::promotion(old, Some(&deleted), id_at(13), Timestamp(0)));
+    let inline = Some("10".into());
+    let promotion = vec![Op::Merge { table: Table::Object, key: row_key(), value, inline }];
+    let newer = put_ops(11, with_id);
+    let is_promotion_queued = |batches: &[&[Op]]| {
+        let mut store = MapStore::default();
+        batches.iter().for_each(|ops| apply_ops(&mut store, ops.to_vec()));
+        let mut jobs = store.rows(Table::Queue).map(|(_, job)| table::decode(Table::Queue, job));
+        jobs.any(|job| matches!(job, Ok(QueueItem::Promote { .. })))
+    };
+    assert!(is_promotion_queued(&[&newer, &promotion]));
+    assert!(is_promotion_queued(&[&promotion, &newer[1..]]), "only the version's row arrives");
+    assert!(!is_promotion_queued(&[&promotion, &put_ops(14, with_id)]));
+}

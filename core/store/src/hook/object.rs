@@ -19,9 +19,9 @@ use crate::{
     },
     trash::{self, hook::Payload},
     versions::{
-        is_current, is_hidden_by_promotion, is_kept_under_id, is_payload_shared, needs_promotion,
-        promote_remaining_null, queue_promotion, replace_deleted_arrival, version_row_of_loser,
-        version_row_of_replaced,
+        is_current, is_hidden_by_promotion, is_kept_under_id, is_payload_shared, is_stored,
+        needs_promotion, promote_remaining_null, queue_promotion, replace_deleted_arrival,
+        reveal_late_version, version_row_of_loser, version_row_of_replaced,
     },
     weight::weigh_object,
 };
@@ -99,6 +99,9 @@ pub(crate) fn on_object_merged(
                 queue_promotion(applier, row_key)?;
             }
         }
+        if before.is_none() && key::is_version(row_key) {
+            reveal_late_version(applier, row_key, after)?;
+        }
         replace_deleted_arrival(applier, row_key, after)?;
         count_object(applier, row_key, before.as_ref(), Some(after))?;
         if let Some(before) = before.as_ref().filter(|_| !key::is_version(row_key)) {
@@ -118,9 +121,12 @@ pub(crate) fn on_object_merged(
     if !key::is_version(row_key) {
         record_replacement(applier, row_key, before, incoming);
     }
+    // A promotion that wins has usually replaced a deleted version. One from the other side of a
+    // fork may replace a version that it has never seen.
     if let Some((version_key, version)) = &kept
-        && before.write_order() > incoming.write_order()
         && is_hidden_by_promotion(version, after)
+        && (before.write_order() > incoming.write_order()
+            || is_stored(&*applier.writer, version_key)?)
     {
         queue_promotion(applier, version_key)?;
     }
