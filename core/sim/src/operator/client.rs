@@ -425,6 +425,23 @@ impl Operator<'_> {
         self.stress.call(host, request)
     }
 
+    /// Whether the nodes have written an earlier version's contents again, under an ID of their
+    /// own. They do so from kept data after a loss of nodes, and that write is later than the
+    /// versions that return. Those are still owed by their IDs.
+    fn is_restored_version(&self, key: &str, response: &HttpResponse) -> bool {
+        let cluster = &self.stress.cluster;
+        let mut statuses = cluster.hosts.iter().filter_map(|host| host.status(&cluster.world));
+        let version = response.header("x-amz-version-id");
+        let writes = self.ledger.list_writes(key);
+        let is_original = |write: &Write| {
+            write.version.is_some()
+                && write.body.as_ref().is_some_and(|body| body.bytes() == response.body)
+        };
+        statuses.any(|status| status.lineage.last_loss_version() > 0)
+            && writes.iter().any(is_original)
+            && writes.iter().all(|write| write.version != version)
+    }
+
     /// Reads each owed key and version at any host of a settled cluster.
     pub(super) fn check_objects(&mut self) -> Result<(), String> {
         self.check_references()?;
@@ -442,7 +459,9 @@ impl Operator<'_> {
             let response = self.call_despite_resets(host, &request)?;
             let status = response.head.status;
             let len = response.body.len();
-            if status != 200 || !debt.bodies.iter().any(|body| response.body == body.bytes()) {
+            let is_owed = debt.bodies.iter().any(|body| response.body == body.bytes())
+                || (debt.version.is_none() && self.is_restored_version(&debt.key, &response));
+            if status != 200 || !is_owed {
                 return Err(format!(
                     "acknowledged data is destroyed: host {host} answers a GET of {debt} with \
                      {status} and {len} bytes, instead of {:?}",
