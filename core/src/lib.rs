@@ -32,7 +32,10 @@
 //! use mews_core::{
 //!     admin::auth::Tokens,
 //!     api::Api,
-//!     effect::{ClientEffect, Completion, Effect, LocalEffect, PeerEffect, PeerError, ResponseBody},
+//!     effect::{
+//!         ClientEffect, Completion, Effect, LocalEffect, PeerEffect, PeerError, ResponseBody,
+//!         SnapshotListing,
+//!     },
 //!     http::RequestHead,
 //!     id::NodeId,
 //!     node::{Node, NodeEffect, NodeEvent, Setup},
@@ -89,6 +92,10 @@
 //!                     Effect::Local(LocalEffect::Chore(_)) => {
 //!                         let error = PeerError::Disk("this shell has no block files".to_owned());
 //!                         completions.push_back((id, Completion::Chore(Err(error))));
+//!                     }
+//!                     Effect::Local(LocalEffect::Snapshot(_)) => {
+//!                         let none = SnapshotListing { ids: Vec::new(), is_complete: true };
+//!                         completions.push_back((id, Completion::Snapshots(Ok(none))));
 //!                     }
 //!                     Effect::Client(ClientEffect::Open(opened)) => decoder = Some(opened),
 //!                     Effect::Client(ClientEffect::Collect { .. }) => {

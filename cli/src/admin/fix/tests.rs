@@ -133,7 +133,7 @@ fn export_is_printed_at_once_if_no_restoration_is_offered() {
     let render_choices = |choices| {
         let mut problem = build_problem("held-rows", "question", choices);
         problem["remedy"]["choices"][0]["nodes"] = json!(["office"]);
-        render_ending(json!({ "problems": [problem] })).0
+        render_ending(json!({ "goneNodes": [], "problems": [problem] })).0
     };
     assert!(render_choices(&["export", "discard"]).contains("Export office."));
     assert!(!render_choices(&["export", "restore"]).contains("Export office."));

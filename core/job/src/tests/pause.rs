@@ -102,6 +102,7 @@ fn doubt_or_recovery_of_another_node_keeps_deleted_data() {
         // The peer may not have reported the outcome of its recovery yet.
         if index == 2 {
             assert_eq!(pass_time(&mut host, Duration::from_secs(5)).1, 3);
+            host.elapse(MINUTE);
         }
         run_jobs(&mut host);
         assert_eq!(pass_time(&mut host, DAY + HOUR).1, 0, "report {index}");
