@@ -1,4 +1,4 @@
-//! Counts the rows that reads touch, and the entries that listings of folders return.
+//! Counts the rows that reads touch, the entries that listings return, and calls to the disk.
 
 use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
@@ -33,6 +33,11 @@ impl Host {
     /// The entries of folders that were listed since [`Self::open_counted_dirs`].
     pub fn entries_listed(&self) -> u64 {
         self.counting_disk.entries.get()
+    }
+
+    /// The calls of [`Disk::unlink`] since [`Self::open_counted_dirs`], with those that have failed.
+    pub fn unlinks_tried(&self) -> u64 {
+        self.counting_disk.unlinks.get()
     }
 }
 
@@ -107,14 +112,16 @@ impl Cursor for CountingCursor<'_> {
     }
 }
 
+#[derive(Default)]
 pub(super) struct CountingDisk {
     disk: Arc<MemDisk>,
     entries: Counter,
+    unlinks: Counter,
 }
 
 impl CountingDisk {
     pub(super) fn new(disk: &Arc<MemDisk>) -> Self {
-        Self { disk: Arc::clone(disk), entries: Counter::default() }
+        Self { disk: Arc::clone(disk), ..Self::default() }
     }
 }
 
@@ -159,6 +166,7 @@ impl Disk for CountingDisk {
     }
 
     fn unlink(&self, path: &str) -> Result<(), DiskError> {
+        self.unlinks.increment();
         self.disk.unlink(path)
     }
 

@@ -103,6 +103,16 @@ fn suits_direct_io(bytes: &[u8]) -> bool {
     bytes.len() >= UNCACHED_BLOCK_MIN && ends.all(|end| end.is_multiple_of(DIRECT_ALIGNMENT))
 }
 
+/// Opens a file without updating its access time, which would cost a write for each block that the
+/// scrub reads. Linux allows that only to the file's owner, so others open the file as usual.
+pub(crate) fn open_read_only(path: &Path) -> io::Result<File> {
+    let flags = system::KEEP_ACCESS_TIME.bits().cast_signed();
+    match OpenOptions::new().read(true).custom_flags(flags).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => File::open(path),
+        opened => opened,
+    }
+}
+
 /// Creates or truncates a file, with access for the owner only.
 fn create_private_file(path: &Path, flags: OFlags) -> io::Result<File> {
     let mut options = OpenOptions::new();
@@ -229,7 +239,7 @@ fn overwrite_file(path: &Path, bytes: &[u8]) -> io::Result<File> {
 
 fn read_file_range(path: &Path, offset: u32, len: u32) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; len as usize];
-    match File::open(path)?.read_exact_at(&mut bytes, offset.into()) {
+    match open_read_only(path)?.read_exact_at(&mut bytes, offset.into()) {
         // A truncated file is a damaged block, but no error of the disk.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Vec::new()),
         read => read.map(|()| bytes),
@@ -414,6 +424,26 @@ mod tests {
         assert_ne!(create("copy").change_stamp, original.change_stamp);
         disk.read("original").unwrap();
         assert_eq!(disk.stat("original"), Ok(Some(original)));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn reads_of_a_block_keep_its_access_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = StdDisk::new(dir.path());
+        disk.create("block", b"bytes").unwrap();
+        let file = File::open(dir.path().join("block")).unwrap();
+        file.set_times(fs::FileTimes::new().set_accessed(UNIX_EPOCH)).unwrap();
+        assert_eq!(disk.read_block("block").unwrap(), b"bytes"[..]);
+        assert_eq!(disk.read_range("block", 1, 2).unwrap(), b"yt");
+        assert_eq!(file.metadata().unwrap().accessed().unwrap(), UNIX_EPOCH);
+    }
+
+    /// Unless root runs the test, Linux refuses to keep the access time of this file.
+    #[test]
+    fn file_of_another_user_is_readable() {
+        let bytes = StdDisk::new(Path::new("/bin")).read_block("sh").unwrap();
+        assert_eq!(bytes, fs::read("/bin/sh").unwrap());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use mews_domain::{clock::assess_clock, meta::MetaRow, pager::Pager};
 use mews_store::{
     Table,
     block::{
-        chore::{BlockChore, BlockHealth, ChoreReport},
+        chore::{BlockChore, BlockHealth, ChoreReport, ListedFile},
         status::DiskState,
     },
     table::{key, names::MetaKey},
@@ -314,10 +314,10 @@ async fn check_due_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
             row.scheduled_hash(time, interval)
         };
         let page = list_next_blocks(cx, &row, target).await?;
-        for block in FilePass::Scrub.sort_by_position(cx, &page).await {
+        for file in FilePass::Scrub.sort_by_position(cx, &page).await {
             let began = cx.now().mono;
             row.checked += 1;
-            row.bad_blocks += u64::from(!verify_block(cx, block).await?);
+            row.bad_blocks += u64::from(!verify_block(cx, file).await?);
             yield_to_requests(cx, WorkKind::Maintenance, began, REST_FACTOR).await;
         }
         row.after = page.last().copied().or(row.after);
@@ -361,19 +361,22 @@ async fn list_next_blocks(
     rows.iter().map(|(row_key, _)| parse_block(Table::BlockCount, row_key)).collect()
 }
 
-async fn read_health(cx: &Cx, block: Hash) -> Result<BlockHealth, PeerError> {
-    cx.run_chore(BlockChore::Verify(block)).await.map(ChoreReport::into_health)
+/// Removes leftover files only if the list shows some, because each disk has twelve names to try.
+async fn read_health(cx: &Cx, file: ListedFile) -> Result<BlockHealth, PeerError> {
+    let chore = if file.has_quarantined_file { BlockChore::Verify } else { BlockChore::Scrub };
+    cx.run_chore(chore(file.block)).await.map(ChoreReport::into_health)
 }
 
 /// Whether the block is sound, under way, or no longer needed. Otherwise queues it to be fetched.
-async fn verify_block(cx: &Cx, block: Hash) -> Result<bool, PeerError> {
-    let mut health = read_health(cx, block).await;
+async fn verify_block(cx: &Cx, file: ListedFile) -> Result<bool, PeerError> {
+    let block = file.block;
+    let mut health = read_health(cx, file).await;
     if matches!(health, Ok(BlockHealth::Missing)) {
         if get_value(cx, Table::Fetch, &key::block_count(block)).await?.is_some() {
             return Ok(true);
         }
         // Its fetch may have ended since the first look.
-        health = read_health(cx, block).await;
+        health = read_health(cx, file).await;
     }
     let what = match health {
         Ok(BlockHealth::Sound) => return Ok(true),

@@ -40,9 +40,9 @@ impl FilePass {
     }
 
     /// Brings blocks from the order of their hashes into that of their files on the disk. Unlisted blocks come first.
-    pub(crate) async fn sort_by_position(self, cx: &Cx, blocks: &[Hash]) -> Vec<Hash> {
-        if blocks.len() < 2 {
-            return blocks.to_vec();
+    pub(crate) async fn sort_by_position(self, cx: &Cx, blocks: &[Hash]) -> Vec<ListedFile> {
+        if blocks.is_empty() {
+            return Vec::new();
         }
         let mut kept = self.recall_list(cx).await;
         let mut placed = Vec::new();
@@ -51,11 +51,11 @@ impl FilePass {
                 Some(list) => list,
                 None => self.list_or_skip_folder(cx, *block).await,
             };
-            placed.push((list.find_position(*block), *block));
+            placed.push(list.find_file(*block).unwrap_or(ListedFile::unlisted(*block)));
             kept = Some(list);
         }
-        sort::by_key(&mut placed, |(position, _)| *position);
-        placed.into_iter().map(|(_, block)| block).collect()
+        sort::by_key(&mut placed, |file| file.position);
+        placed
     }
 
     pub(crate) async fn forget_list(self, cx: &Cx) {

@@ -1,5 +1,7 @@
 //! The scrub: its schedule, its saved progress, and the damage that it finds.
 
+use mews_store::block::disk::Disk;
+
 use super::*;
 use crate::block::scrub::{self, DEFAULT_INTERVAL, PROGRESS_ROW, ScrubRow};
 
@@ -252,4 +254,23 @@ fn scrub_runs_under_a_clock_that_stays_in_1970_and_does_not_catch_up_afterwards(
     host.run_flow(|cx| async move { mews_domain::clock::confirm_clock(&cx).await }).unwrap();
     assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
     assert_eq!(read_scrub_row(&host).checked, 0);
+}
+
+#[test]
+fn scrub_tries_to_unlink_only_the_leftovers_of_blocks_that_have_some() {
+    let mut host = bare_host(9);
+    let blocks: Vec<Payload> = (0..100).map(test_block).collect();
+    host.put_data(POSITION, test_id(1), &blocks);
+    host.open_counted_dirs(&["data", "second"]);
+    let files = host.disk.list_files();
+    let suffixes = [".corrupted", ".orphan", ".corrupted.orphan"];
+    for (block, suffix) in blocks.iter().zip(suffixes) {
+        let leftover = host.block_path(block.hash()).unwrap() + suffix;
+        host.disk.create(&leftover, b"leftover").unwrap();
+    }
+    send_command(&mut host, scrub::ScrubRequest::Start);
+    while host.run(Job::Scrub) == JobOutcome::Paused {}
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).bad_blocks), (100, 0));
+    assert_eq!(host.disk.list_files(), files);
+    assert_eq!(host.unlinks_tried(), 3 * 2 * 12, "three blocks, with twelve names on each disk");
 }

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use mews_base::{id::Hash, time::Timestamp};
 
-use super::presence::DirIdentities;
+use super::{dirs::has_quarantine_suffix, presence::DirIdentities};
 
 /// A piece of maintenance, small enough to be paced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub enum BlockChore {
     /// Verify one block against its hash. A damaged file is quarantined (set aside). Quarantined files are removed if
     /// the block is intact again → [`ChoreReport::Checked`].
     Verify(Hash),
+    /// As `Verify`, but does not look for quarantined files beside a sound one.
+    Scrub(Hash),
     /// As `Verify`, and makes the name of a sound file durable: it may be from a write that failed before its last sync.
     VerifyAndSync(Hash),
     /// Find out whether the files of a block are orphans: no row counts it, and it was not written recently →
@@ -98,6 +100,21 @@ pub struct ListedFile {
     pub block: Hash,
     /// A hard disk reads its files fastest in this order. It is from the folder, because a `stat` would cause a seek itself.
     pub position: u64,
+    /// Whether a file of the block is quarantined, as damaged or as an orphan.
+    pub has_quarantined_file: bool,
+}
+
+impl ListedFile {
+    /// A block of which no file was seen.
+    pub fn unlisted(block: Hash) -> Self {
+        Self { block, position: 0, has_quarantined_file: false }
+    }
+
+    /// Takes note of one more file of the block.
+    pub(super) fn add_file(&mut self, name: &str, position: u64) {
+        self.position = position;
+        self.has_quarantined_file |= has_quarantine_suffix(name);
+    }
 }
 
 /// All block files in a range of hashes.
@@ -121,9 +138,9 @@ impl FileList {
         self.from <= block && self.next.is_none_or(|next| block < next)
     }
 
-    pub fn find_position(&self, block: Hash) -> Option<u64> {
+    pub fn find_file(&self, block: Hash) -> Option<ListedFile> {
         let at = self.files.binary_search_by_key(&block, |file| file.block).ok()?;
-        Some(self.files[at].position)
+        Some(self.files[at])
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
     files::{BlockStore, DataFsync, OnDamage, ReferenceCheck, to_peer_error},
 };
 
-/// Bounds a list to 5 MiB. A folder has so many files on a node with 33 million blocks. A larger one takes several lists.
+/// Bounds a list to 6 MiB. A folder has so many files on a node with 33 million blocks. A larger one takes several lists.
 const LISTED_FILES_MAX: usize = if cfg!(test) { 4 } else { 1 << 17 };
 
 impl BlockStore {
@@ -33,6 +33,7 @@ impl BlockStore {
                 self.measure_orphans(blocks).map(ChoreReport::Bytes)
             }
             BlockChore::Verify(hash) => self.verify(*hash).map(ChoreReport::Checked),
+            BlockChore::Scrub(hash) => self.scrub(*hash).map(ChoreReport::Checked),
             BlockChore::VerifyAndSync(hash) => {
                 self.verify_and_sync(*hash).map(ChoreReport::Checked)
             }
@@ -97,25 +98,27 @@ impl BlockStore {
         if found.len() > LISTED_FILES_MAX {
             next = found.pop_last().map(|(block, _)| block);
         }
-        let files = found.into_iter().map(|(block, position)| ListedFile { block, position });
-        Ok(FileList { from, next, files: files.collect() })
+        Ok(FileList { from, next, files: found.into_values().collect() })
     }
 
-    /// Collects the positions of files, up to one more than a list holds. Returns the start of the first unread folder.
+    /// Collects files, up to one more than a list holds. Returns the start of the first unread folder.
     fn scan_folders(
         &self,
         from: Hash,
         enough: usize,
-        found: &mut BTreeMap<Hash, u64>,
+        found: &mut BTreeMap<Hash, ListedFile>,
     ) -> Result<Option<Hash>, PeerError> {
         // Adds the files of a folder, and returns its subfolders.
-        let scan = |found: &mut BTreeMap<Hash, u64>, folder: String, prefix: &[u8]| {
+        let scan = |found: &mut BTreeMap<Hash, ListedFile>, folder: String, prefix: &[u8]| {
             let mut subfolders = Vec::new();
             let scanned = self.dirs.disk.scan(&folder, &mut |name, position| {
                 subfolders.extend(parse_folder_name(name));
                 // A file in the wrong folder is not ours: no lookup would find it by its name.
                 let is_new = |hash: &Hash| hash.0.starts_with(prefix) && *hash >= from;
-                found.extend(parse_file_name(name).filter(is_new).map(|hash| (hash, position)));
+                if let Some(block) = parse_file_name(name).filter(is_new) {
+                    let listed = found.entry(block).or_insert(ListedFile::unlisted(block));
+                    listed.add_file(name, position);
+                }
                 if found.len() > LISTED_FILES_MAX + 1 {
                     found.pop_last();
                 }
@@ -143,16 +146,21 @@ impl BlockStore {
     }
 
     fn verify(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
+        let health = self.scrub(hash)?;
+        // The earlier files are obsolete. If one cannot be unlinked now, the next scrub finds it.
+        if health == BlockHealth::Sound
+            && let Err(error) = self.unlink_quarantined(hash)
+        {
+            log::warn!("cannot delete the set-aside files of block {hash}: {error}");
+        }
+        Ok(health)
+    }
+
+    fn scrub(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
         self.wait_for_unlink(hash)?;
         let verify = |form, stored| encoding::verify_block(hash, form, stored, BLOCK_MAX);
         match self.load_with(hash, &verify, OnDamage::Quarantine) {
-            Ok(_) => {
-                // The earlier files are obsolete. If one cannot be unlinked now, the next scrub finds it.
-                if let Err(error) = self.unlink_quarantined(hash) {
-                    log::warn!("cannot delete the set-aside files of block {hash}: {error}");
-                }
-                Ok(BlockHealth::Sound)
-            }
+            Ok(_) => Ok(BlockHealth::Sound),
             Err(PeerError::Corrupt) => Ok(BlockHealth::Damaged),
             Err(PeerError::Missing) if self.is_quarantined(hash)? => Ok(BlockHealth::Damaged),
             Err(PeerError::Missing) => Ok(BlockHealth::Missing),

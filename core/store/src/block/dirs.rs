@@ -246,6 +246,10 @@ pub(super) fn parse_file_name(name: &str) -> Option<Hash> {
     known.then(|| Hash::from_hex(hex)).flatten()
 }
 
+pub(super) fn has_quarantine_suffix(name: &str) -> bool {
+    name.ends_with(CORRUPTED_SUFFIX) || name.ends_with(ORPHAN_SUFFIX)
+}
+
 pub fn has_block_files(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
     let mut folders: Vec<String> =
         list_branches(disk, dir)?.iter().map(|first| format!("{dir}/blocks/{first:02x}")).collect();

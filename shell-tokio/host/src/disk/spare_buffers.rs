@@ -3,7 +3,6 @@
 
 use std::{
     collections::VecDeque,
-    fs::File,
     io::{self, Read},
     path::Path,
     sync::Arc,
@@ -11,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 
+use super::open_read_only;
 use crate::mutex::Mutex;
 
 /// The allocator reuses smaller buffers by itself.
@@ -25,7 +25,7 @@ pub struct SpareBuffers(Arc<Mutex<VecDeque<Vec<u8>>>>);
 
 impl SpareBuffers {
     pub fn read_file(&self, path: &Path) -> io::Result<Bytes> {
-        let mut file = File::open(path)?;
+        let mut file = open_read_only(path)?;
         let len = usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX);
         let mut bytes = self.take_buffer(len).unwrap_or_default();
         bytes.try_reserve_exact(len)?;

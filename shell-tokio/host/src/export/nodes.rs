@@ -37,16 +37,13 @@ use mews_core::{
     trust::KeyringFile,
     view::EncryptionKey,
 };
-use rustix::{
-    fs::{FlockOperation, Mode, OFlags},
-    io::Errno,
-};
+use rustix::fs::FlockOperation;
 
 use crate::db::snapshot_reader::open_unchanged;
 use crate::{
     clock::read_wall_clock,
     db::snapshots::Snapshots,
-    disk::{if_found, parent_dir},
+    disk::{if_found, open_read_only, parent_dir},
     start::store_dir::startup_error,
     system,
 };
@@ -68,16 +65,6 @@ pub(super) struct StoppedNodes {
     unfiled_blocks: BTreeMap<Hash, Payload>,
     /// Keep daemons out until the export has ended.
     locks: Vec<File>,
-}
-
-fn open_read_only(path: &Path) -> io::Result<File> {
-    let open =
-        |flags| rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC | flags, Mode::empty());
-    let opened = match open(system::KEEP_ACCESS_TIME) {
-        Err(Errno::PERM) => open(OFlags::empty()),
-        opened => opened,
-    };
-    Ok(opened?.into())
 }
 
 fn read_if_found(path: &Path) -> io::Result<Option<Vec<u8>>> {

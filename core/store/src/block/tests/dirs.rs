@@ -246,6 +246,8 @@ fn blocks_are_sorted_by_their_position_on_the_disk() {
     let in_disk_order: Vec<Hash> = test_blocks(0..9).iter().map(Payload::hash).collect();
     let mut hashes = in_disk_order.clone();
     hashes.sort_unstable();
-    hashes.sort_by_key(|block| list_files(&files, *block, 1).find_position(*block));
+    hashes.sort_by_key(|block| {
+        list_files(&files, *block, 1).find_file(*block).map(|file| file.position)
+    });
     assert_eq!(hashes, in_disk_order);
 }
