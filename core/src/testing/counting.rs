@@ -35,6 +35,11 @@ impl Host {
         self.counting_disk.entries.get()
     }
 
+    /// The block files that [`Disk::stat`] has found since [`Self::open_counted_dirs`].
+    pub fn files_examined(&self) -> u64 {
+        self.counting_disk.examined.get()
+    }
+
     /// The calls of [`Disk::unlink`] since [`Self::open_counted_dirs`], with those that have failed.
     pub fn unlinks_tried(&self) -> u64 {
         self.counting_disk.unlinks.get()
@@ -116,6 +121,7 @@ impl Cursor for CountingCursor<'_> {
 pub(super) struct CountingDisk {
     disk: Arc<MemDisk>,
     entries: Counter,
+    examined: Counter,
     unlinks: Counter,
 }
 
@@ -158,7 +164,9 @@ impl Disk for CountingDisk {
     }
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {
-        self.disk.stat(path)
+        let entry = self.disk.stat(path)?;
+        self.examined.add(u64::from(entry.is_some() && path.contains("/blocks/")));
+        Ok(entry)
     }
 
     fn touch(&self, path: &str) -> Result<(), DiskError> {

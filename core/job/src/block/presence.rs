@@ -4,9 +4,11 @@
 //! | check | looks for | is due after |
 //! |---|---|---|
 //! | quick | the first blocks and the newest block of each folder | a start, a change of a directory's state, a fetch |
-//! | full | all blocks | a directory was copied, moved, added, removed or away; a restore; a failed quick check |
+//! | full | all blocks | a directory was copied, moved, removed, away, or added with blocks; a restore; a failed quick check |
 //!
 //! At other times, no data disk is touched, so it can sleep.
+
+mod listings;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -28,6 +30,7 @@ use mews_store::{
     table::{self, block::BlockCountRow, key, names::MetaKey},
 };
 
+use self::listings::Listings;
 use super::inspect;
 use crate::{
     JobOutcome,
@@ -117,18 +120,58 @@ fn is_current(row: &CheckRow, view: &View) -> bool {
     (row.boot, row.dir_changes) == (view.boot, view.dir_changes) && *row != CheckRow::unchecked()
 }
 
-/// Keeps the result or the progress of the last check, if the directories are the same and pass the quick check.
+/// Keeps the result or the progress of the last check, if the directories are the same, apart from
+/// unused new ones, and pass the quick check.
 async fn begin_check(cx: &Cx, last: CheckRow) -> Result<CheckRow, PeerError> {
     let view = cx.view();
     let dirs = cx.run_chore(BlockChore::IdentifyDirs).await?.into_dirs();
     let known_returns = if last.boot == view.boot { last.dirs.returns } else { 0 };
-    let is_same = dirs.markers == last.dirs.markers && dirs.returns == known_returns;
+    let has_returned = dirs.returns != known_returns;
+    let is_same = !has_returned && has_same_markers(cx, &last.dirs, &dirs).await?;
+    // The count of returns does not tell which directory was away. And if the same directories
+    // fail the quick check, the cause is unknown, and may have truncated files.
+    let listable = if has_returned || (is_same && last.full.is_none()) {
+        BTreeSet::new()
+    } else {
+        list_unchanged_dirs(cx, &last, &dirs).await
+    };
     let full = if is_same && passes_quick_check(cx, &dirs).await? {
         last.full
     } else {
         Some(FullCheck::default())
     };
+    let may_list = full.is_some()
+        && !listable.is_empty()
+        && listings::are_reliable(cx, &listable, &list_sample(cx, &dirs).await?).await;
+    let listings = if may_list { Listings::new(listable) } else { Listings::default() };
+    listings.remember(cx).await;
     Ok(CheckRow { boot: view.boot, dir_changes: view.dir_changes, dirs, full })
+}
+
+/// Ignores an added directory that had no block files, because it has taken no block's place.
+async fn has_same_markers(
+    cx: &Cx,
+    last: &DirIdentities,
+    dirs: &DirIdentities,
+) -> Result<bool, PeerError> {
+    if dirs.markers == last.markers {
+        return Ok(true);
+    }
+    let unused = cx.run_chore(BlockChore::ListUnusedDirs).await?.into_paths();
+    let mut markers = dirs.markers.clone();
+    markers.retain(|path, _| last.markers.contains_key(path) || !unused.contains(path));
+    Ok(markers == last.markers)
+}
+
+/// The directories whose markers are those of the last check that has ended.
+async fn list_unchanged_dirs(cx: &Cx, last: &CheckRow, dirs: &DirIdentities) -> BTreeSet<String> {
+    let mut unchanged = BTreeSet::from_iter(dirs.markers.keys().cloned());
+    unchanged.retain(|path| last.dirs.markers.get(path) == dirs.markers.get(path));
+    if last.full.is_some() {
+        // The unfinished check has replaced the markers in the row, also those of copies.
+        unchanged = &unchanged & &Listings::recall(cx).await.dirs;
+    }
+    unchanged
 }
 
 /// Checks the next page. Returns `None` after the last one.
@@ -137,7 +180,13 @@ async fn continue_full_check(
     mut check: FullCheck,
 ) -> Result<Option<FullCheck>, PeerError> {
     let started = *check.started.get_or_insert(cx.own_time().date());
-    let page = check_page(cx, &check.from, Some(started)).await?;
+    let mut listings = Listings::recall(cx).await;
+    let page = check_listed_page(cx, &check.from, Some(started), &mut listings).await?;
+    if page.next.is_none() {
+        // Frees the last list.
+        listings = Listings::default();
+    }
+    listings.remember(cx).await;
     check.checked += page.checked;
     check.missing += page.missing;
     let FullCheck { checked, missing, .. } = check;
@@ -154,11 +203,18 @@ pub(crate) struct CheckedPage {
     pub next: Option<Vec<u8>>,
 }
 
-/// Checks a page of referenced blocks, and queues the missing ones. See [`BlockChore::Search`] for `copied_before`.
-pub(crate) async fn check_page(
+/// Examines the files of a page of referenced blocks, and queues the missing ones.
+pub(crate) async fn check_page(cx: &Cx, from: &[u8]) -> Result<CheckedPage, PeerError> {
+    check_listed_page(cx, from, None, &mut Listings::default()).await
+}
+
+/// As [`check_page`], but skips the blocks in `listings`. [`BlockChore::Search`] describes
+/// `copied_before`.
+async fn check_listed_page(
     cx: &Cx,
     from: &[u8],
     copied_before: Option<Timestamp>,
+    listings: &mut Listings,
 ) -> Result<CheckedPage, PeerError> {
     let page = scan_from(cx, Table::BlockCount, from).await?;
     let mut blocks = Vec::new();
@@ -166,20 +222,26 @@ pub(crate) async fn check_page(
         blocks.extend(parse_referenced(&row_key, &value)?);
     }
     let checked = blocks.len() as u64;
-    let missing = search_files(cx, blocks, copied_before).await?;
+    let unlisted = listings.select_unlisted(cx, blocks).await;
+    let missing = search_files(cx, unlisted, copied_before).await?;
     inspect::queue_retry(cx, &missing).await?;
     Ok(CheckedPage { checked, missing: missing.len() as u64, next: page.next })
 }
 
-/// False if a block has no file, and is not known to be missing.
-async fn passes_quick_check(cx: &Cx, dirs: &DirIdentities) -> Result<bool, PeerError> {
+/// The blocks of a quick check.
+async fn list_sample(cx: &Cx, dirs: &DirIdentities) -> Result<Vec<Hash>, PeerError> {
     let mut blocks = list_first_blocks(cx, BLOCKS_PER_FOLDER * dirs.markers.len()).await?;
     // An older copy of a directory lacks these.
     let newest = scan_meta(cx, NEWEST_PREFIX, FOLDER_COUNT).await?.rows;
     blocks.extend(
         newest.iter().filter_map(|(_, value)| table::decode::<Hash>(Table::Meta, value).ok()),
     );
-    for page in Vec::from_iter(blocks).chunks(PAGE_ROWS) {
+    Ok(Vec::from_iter(blocks))
+}
+
+/// False if a block has no file, and is not known to be missing.
+async fn passes_quick_check(cx: &Cx, dirs: &DirIdentities) -> Result<bool, PeerError> {
+    for page in list_sample(cx, dirs).await?.chunks(PAGE_ROWS) {
         for block in search_files(cx, page.to_vec(), None).await? {
             if is_unknown_loss(cx, block).await? {
                 log::error!(

@@ -24,7 +24,7 @@ pub(super) async fn needs_rebalance(cx: &Cx) -> Result<bool, PeerError> {
 impl RepairRun<'_> {
     /// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
     pub(super) async fn queue_missing(&mut self) -> Result<bool, PeerError> {
-        let page = presence::check_page(self.cx, &self.row.after, None).await?;
+        let page = presence::check_page(self.cx, &self.row.after).await?;
         self.row.checked += page.checked;
         self.row.repaired += page.missing;
         Ok(self.row.advance_to(page.next))

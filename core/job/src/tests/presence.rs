@@ -146,3 +146,132 @@ fn directory_that_was_away_for_a_moment_is_checked_in_full() {
     notice_dir_change(&mut host);
     assert_eq!(list_found_losses(&mut host), [lost]);
 }
+
+/// Restarts the node with these directories, and without a loss of unsynced files.
+fn restart_with(host: &mut Host, dirs: &[&str]) {
+    for dir in ["data", "second"] {
+        host.disk.sync_file_system(dir).unwrap();
+    }
+    host.crash();
+    host.open_counted_dirs(dirs);
+}
+
+/// The losses that the due check finds, and the number of files that it examines.
+fn measure_check(host: &mut Host) -> (Vec<Hash>, u64) {
+    let before = host.files_examined();
+    let losses = list_found_losses(host);
+    (losses, host.files_examined() - before)
+}
+
+/// A checked node with all blocks in `data`, except the returned one, which is in `second`.
+fn start_host_with_two_dirs() -> (Host, Hash) {
+    let mut host = start_checked_host();
+    let block = find_skipped_block(&host);
+    restart_with(&mut host, &["data", "second"]);
+    assert_eq!(list_found_losses(&mut host), []);
+    move_to_second_dir(&host, block);
+    (host, block)
+}
+
+fn move_to_second_dir(host: &Host, block: Hash) {
+    let path = host.block_path(block).unwrap();
+    let moved = path.replacen("data", "second", 1);
+    host.disk.create_dir(moved.rsplit_once('/').unwrap().0).unwrap();
+    host.disk.rename(&path, &moved).unwrap();
+}
+
+fn truncate_file(host: &Host, block: Hash, len: usize) {
+    host.disk.damage_file(&host.block_path(block).unwrap(), |bytes| bytes.truncate(len));
+}
+
+/// A block beyond the sample of a node with two directories, in the first half of the folders.
+fn find_unsampled_block(host: &Host) -> Hash {
+    let blocks = Vec::from_iter(host.blocks());
+    let is_newest =
+        |block: Hash| host.store.rows(Table::Meta).any(|(_, value)| value == table::encode(&block));
+    blocks.windows(5).find(|it| it[0].0[0] == it[4].0[0] && !is_newest(it[4])).unwrap()[4]
+}
+
+#[test]
+fn added_empty_directory_costs_no_more_than_a_later_start() {
+    let mut host = start_checked_host();
+    restart_with(&mut host, &["data", "second"]);
+    // Uploads may arrive before the check begins.
+    store_blocks(&mut host, BLOCK_COUNT..BLOCK_COUNT + 8);
+    host.trace.clear();
+    let added = measure_check(&mut host);
+    assert!(!host.trace.iter().any(|line| line.starts_with("Chore ListIn")));
+    restart_with(&mut host, &["data", "second"]);
+    assert_eq!(measure_check(&mut host), added);
+    assert!(added.0.is_empty() && added.1 < BLOCK_COUNT * 2 / 3, "{added:?}");
+}
+
+#[test]
+fn added_directory_with_blocks_is_checked_in_full() {
+    let mut host = start_checked_host();
+    let torn = find_unsampled_block(&host);
+    move_to_second_dir(&host, torn);
+    truncate_file(&host, torn, 3);
+    restart_with(&mut host, &["data", "second"]);
+    assert_eq!(list_found_losses(&mut host), [torn]);
+}
+
+#[test]
+fn added_empty_directory_does_not_hide_the_copy_of_another() {
+    let mut host = start_checked_host();
+    let lost = find_unsampled_block(&host);
+    copy_without(&host, lost);
+    restart_with(&mut host, &["data", "second"]);
+    assert_eq!(list_found_losses(&mut host), [lost]);
+}
+
+#[test]
+fn removal_of_a_directory_examines_only_a_sample_of_the_other() {
+    let (mut host, removed) = start_host_with_two_dirs();
+    restart_with(&mut host, &["data"]);
+    let listed = host.entries_listed();
+    let (losses, examined) = measure_check(&mut host);
+    assert_eq!(losses, [removed]);
+    assert!(examined <= 3 * 256, "{examined}");
+    assert!(host.entries_listed() - listed <= BLOCK_COUNT, "each folder is listed once");
+}
+
+#[test]
+fn quarantined_file_in_a_listing_proves_no_block() {
+    let (mut host, removed) = start_host_with_two_dirs();
+    let mut blocks = host.blocks().into_iter();
+    let [damaged, orphaned] = [(); 2].map(|()| blocks.next().unwrap());
+    for (block, suffix) in [(damaged, ".corrupted"), (orphaned, ".orphan")] {
+        let path = host.block_path(block).unwrap();
+        host.disk.rename(&path, &format!("{path}{suffix}")).unwrap();
+    }
+    restart_with(&mut host, &["data"]);
+    assert_eq!(list_found_losses(&mut host), [damaged, removed]);
+    assert!(host.blocks().contains(&orphaned), "its quarantine has ended");
+}
+
+#[test]
+fn empty_file_in_the_sample_rules_out_listings() {
+    let (mut host, removed) = start_host_with_two_dirs();
+    let emptied = [*host.blocks().first().unwrap(), find_unsampled_block(&host)];
+    emptied.iter().for_each(|block| truncate_file(&host, *block, 0));
+    restart_with(&mut host, &["data"]);
+    assert_eq!(list_found_losses(&mut host), [emptied[0], emptied[1], removed]);
+}
+
+#[test]
+fn unfinished_check_of_a_copy_uses_no_listings_after_another_change() {
+    let (mut host, removed) = start_host_with_two_dirs();
+    let emptied = find_unsampled_block(&host);
+    host.disk.replace_with_copy("data", |_| true);
+    restart_with(&mut host, &["data", "second"]);
+    let (task, _) = create_task(Job::Fetch, host.view.clone(), host.seed.child());
+    let mut running = host.start_task(task);
+    while !matches!(read_check(&mut host), BlockCheck::Full { .. }) {
+        assert!(running.step(&mut host));
+    }
+    drop(running);
+    truncate_file(&host, emptied, 0);
+    restart_with(&mut host, &["data"]);
+    assert_eq!(list_found_losses(&mut host), [emptied, removed]);
+}

@@ -1,6 +1,6 @@
 //! Maintenance of the own node's block files, as effects. Background jobs issue them and decide what to do.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use mews_base::{id::Hash, time::Timestamp};
 
@@ -15,6 +15,8 @@ pub enum BlockChore {
         /// The list ends with the folder in which it reaches this length.
         enough: usize,
     },
+    /// As `List`, in the data directories with these paths. Skips one without a marker file.
+    ListIn { dirs: BTreeSet<String>, from: Hash, enough: usize },
     /// Sum the sizes of the files of these blocks → [`ChoreReport::Bytes`].
     Measure(Vec<Hash>),
     /// As `Measure`, for the files that are quarantined as orphans.
@@ -41,6 +43,11 @@ pub enum BlockChore {
     Rebalance(Hash),
     /// Tell which directories are in place, without touching their disks → [`ChoreReport::Dirs`].
     IdentifyDirs,
+    /// Tell which directories had no block file at the start → [`ChoreReport::Paths`].
+    ListUnusedDirs,
+    /// Look for empty files in the data directories with these paths → [`ChoreReport::Files`], with
+    /// the blocks that have one.
+    FindEmptyFiles { dirs: BTreeSet<String>, blocks: Vec<Hash> },
     /// Look for the files of these blocks → [`ChoreReport::Files`], with the blocks that have none on a working disk.
     Search {
         blocks: Vec<Hash>,
@@ -64,13 +71,14 @@ pub enum ChoreReport {
     Moved(bool),
     Bytes(u64),
     Dirs(DirIdentities),
+    Paths(BTreeSet<String>),
 }
 
 impl ChoreReport {
     /// Panics on a report of another kind, as do the methods below: it would be a bug.
     pub fn into_files(self) -> Vec<Hash> {
         let Self::Files(files) = self else {
-            self.panic_wrong_report("Search, Unlink or TakeFresh")
+            self.panic_wrong_report("Search, FindEmptyFiles, Unlink or TakeFresh")
         };
         files
     }
@@ -90,6 +98,11 @@ impl ChoreReport {
         dirs
     }
 
+    pub fn into_paths(self) -> BTreeSet<String> {
+        let Self::Paths(paths) = self else { self.panic_wrong_report("ListUnusedDirs") };
+        paths
+    }
+
     fn panic_wrong_report(&self, chore: &str) -> ! {
         panic!("the block store answered {chore} with {self:?}")
     }
@@ -102,18 +115,24 @@ pub struct ListedFile {
     pub position: u64,
     /// Whether a file of the block is quarantined, as damaged or as an orphan.
     pub has_quarantined_file: bool,
+    /// Whether a file of the block is not quarantined.
+    pub has_regular_file: bool,
 }
 
 impl ListedFile {
     /// A block of which no file was seen.
     pub fn unlisted(block: Hash) -> Self {
-        Self { block, position: 0, has_quarantined_file: false }
+        Self { block, position: 0, has_quarantined_file: false, has_regular_file: false }
     }
 
     /// Takes note of one more file of the block.
     pub(super) fn add_file(&mut self, name: &str, position: u64) {
         self.position = position;
-        self.has_quarantined_file |= has_quarantine_suffix(name);
+        if has_quarantine_suffix(name) {
+            self.has_quarantined_file = true;
+        } else {
+            self.has_regular_file = true;
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use mews_base::{error::PeerError, id::Hash, sort};
 use super::{
     BlockEncoding,
     chore::{BlockChore, BlockHealth, ChoreReport, FileList, ListedFile, pad_to_hash},
-    dirs::{leaf_number, parse_file_name, parse_folder_name},
+    dirs::{BlockDir, leaf_number, parse_file_name, parse_folder_name},
     disk::{Disk, DiskError},
     encoding::{self, BLOCK_MAX},
     files::{BlockStore, DataFsync, OnDamage, ReferenceCheck, to_peer_error},
@@ -26,7 +26,12 @@ impl BlockStore {
     ) -> Result<ChoreReport, PeerError> {
         match chore {
             BlockChore::List { from, enough } => {
-                self.list_files(*from, *enough).map(ChoreReport::Listed)
+                let dirs = Vec::from_iter(&self.dirs.dirs);
+                self.list_files(&dirs, *from, *enough).map(ChoreReport::Listed)
+            }
+            BlockChore::ListIn { dirs, from, enough } => {
+                let dirs = self.select_marked_dirs(dirs);
+                self.list_files(&dirs, *from, *enough).map(ChoreReport::Listed)
             }
             BlockChore::Measure(blocks) => self.measure_files(blocks).map(ChoreReport::Bytes),
             BlockChore::MeasureOrphans(blocks) => {
@@ -46,6 +51,10 @@ impl BlockStore {
                 Ok(ChoreReport::Files(Vec::from_iter(fresh)))
             }
             BlockChore::IdentifyDirs => Ok(ChoreReport::Dirs(self.identify_dirs())),
+            BlockChore::ListUnusedDirs => Ok(ChoreReport::Paths(self.list_unused_dirs())),
+            BlockChore::FindEmptyFiles { dirs, blocks } => {
+                self.find_empty_files(dirs, blocks).map(ChoreReport::Files)
+            }
             BlockChore::Search { blocks, copied_before } => {
                 self.search_files(blocks, *copied_before, is_referenced).map(ChoreReport::Files)
             }
@@ -92,9 +101,15 @@ impl BlockStore {
         Ok(failed)
     }
 
-    fn list_files(&self, from: Hash, enough: usize) -> Result<FileList, PeerError> {
+    fn list_files(
+        &self,
+        dirs: &[&BlockDir],
+        from: Hash,
+        enough: usize,
+    ) -> Result<FileList, PeerError> {
         let mut found = BTreeMap::new();
-        let mut next = self.scan_folders(from, enough.clamp(1, LISTED_FILES_MAX), &mut found)?;
+        let mut next =
+            self.scan_folders(dirs, from, enough.clamp(1, LISTED_FILES_MAX), &mut found)?;
         if found.len() > LISTED_FILES_MAX {
             next = found.pop_last().map(|(block, _)| block);
         }
@@ -104,6 +119,7 @@ impl BlockStore {
     /// Collects files, up to one more than a list holds. Returns the start of the first unread folder.
     fn scan_folders(
         &self,
+        dirs: &[&BlockDir],
         from: Hash,
         enough: usize,
         found: &mut BTreeMap<Hash, ListedFile>,
@@ -130,7 +146,7 @@ impl BlockStore {
                 return Ok(Some(pad_to_hash(&[first])));
             }
             let mut leaves = BTreeSet::new();
-            for (index, dir) in self.dirs.dirs.iter().enumerate() {
+            for (index, dir) in dirs.iter().enumerate() {
                 let seconds = scan(found, dir.branch_path(first), &[first])?.into_iter();
                 leaves.extend(seconds.map(|second| (u16::from_be_bytes([first, second]), index)));
             }
@@ -139,7 +155,7 @@ impl BlockStore {
                 if found.len() >= enough && found.range(start..).next().is_none() {
                     return Ok(Some(start));
                 }
-                scan(found, self.dirs.dirs[dir].leaf_path(leaf), &leaf.to_be_bytes())?;
+                scan(found, dirs[dir].leaf_path(leaf), &leaf.to_be_bytes())?;
             }
         }
         Ok(None)

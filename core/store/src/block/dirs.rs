@@ -55,6 +55,8 @@ pub(super) struct BlockDir {
     placement_key: u64,
     /// Whether new blocks go into leaf folders.
     has_leaves: bool,
+    /// Whether it had neither a block file nor a leaf folder when it was opened.
+    pub(super) was_unused: bool,
     /// Whether [`Disk::sync_file_system`] works for it.
     is_watched: bool,
     /// A bit for each leaf and each branch folder whose own name, and those of its parents, are known to be durable.
@@ -73,17 +75,23 @@ impl BlockDir {
     fn open(disk: &dyn Disk, dir: &DataDir, watch: DirWatch) -> Result<Self, DiskError> {
         let is_present = watch.admit(Access::Read).is_ok();
         let folders = LEAF_DIR_COUNT + BRANCH_DIR_COUNT;
+        let contents = if is_present {
+            // The readable part of a failing disk must stay available, and lookups try both kinds
+            // of folders.
+            Some(classify_contents(disk, &dir.path).unwrap_or_else(|error| {
+                log::error!("cannot list the folders of data directory {}: {error}", dir.path);
+                BranchContents::Leaves
+            }))
+        } else {
+            None
+        };
         Ok(Self {
             placement_key: first_u64(&Hash::of(dir.path.as_bytes()).0),
             path: dir.path.clone(),
             capacity: dir.capacity.max(1),
             read_only: dir.read_only,
-            // The readable part of a failing disk must stay available, and lookups try both kinds of folders.
-            has_leaves: is_present
-                && has_leaf_folders(disk, &dir.path).unwrap_or_else(|error| {
-                    log::error!("cannot list the folders of data directory {}: {error}", dir.path);
-                    true
-                }),
+            has_leaves: contents == Some(BranchContents::Leaves),
+            was_unused: contents == Some(BranchContents::Nothing),
             is_watched: is_present && !dir.read_only && disk.watch_file_system(&dir.path)?,
             durable_folders: (0..folders / 64).map(|_| AtomicU64::new(0)).collect(),
             watch: Arc::new(watch),
@@ -218,8 +226,16 @@ fn list_branches(disk: &dyn Disk, dir: &str) -> Result<BTreeSet<u8>, DiskError> 
     Ok(branches)
 }
 
+/// The contents of the branch folders of a data directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BranchContents {
+    Nothing,
+    Files,
+    Leaves,
+}
+
 /// Judges by the first branch with any contents: leaves are never removed.
-fn has_leaf_folders(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
+fn classify_contents(disk: &dyn Disk, dir: &str) -> Result<BranchContents, DiskError> {
     for first in list_branches(disk, dir)? {
         let mut has_leaf = false;
         let mut has_file = false;
@@ -228,10 +244,10 @@ fn has_leaf_folders(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
             has_file |= parse_file_name(name).is_some();
         })?;
         if has_leaf || has_file {
-            return Ok(has_leaf);
+            return Ok(if has_leaf { BranchContents::Leaves } else { BranchContents::Files });
         }
     }
-    Ok(false)
+    Ok(BranchContents::Nothing)
 }
 
 pub(super) fn leaf_number(hash: Hash) -> u16 {

@@ -1,11 +1,15 @@
 //! Evidence that the data directories have the files which the database counts. `job::block::presence` decides on it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::files::{BlockStore, ReferenceCheck};
+use super::{
+    dirs::BlockDir,
+    disk::Disk,
+    files::{BlockStore, ReferenceCheck, to_peer_error},
+};
 use crate::table::names::{MetaKey, MetaPrefix};
 
 /// The key of the [`CheckRow`] in [`Table::Meta`](crate::Table::Meta).
@@ -89,6 +93,38 @@ impl BlockStore {
             }
         }
         identities
+    }
+
+    pub(super) fn list_unused_dirs(&self) -> BTreeSet<String> {
+        let unused = self.dirs.dirs.iter().filter(|dir| dir.was_unused);
+        unused.map(|dir| dir.path.clone()).collect()
+    }
+
+    /// A read-only directory may lack a marker, and then cannot be told from its copies.
+    pub(super) fn select_marked_dirs(&self, paths: &BTreeSet<String>) -> Vec<&BlockDir> {
+        let selected = self.dirs.dirs.iter().filter(|dir| paths.contains(&dir.path));
+        selected.filter(|dir| dir.watch.lock().marker.is_some()).collect()
+    }
+
+    pub(super) fn find_empty_files(
+        &self,
+        dirs: &BTreeSet<String>,
+        blocks: &[Hash],
+    ) -> Result<Vec<Hash>, PeerError> {
+        let mut found = Vec::new();
+        for block in blocks {
+            for (dir, _, file) in self.dirs.candidate_paths(*block) {
+                if !dirs.contains(&self.dirs.dirs[dir].path) {
+                    continue;
+                }
+                let entry = self.dirs.disk.stat(&file).map_err(|it| to_peer_error(&file, it))?;
+                if entry.is_some_and(|entry| entry.len == 0) {
+                    found.push(*block);
+                    break;
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// See [`BlockChore::Search`](super::chore::BlockChore::Search).
