@@ -2,13 +2,14 @@
 
 use mews_base::{id::Hash, sort};
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_store::block::chore::{BlockChore, ChoreReport, ListedFile};
+use mews_store::block::chore::{BlockChore, ListedFile};
 
 use super::{Repair, RepairRun, read_unrepaired};
 use crate::{block::presence, pass::FilePass};
 
-/// Files that are moved between two rests. Each is read and written as a whole.
-const MOVES_PER_STEP: usize = 64;
+/// Files that are checked between two rests. Those that move share their flushes, and an added disk
+/// receives only a part of them.
+const FILES_PER_STEP: usize = 256;
 
 /// Failed moves that a rebalance logs as errors.
 const ERRORS_LOGGED: u64 = 10;
@@ -34,25 +35,37 @@ impl RepairRun<'_> {
     pub(super) async fn rebalance_page(&mut self) -> Result<bool, PeerError> {
         let cx = self.cx;
         let after = Hash::from_slice(&self.row.after);
-        let pass = FilePass::Repair(Repair::Rebalance.name());
-        let mut files = pass.read_page(cx, after, MOVES_PER_STEP).await?;
-        let last = files.last().map(|last| last.block.0.to_vec());
+        let mut files = read_full_page(cx, after).await?;
+        // A short page is the last one. A further step would list its folder again.
+        let last = files.get(FILES_PER_STEP - 1).map(|last| last.block.0.to_vec());
         sort::by_key(&mut files, |file| file.position);
-        for ListedFile { block: file, .. } in &files {
-            self.row.checked += 1;
-            match cx.run_chore(BlockChore::Rebalance(*file)).await {
-                Ok(ChoreReport::Moved(moved)) => self.row.repaired += u64::from(moved),
-                Ok(other) => panic!("the block store answered Rebalance with {other:?}"),
-                // The file stays in place, where reads still find it.
-                Err(error) => {
-                    // A full or dead disk would fill the log with a line for each block.
-                    let is_logged = self.row.failed < ERRORS_LOGGED;
-                    let level = if is_logged { log::Level::Error } else { log::Level::Debug };
-                    log::log!(level, "rebalance: cannot move block {file}: {error}");
-                    self.row.failed += 1;
-                }
-            }
+        let blocks = files.iter().map(|file| file.block).collect();
+        let report = cx.run_chore(BlockChore::Rebalance(blocks)).await?.into_moves();
+        self.row.checked += files.len() as u64;
+        self.row.repaired += report.moved;
+        for (block, error) in report.failures {
+            // A full or dead disk would fill the log with a line for each block.
+            let is_logged = self.row.failed < ERRORS_LOGGED;
+            let level = if is_logged { log::Level::Error } else { log::Level::Debug };
+            log::log!(level, "rebalance: cannot move block {block}: {error}");
+            self.row.failed += 1;
         }
         Ok(self.row.advance_to(last))
     }
+}
+
+/// Continues beyond the end of a list, because a short page would cost as many flushes as a full one.
+async fn read_full_page(cx: &Cx, after: Option<Hash>) -> Result<Vec<ListedFile>, PeerError> {
+    let pass = FilePass::Repair(Repair::Rebalance.name());
+    let mut files = pass.read_page(cx, after, FILES_PER_STEP).await?;
+    while files.len() < FILES_PER_STEP
+        && let Some(last) = files.last()
+    {
+        let more = pass.read_page(cx, Some(last.block), FILES_PER_STEP - files.len()).await?;
+        if more.is_empty() {
+            break;
+        }
+        files.extend(more);
+    }
+    Ok(files)
 }

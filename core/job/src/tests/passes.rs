@@ -260,7 +260,7 @@ fn repairs_take_turns() {
     let progress: Vec<_> = running.iter().map(|(_, row)| (row.pass, row.checked)).collect();
     // Each repair has had two of the six slices, with one step in each.
     let blocks = (0, 2 * PAGE_ROWS as u64);
-    let rebalance = (0, 2 * 64);
+    let rebalance = (0, 2 * 256);
     let tables_after_two_empty_ones = (2, 0);
     assert_eq!(progress, [blocks, rebalance, tables_after_two_empty_ones]);
 }
@@ -297,16 +297,16 @@ fn cancelled_repair_stops_after_its_step_although_no_save_is_due() {
     add_counted_files(&mut host, 7, 600);
     host.run(Job::Repair);
     launch_repair(&mut host, Repair::Rebalance);
-    let count_files =
+    let count_steps =
         |host: &Host| host.trace.iter().filter(|line| line.starts_with("Chore Rebalance")).count();
     let (task, _) = create_task(Job::Repair, host.view.clone(), host.seed.child());
     let mut running = host.start_task(task);
-    while count_files(&host) < 100 {
+    while count_steps(&host) < 2 {
         assert!(running.step(&mut host));
     }
     host.run_flow(|cx| async move { cancel(&cx, Repair::Rebalance).await }).unwrap();
     while running.step(&mut host) {}
-    assert_eq!(count_files(&host), 128, "two steps of 64 files");
+    assert_eq!(count_steps(&host), 2, "600 files take three steps");
 }
 
 #[test]
@@ -333,4 +333,18 @@ fn single_data_directory_has_no_monthly_rebalance() {
     host.elapse(31 * 24 * HOUR);
     while host.run(Job::Repair) == JobOutcome::Paused {}
     assert_eq!(take_list_count(&mut host), 0);
+}
+
+#[test]
+fn rebalance_moves_full_pages_although_lists_end_between_them() {
+    let mut host = bare_host(11);
+    for folder in 0..3 {
+        add_counted_files(&mut host, folder, 260);
+    }
+    host.run(Job::Repair);
+    launch_repair(&mut host, Repair::Rebalance);
+    host.trace.clear();
+    while host.run(Job::Repair) == JobOutcome::Paused {}
+    let groups = host.trace.iter().filter(|line| line.starts_with("Chore Rebalance"));
+    assert_eq!(groups.count(), 4);
 }

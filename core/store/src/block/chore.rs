@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
-use mews_base::{id::Hash, time::Timestamp};
+use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 
 use super::{dirs::has_quarantine_suffix, presence::DirIdentities};
 
@@ -39,8 +39,9 @@ pub enum BlockChore {
         /// Whether to quarantine new orphans and unlink expired ones. False is a dry run.
         act: bool,
     },
-    /// Move one block to the data directory where it belongs → [`ChoreReport::Moved`].
-    Rebalance(Hash),
+    /// Move blocks to the data directories where they belong, in this order and with shared syncs →
+    /// [`ChoreReport::Moved`]. Fails only while a disk is slow.
+    Rebalance(Vec<Hash>),
     /// Tell which directories are in place, without touching their disks → [`ChoreReport::Dirs`].
     IdentifyDirs,
     /// Tell which directories had no block file at the start → [`ChoreReport::Paths`].
@@ -68,7 +69,7 @@ pub enum ChoreReport {
     Checked(BlockHealth),
     /// The state before any action.
     Orphan(OrphanState),
-    Moved(bool),
+    Moved(MoveReport),
     Bytes(u64),
     Dirs(DirIdentities),
     Paths(BTreeSet<String>),
@@ -93,6 +94,11 @@ impl ChoreReport {
         health
     }
 
+    pub fn into_moves(self) -> MoveReport {
+        let Self::Moved(moves) = self else { self.panic_wrong_report("Rebalance") };
+        moves
+    }
+
     pub fn into_dirs(self) -> DirIdentities {
         let Self::Dirs(dirs) = self else { self.panic_wrong_report("IdentifyDirs") };
         dirs
@@ -106,6 +112,14 @@ impl ChoreReport {
     fn panic_wrong_report(&self, chore: &str) -> ! {
         panic!("the block store answered {chore} with {self:?}")
     }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MoveReport {
+    /// The number of blocks that have left a directory.
+    pub moved: u64,
+    /// These blocks keep their old files, where reads still find them.
+    pub failures: Vec<(Hash, PeerError)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

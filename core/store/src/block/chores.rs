@@ -1,15 +1,13 @@
-//! Maintenance of block files: listing, verifying, moving between directories.
+//! Maintenance of block files: listing, measuring and verifying.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use mews_base::{error::PeerError, id::Hash, sort};
+use mews_base::{error::PeerError, id::Hash};
 
 use super::{
-    BlockEncoding,
     chore::{BlockChore, BlockHealth, ChoreReport, FileList, ListedFile, pad_to_hash},
     dirs::{BlockDir, leaf_number, parse_file_name, parse_folder_name},
-    disk::{Disk, DiskError},
+    disk::Disk,
     encoding::{self, BLOCK_MAX},
     files::{BlockStore, DataFsync, OnDamage, ReferenceCheck, to_peer_error},
 };
@@ -45,7 +43,7 @@ impl BlockStore {
             BlockChore::Orphan { block, now, keep, act } => self
                 .handle_orphan(*block, *now, *keep, *act, is_referenced)
                 .map(ChoreReport::Orphan),
-            BlockChore::Rebalance(hash) => self.rebalance(*hash).map(ChoreReport::Moved),
+            BlockChore::Rebalance(blocks) => self.rebalance(blocks).map(ChoreReport::Moved),
             BlockChore::TakeFresh(hash) => {
                 let fresh = self.take_fresh_block(*hash)?.then_some(*hash);
                 Ok(ChoreReport::Files(Vec::from_iter(fresh)))
@@ -203,82 +201,4 @@ impl BlockStore {
         }
         failure.filter(|_| !is_durable).map_or(Ok(health), Err)
     }
-
-    /// Moves a block to the first directory of its order that has room: copied durably, then unlinked in the old
-    /// directory. If another task uses the block meanwhile, the old file stays as a spare copy, and the next rebalance
-    /// removes it.
-    fn rebalance(&self, hash: Hash) -> Result<bool, PeerError> {
-        self.wait_for_unlink(hash)?;
-        let _pin = self.pin(hash);
-        let preferred = self.dirs.rank_dirs(hash)[0];
-        let mut budget = self.dirs.space_budget();
-        let may_stay = !budget.is_spared(preferred, 0);
-        if may_stay && self.is_only_in_dir(hash, preferred)? {
-            return Ok(false);
-        }
-        let copies = self.read_intact_copies(hash)?;
-        let Some(first) = copies.first() else { return Ok(false) };
-        let target = if may_stay && first.dir == preferred {
-            // The file may be new, or from a time without syncs.
-            self.make_durable(first.dir, hash, first.form, &first.file)?;
-            first.dir
-        } else {
-            match budget.allocate(hash, first.stored.len() as u64, &[]) {
-                Some(dir) if dir != first.dir => {
-                    self.store_copy(dir, hash, first.form, &first.stored)?;
-                    dir
-                }
-                // The operator is about to remove this disk.
-                None if self.dirs.dirs[first.dir].read_only => return Err(PeerError::Full),
-                Some(_) | None => return Ok(false),
-            }
-        };
-        let mut moved = false;
-        for BlockCopy { file, .. } in copies.iter().filter(|copy| copy.dir != target) {
-            let unlinked = self.pins.unless_pinned(hash, 1, || match self.dirs.disk.unlink(file) {
-                Ok(()) => Ok(true),
-                Err(DiskError::NotFound) => Ok(false),
-                Err(error) => Err(to_peer_error(file, error)),
-            });
-            moved |= unlinked.unwrap_or(Ok(false))?;
-        }
-        Ok(moved)
-    }
-
-    /// Reads no file.
-    fn is_only_in_dir(&self, hash: Hash, preferred: usize) -> Result<bool, PeerError> {
-        let mut in_preferred = false;
-        let mut elsewhere = false;
-        for (dir, _, file) in self.dirs.candidate_paths(hash) {
-            let stat = self.modified_time(&file)?;
-            in_preferred |= stat.is_some() && dir == preferred;
-            elsewhere |= stat.is_some() && dir != preferred;
-        }
-        Ok(in_preferred && !elsewhere)
-    }
-
-    /// The sound files of a block, in its order of directories. Rarely more than one.
-    fn read_intact_copies(&self, hash: Hash) -> Result<Vec<BlockCopy>, PeerError> {
-        let mut copies = Vec::new();
-        for (dir, form, file) in self.dirs.candidate_paths(hash) {
-            let stored = match self.dirs.disk.read(&file) {
-                Ok(stored) => Bytes::from(stored),
-                Err(DiskError::NotFound) => continue,
-                Err(error) => return Err(to_peer_error(&file, error)),
-            };
-            if encoding::decode_block(hash, form, stored.clone(), BLOCK_MAX).is_ok() {
-                copies.push(BlockCopy { dir, form, file, stored });
-            }
-        }
-        let order = self.dirs.rank_dirs(hash);
-        sort::by_key(&mut copies, |copy| order.iter().position(|dir| *dir == copy.dir));
-        Ok(copies)
-    }
-}
-
-struct BlockCopy {
-    dir: usize,
-    form: BlockEncoding,
-    file: String,
-    stored: Bytes,
 }

@@ -376,7 +376,12 @@ impl BlockDirs {
 
     /// The space that may still be used, for each directory.
     pub(super) fn space_budget(&self) -> SpaceBudget<'_> {
-        SpaceBudget { dirs: self, remaining: vec![None; self.dirs.len()], failure: PeerError::Full }
+        SpaceBudget {
+            dirs: self,
+            remaining: vec![None; self.dirs.len()],
+            leaving: Vec::new(),
+            failure: PeerError::Full,
+        }
     }
 }
 
@@ -386,11 +391,19 @@ pub(super) struct SpaceBudget<'a> {
     dirs: &'a BlockDirs,
     /// Bytes and inodes.
     remaining: Vec<Option<(u64, u64)>>,
+    /// The bytes that a rebalance is about to unlink. They cannot be allocated yet.
+    leaving: Vec<u64>,
     /// Why a block has found no room. A dead disk is not full.
     pub(super) failure: PeerError,
 }
 
 impl SpaceBudget<'_> {
+    /// Lets [`Self::is_spared`] count these bytes of each directory as free. Otherwise a group would
+    /// move too many blocks off the database's disk, and the next rebalance would move them back.
+    pub(super) fn with_leaving_bytes(self, leaving: Vec<u64>) -> Self {
+        Self { leaving, ..self }
+    }
+
     /// Takes `len` bytes from the first writable directory in the block's order that has room and is not in `refused`.
     /// Failing ones come last, after those that are [spared](Self::is_spared).
     pub(super) fn allocate(&mut self, hash: Hash, len: u64, refused: &[usize]) -> Option<usize> {
@@ -418,7 +431,7 @@ impl SpaceBudget<'_> {
     pub(super) fn is_spared(&mut self, index: usize, len: u64) -> bool {
         let dirs = self.dirs;
         let Some(info) = dirs.find_database_disk(index) else { return false };
-        let left = self.remaining_in(index).0.saturating_sub(len);
+        let left = self.predict_free_bytes(index).saturating_sub(len);
         if left >= info.space.total / DATABASE_ROOM_DIVISOR {
             return false;
         }
@@ -427,9 +440,14 @@ impl SpaceBudget<'_> {
             if dir.read_only || is_failing || dirs.find_database_disk(other).is_some() {
                 return false;
             }
-            let (bytes, inodes) = self.remaining_in(other);
-            inodes >= INODES_PER_BLOCK && bytes.saturating_add(len) > left
+            let (_, inodes) = self.remaining_in(other);
+            inodes >= INODES_PER_BLOCK && self.predict_free_bytes(other).saturating_add(len) > left
         })
+    }
+
+    fn predict_free_bytes(&mut self, index: usize) -> u64 {
+        let leaving = self.leaving.get(index).copied().unwrap_or(0);
+        self.remaining_in(index).0.saturating_add(leaving)
     }
 
     fn remaining_in(&mut self, index: usize) -> (u64, u64) {

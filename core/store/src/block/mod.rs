@@ -18,6 +18,7 @@ mod partial;
 pub mod pieces;
 mod pins;
 pub mod presence;
+mod rebalance;
 pub mod status;
 #[cfg(test)]
 mod tests;

@@ -27,6 +27,12 @@ pub(super) struct StagedFile {
     pub(super) file: String,
 }
 
+impl StagedFile {
+    pub(super) fn path_before_rename(&self) -> &String {
+        self.tmp.as_ref().unwrap_or(&self.file)
+    }
+}
+
 /// When the bytes of staged files are synced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SyncOrder {
@@ -34,6 +40,8 @@ pub(super) enum SyncOrder {
     BeforeRename,
     /// A journaling file system then commits bytes and name together, so the sync of the folder costs no further flush.
     AfterRename,
+    /// The caller has synced the bytes, so only the names remain.
+    Earlier,
     Never,
 }
 
@@ -212,9 +220,7 @@ impl BlockStore {
         let mut results = Vec::with_capacity(staged_files.len());
         let mut synced = Ok(());
         if order == SyncOrder::BeforeRename {
-            synced = self.sync_bytes(dir, &staged_files, |staged| {
-                staged.tmp.as_ref().unwrap_or(&staged.file)
-            });
+            synced = self.sync_bytes(dir, &staged_files, StagedFile::path_before_rename);
         }
         if synced.is_ok() {
             staged_files.retain(|staged| {
@@ -234,7 +240,7 @@ impl BlockStore {
 
     /// Syncs the bytes of files. If that fails, it is unknown which are durable, and a second sync could falsely
     /// succeed. So the new ones are removed.
-    fn sync_bytes(
+    pub(super) fn sync_bytes(
         &self,
         dir: usize,
         staged_files: &[StagedFile],
@@ -288,18 +294,6 @@ impl BlockStore {
             block_dir.set_folder_durable(staged.hash, &staged.file);
         }
         Ok(())
-    }
-
-    /// Stores a copy of a block in a directory, durably whatever is configured.
-    pub(super) fn store_copy(
-        &self,
-        dir: usize,
-        hash: Hash,
-        form: BlockEncoding,
-        bytes: &[u8],
-    ) -> Result<(), PeerError> {
-        let staged = self.write_tmp_file(0, dir, hash, form, bytes, false)?;
-        self.commit_file(dir, staged)
     }
 
     /// Makes an existing file durable, whatever is configured. After a failed sync, only writing it again does that.

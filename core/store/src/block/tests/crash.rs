@@ -78,9 +78,7 @@ impl CrashHarness {
                 let _ = self.files.unlink_reaped(&[cached_block(*number).0.hash()], &no_refs);
             }
             StoreStep::Rebalance(number) => {
-                let _ = self
-                    .files
-                    .run_chore(&BlockChore::Rebalance(cached_block(*number).0.hash()), &no_refs);
+                rebalance(&self.files, &[cached_block(*number).0]);
             }
             StoreStep::Restart { power_failure } => self.restart(*power_failure),
         }

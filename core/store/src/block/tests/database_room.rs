@@ -78,12 +78,8 @@ fn rebalance_returns_room_to_the_database_and_moves_nothing_back() {
         store_all(&files, &blocks);
         assert_eq!(count_free_blocks(&disk)[0], 0);
         files.set_database_device(0);
-        let is_moved = |block: &&Payload| {
-            let report = files.run_chore(&BlockChore::Rebalance(block.hash()), &no_refs);
-            report.unwrap() == ChoreReport::Moved(true)
-        };
-        assert_eq!(blocks.iter().filter(is_moved).count(), moved);
-        assert_eq!(blocks.iter().filter(is_moved).count(), 0);
+        assert_eq!(rebalance_all(&files, &blocks), moved);
+        assert_eq!(rebalance_all(&files, &blocks), 0);
         assert_eq!(count_free_blocks(&disk), free);
         blocks.iter().for_each(|block| assert_loads(&files, block));
     }

@@ -21,13 +21,13 @@ fn list_page(files: &BlockStore, after: Option<Hash>, limit: usize) -> Vec<Hash>
     page
 }
 
-fn files_in(disk: &MemDisk, dir: &str) -> usize {
+pub(super) fn files_in(disk: &MemDisk, dir: &str) -> usize {
     let prefix = format!("{dir}/blocks/");
     disk.list_files().iter().filter(|file| file.starts_with(&prefix)).count()
 }
 
 /// A small block, so that many are quickly made.
-fn tiny_block(number: u64) -> Payload {
+pub(super) fn tiny_block(number: u64) -> Payload {
     encode_block(number.to_le_bytes().to_vec().into(), None)
 }
 
@@ -48,17 +48,12 @@ fn rebalance_moves_blocks_only_to_the_new_directory() {
     store_all(&open_store(&disk, vec![data_dir("a", 1), data_dir("b", 1)]), &blocks);
     let before = (files_in(&disk, "a"), files_in(&disk, "b"));
     let files = open_store(&disk, vec![data_dir("a", 1), data_dir("b", 1), data_dir("c", 1)]);
-    let moved = blocks.iter().filter(|block| {
-        let report = files.run_chore(&BlockChore::Rebalance(block.hash()), &no_refs).unwrap();
-        report == ChoreReport::Moved(true)
-    });
-    let moved = moved.count();
+    let moved = usize::try_from(rebalance_all(&files, &blocks)).unwrap();
     assert!((70..130).contains(&moved), "{moved} of 300 where 100 are expected");
     assert_eq!(files_in(&disk, "c"), moved, "nothing moved between the old directories");
     assert_eq!(files_in(&disk, "a") + files_in(&disk, "b"), before.0 + before.1 - moved);
     blocks.iter().for_each(|block| assert_loads(&files, block));
-    let again = files.run_chore(&BlockChore::Rebalance(blocks[0].hash()), &no_refs);
-    assert_eq!(again, Ok(ChoreReport::Moved(false)));
+    assert_eq!(rebalance_all(&files, &blocks), 0);
 }
 
 #[test]
@@ -74,7 +69,7 @@ fn read_only_directory_is_drained_and_gets_no_new_blocks() {
     assert_eq!(files.unlink_reaped(&[test_block(0).hash()], &no_refs), Ok(1));
     for block in test_blocks(1..8) {
         assert_loads(&files, &block);
-        files.run_chore(&BlockChore::Rebalance(block.hash()), &no_refs).unwrap();
+        rebalance_all(&files, std::slice::from_ref(&block));
         assert_loads(&files, &block);
     }
     assert_eq!((files_in(&disk, "a"), files_in(&disk, "b")), (0, 7));
@@ -88,8 +83,8 @@ fn draining_a_read_only_directory_fails_without_free_space() {
         open_store(&disk, vec![DataDir { read_only: true, ..data_dir("a", 1) }, data_dir("b", 1)]);
     disk.set_capacity(0);
     assert_eq!(
-        files.run_chore(&BlockChore::Rebalance(test_block(0).hash()), &no_refs),
-        Err(PeerError::Full)
+        rebalance(&files, &test_blocks(0..1)).failures,
+        [(test_block(0).hash(), PeerError::Full)]
     );
     assert_loads(&files, &test_block(0));
 }
@@ -122,13 +117,10 @@ fn rebalance_keeps_the_old_file_of_a_pinned_block() {
     let files = open_store(&disk, vec![read_only, data_dir("b", 1)]);
     let hash = test_block(0).hash();
     let pin = files.pin(hash);
-    files.run_chore(&BlockChore::Rebalance(hash), &no_refs).unwrap();
+    assert_eq!(rebalance_all(&files, &test_blocks(0..1)), 0);
     assert_eq!((files_in(&disk, "a"), files_in(&disk, "b")), (1, 1));
     drop(pin);
-    assert_eq!(
-        files.run_chore(&BlockChore::Rebalance(hash), &no_refs),
-        Ok(ChoreReport::Moved(true))
-    );
+    assert_eq!(rebalance_all(&files, &test_blocks(0..1)), 1);
     assert_eq!((files_in(&disk, "a"), files_in(&disk, "b")), (0, 1));
 }
 

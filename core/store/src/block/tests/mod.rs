@@ -8,6 +8,7 @@ mod dirs;
 mod mem_disk;
 mod orphans;
 mod pieces;
+mod rebalance;
 mod watch;
 
 use std::sync::{Arc, Mutex};
@@ -17,7 +18,7 @@ use mews_base::{error::PeerError, id::Hash, seed::Seed, time::Timestamp};
 
 use super::{
     Payload,
-    chore::{BlockChore, BlockHealth, ChoreReport},
+    chore::{BlockChore, BlockHealth, ChoreReport, MoveReport},
     disk::{DirEntry, Disk, DiskError, MemDisk, SYNCFS_FILES_MIN, Space},
     encoding::encode_block,
     files::{BlockStore, BlockStoreError, BlockStoreOptions, DataDir, DataFsync},
@@ -91,6 +92,18 @@ fn store_all(files: &BlockStore, blocks: &[Payload]) {
 
 fn no_refs(_: Hash) -> Result<bool, StoreError> {
     Ok(false)
+}
+
+fn rebalance(files: &BlockStore, blocks: &[Payload]) -> MoveReport {
+    let chore = BlockChore::Rebalance(blocks.iter().map(Payload::hash).collect());
+    files.run_chore(&chore, &no_refs).unwrap().into_moves()
+}
+
+/// Returns the number of moved blocks.
+fn rebalance_all(files: &BlockStore, blocks: &[Payload]) -> u64 {
+    let report = rebalance(files, blocks);
+    assert_eq!(report.failures, []);
+    report.moved
 }
 
 fn assert_loads(files: &BlockStore, block: &Payload) {
@@ -340,6 +353,7 @@ struct RecordingDisk {
     log: Mutex<Vec<String>>,
     space: u64,
     inodes: Option<u64>,
+    is_watched: bool,
 }
 
 impl RecordingDisk {
@@ -369,6 +383,9 @@ impl Disk for RecordingDisk {
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
         self.record_call("sync_dirs", paths);
         self.disk.sync_dirs(paths)
+    }
+    fn watch_file_system(&self, _: &str) -> Result<bool, DiskError> {
+        Ok(self.is_watched)
     }
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
         self.record_call("create_dir", &[path.to_owned()]);
