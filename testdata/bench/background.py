@@ -18,7 +18,6 @@ REPAIRS = {"tables": "tables", "blocks": "blocks", "versions": "versions", "uplo
 # Well below the timeouts between nodes.
 UPTIME_STEP = 2
 POLL_SECONDS = 0.5
-CALMING_SECONDS = 4
 
 # No object is due, so the pass reads all and removes none.
 LIFECYCLE_RULE = (b"<LifecycleConfiguration><Rule><Filter></Filter><Status>Enabled</Status>"
@@ -35,9 +34,6 @@ def call_nodes(cluster: Cluster, call: str, body: object) -> list[Any]:
 
 def list_workers(cluster: Cluster, name: str = "") -> list[dict[str, Any]]:
     workers = [worker for answer in call_nodes(cluster, "ListWorkers", {}) for worker in answer]
-    # Jobs yield to slow requests, also to this one. Some seconds without a request end that.
-    if any(worker["state"] == "busy" and worker["tranquility"] for worker in workers):
-        pause(CALMING_SECONDS)
     return [worker for worker in workers if name in ("", worker["name"])]
 
 

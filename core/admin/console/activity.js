@@ -36,7 +36,7 @@ const REPAIRS = {
   rebalance: "Rebalance blocks across data directories",
 };
 
-const PACES = [["idle", "idle: only when there are no requests"], ["normal", "normal"], ["fast", "fast: as fast as the request load allows"]];
+const PACES = [["idle", "idle: only when there are no requests"], ["normal", "normal"], ["fast", "fast: no pauses for requests"]];
 
 async function load(options) {
   const node = { node: "*" };
@@ -124,7 +124,7 @@ function repair(context, nodes) {
 
 function pace(context, variables) {
   const current = Object.values(variables)[0]?.pace ?? "normal";
-  const body = field("Speed", select("pace", PACES, current), "At any speed, background jobs slow down when request latency is higher than usual.");
+  const body = field("Speed", select("pace", PACES, current), "At normal speed, background jobs pause between their steps only while clients use the node.");
   const submit = ({ pace }) => post("SetWorkerVariable", { variable: "pace", value: pace }, { node: "*" });
   return dialog({ title: "Background job speed", action: "Save", body, submit }).then((done) => done && context.refresh());
 }

@@ -77,4 +77,4 @@ mod zones;
 pub use alert::create_alert_task;
 pub use health::is_healthy;
 pub use per_node::handle_peer_call;
-pub use serve::{SPECIAL_PATHS, create_task, serve};
+pub use serve::{SPECIAL_PATHS, create_task, is_object_request, serve};

@@ -400,7 +400,7 @@ fn write_jobs(page: &mut MetricsPage, status: &Status) {
 
 fn write_pace(page: &mut MetricsPage, status: &Status) {
     let pace = &status.pace;
-    page.sample(&family::PACE_FACTOR, &[], pace.factor);
+    page.sample(&family::PACE_FACTOR, &[], u32::from(pace.has_clients));
     page.sample(&family::PACE_REST, &[], pace.rest.as_secs_f64());
     for waited in &pace.waits {
         page.sample(&family::PACE_RECENT, &[waited.operation.name()], waited.recent.as_secs_f64());

@@ -45,6 +45,11 @@ pub fn create_task(view: Arc<View>, seed: Seed, head: RequestHead, tokens: Arc<T
     Task::new("admin", seed, view, |cx| serve(cx, head, tokens))
 }
 
+/// Whether a request is an S3 request that the console or a backup sends through the Admin API.
+pub fn is_object_request(view: &View, head: &RequestHead) -> bool {
+    objects::ObjectPath::find(view, head).is_some()
+}
+
 /// Serves one request. Every path through it responds exactly once.
 pub async fn serve(cx: Cx, head: RequestHead, tokens: Arc<Tokens>) {
     let cx = &cx;

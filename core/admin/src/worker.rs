@@ -16,7 +16,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    node::{control, pace::PaceStatus, status::JobError},
+    node::{control, status::JobError},
     placement::explain::BinarySize,
     task::Cx,
 };
@@ -209,7 +209,9 @@ pub(super) async fn list(
     let jobs = status.jobs.iter().map(|job| {
         let busy = job.due.is_none();
         let wait = job.due.map(|due| due.since(now.mono).as_secs());
-        let pace = busy.then(|| describe_pace(&status.pace)).flatten();
+        let rest_ratio = job.job.traits().is_paced.then_some(status.pace.rest_ratio());
+        let is_slowed = busy && status.pace.has_clients && rest_ratio.is_some_and(|it| it > 0);
+        let pace = is_slowed.then(|| "slowed down for requests".to_owned());
         let wait = wait.map(|secs| format!("next run in {}", format_duration(secs)));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
         freeform.extend(job.stall.map(|reason| format!("{}{reason}", api::STALL_PREFIX)));
@@ -220,7 +222,7 @@ pub(super) async fn list(
             errors: job.errors,
             consecutive_errors: job.failures.into(),
             last_error: job.last_error.as_ref().map(|error| describe_job_error(error, now.mono)),
-            tranquility: job.job.traits().is_paced.then_some(status.pace.rest_ratio().into()),
+            tranquility: rest_ratio.map(u64::from),
             progress: None,
             queue_length: None,
             persistent_errors: None,
@@ -418,16 +420,6 @@ async fn describe_webhooks(cx: &Cx) -> Result<(u64, Vec<String>), PeerError> {
         }
     }
     Ok((all, lines))
-}
-
-/// Why background jobs are slow, if they yield to requests.
-fn describe_pace(pace: &PaceStatus) -> Option<String> {
-    let slowest = pace.slowest().filter(|_| pace.factor > 1)?;
-    let millis = |time: Duration| time.as_secs_f64() * 1000.0;
-    let name = slowest.operation.name();
-    let recent = millis(slowest.recent);
-    let usual = millis(slowest.baseline);
-    Some(format!("slowed down for requests: {name} takes {recent:.1} ms, usually {usual:.1} ms"))
 }
 
 fn describe_pass(scrub: &scrub::ScrubStatus, now: Timestamp) -> api::ScrubPass {

@@ -96,6 +96,25 @@ pub fn push_hex(text: &mut String, bytes: &[u8]) {
 }
 
 impl RequestId {
+    /// The last byte of the IDs of administrative requests. Calls between nodes carry the ID, so
+    /// the mark needs no field. Releases before 0.10.0 set it by chance, in one request of 256.
+    const ADMINISTRATIVE_MARK: u8 = 0xad;
+
+    pub fn new(mut random: [u8; 8], is_administrative: bool) -> Self {
+        if is_administrative {
+            random[7] = Self::ADMINISTRATIVE_MARK;
+        } else if random[7] == Self::ADMINISTRATIVE_MARK {
+            random[7] = 0;
+        }
+        Self(random)
+    }
+
+    /// Whether the request is a call of the Admin API or a health check. Background jobs do not
+    /// rest for such requests, and nothing else may depend on this.
+    pub fn is_administrative(self) -> bool {
+        self.0[7] == Self::ADMINISTRATIVE_MARK
+    }
+
     /// The form in responses and logs.
     pub fn to_text(self) -> String {
         let mut text = String::with_capacity(2 * self.0.len());

@@ -193,9 +193,9 @@ impl Task {
 
     /// The same task, for a client's request. It gets an id, which its calls to other nodes carry.
     #[must_use]
-    pub fn with_request_id(mut self) -> Self {
+    pub fn with_request_id(mut self, is_administrative: bool) -> Self {
         let context = self.context_mut();
-        let request = Some(RequestId(context.seed.bytes()));
+        let request = Some(RequestId::new(context.seed.bytes(), is_administrative));
         context.request = request;
         context.origin.request = request;
         self
@@ -337,7 +337,7 @@ impl Task {
     fn report_waits(&mut self) -> Option<(EffectId, Effect)> {
         let ended = self.is_done();
         let context = self.context.as_deref_mut().expect("not inside a step");
-        context.request.as_ref()?;
+        let request = context.request?;
         let meter = self.meter.as_mut()?;
         if std::mem::take(&mut context.failed) {
             meter.record_failure();
@@ -345,7 +345,8 @@ impl Task {
         if let Some(cause) = context.held_up_by.take() {
             meter.record_slowness(cause);
         }
-        let waits = meter.take_report(context.now.mono, ended)?;
+        let mut waits = meter.take_report(context.now.mono, ended)?;
+        waits.is_administrative = request.is_administrative();
         Some((context.new_id(), Effect::Waited(waits)))
     }
 

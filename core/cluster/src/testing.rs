@@ -24,6 +24,10 @@ use crate::{
 pub struct IdleService;
 
 impl Service for IdleService {
+    fn is_administrative(&self, api: Api, _: &View, _: &RequestHead) -> bool {
+        api == Api::Admin
+    }
+
     fn create_request_task(
         &self,
         _api: Api,

@@ -3,7 +3,7 @@
 //! Each job is a flow of its own, driven like a request. A crash or a stop may interrupt it at any moment, and the next
 //! run continues: every step is idempotent, and leaves rows that lead to the remaining work. A job holds at most a page
 //! of rows and a list of files in memory, however large the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says,
-//! which measures how long requests wait.
+//! which depends on whether clients use the node.
 //!
 //! [`mews_cluster::node`] schedules the jobs. The crate has four layers, and a test checks that none imports a higher one:
 //!

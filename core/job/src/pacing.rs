@@ -65,8 +65,8 @@ impl TimeSlice {
     }
 }
 
-/// Rests after the step that began at `began`, for as long as [`mews_cluster::node::pace`] says. If requests wait no longer
-/// than usual and the operator has set nothing, that is `times` the duration of the step.
+/// Rests after the step that began at `began`, for as long as [`mews_cluster::node::pace`] says. At
+/// the normal pace, that is `times` the duration of the step beside clients, and otherwise nothing.
 pub(crate) async fn yield_to_requests(cx: &Cx, work: WorkKind, began: Instant, times: u32) {
     let taken = cx.now().mono.since(began).saturating_mul(times);
     let mut rested = Duration::ZERO;

@@ -8,9 +8,15 @@ use mews_http::RequestHead;
 
 use crate::{
     error::{Code, S3Error},
+    health::HealthCheck,
     serve::{self, answer::refuse_request},
     web::{self, challenge},
 };
+
+/// Whether a request to the S3 API is one of MinIO's health checks.
+pub fn is_health_check(head: &RequestHead) -> bool {
+    HealthCheck::parse(head).is_some()
+}
 
 pub fn create_api_task(
     view: Arc<View>,

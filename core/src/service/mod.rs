@@ -34,6 +34,14 @@ impl Service {
 }
 
 impl node::Service for Service {
+    fn is_administrative(&self, api: Api, view: &View, head: &RequestHead) -> bool {
+        match api {
+            Api::S3 => s3::task::is_health_check(head),
+            Api::Web => false,
+            Api::Admin => !admin::is_object_request(view, head),
+        }
+    }
+
     fn create_request_task(
         &self,
         api: Api,

@@ -4,6 +4,7 @@ use super::*;
 use crate::{
     effect::{Completion, Effect, PeerEffect},
     id::{Hash, Position, RequestId},
+    node::pace::Pacer,
     rpc::{ExpectedReply, Origin, build_call, decode_reply, encode_request, to_completion},
     store::{
         Guard, Op, Table,
@@ -12,7 +13,7 @@ use crate::{
     },
     testing::cluster::{build_layout, node_id},
     time::{Now, Timestamp},
-    view::{Config, Consistency, Ring},
+    view::{Config, Consistency, Pace, Ring},
     wire::Priority,
 };
 
@@ -214,5 +215,28 @@ fn damaged_frame_of_a_peer_is_refused_in_both_forms() {
     for form in [LoadForm::Plain, LoadForm::Stored] {
         let loaded = to_completion(ExpectedReply::Loaded(block.hash(), form), Ok(reply.clone()));
         assert!(matches!(loaded, Completion::Loaded(Err(PeerError::Corrupt))), "{form:?}");
+    }
+}
+
+#[test]
+fn jobs_of_a_replica_rest_only_for_the_object_requests_of_other_nodes() {
+    // A client's ID stays that of a client even if its random bytes look like the mark.
+    let [client, operator] = [false, true].map(|it| Some(RequestId::new([0xad; 8], it)));
+    for (request, is_client) in [(client, true), (operator, false), (None, false)] {
+        let read = Request::Read { layout: 1, vouched: 1, read: Read::Get(Vec::new()), request };
+        let message = encode_request(&read, Bytes::new());
+        let (task, _slot) = serve(Arc::new(single_view()), LOCAL_NODE, message, Seed::new([0; 32]));
+        let mut task = task.with_metrics(LOCAL_NODE, Arc::default());
+        let now = Now::default();
+        let mut pacer = Pacer::new(now.mono);
+        task.start(now);
+        while let Some((id, effect)) = task.poll_effect() {
+            if let Effect::Waited(waits) = effect {
+                pacer.record_waits(now.mono, &waits);
+            } else {
+                task.handle_event(now, id, Completion::Read(Ok(Answer::Values(Vec::new()))));
+            }
+        }
+        assert_eq!(pacer.status(now.mono, Pace::Normal).has_clients, is_client, "{request:?}");
     }
 }

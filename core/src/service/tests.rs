@@ -127,3 +127,24 @@ fn fetch_job_updates_missing_blocks_in_the_status() {
     let copying = node.status(now).copy_progress();
     assert_eq!((copying.blocks, copying.failed, &copying.unknown[..]), (1, 1, &[][..]));
 }
+
+#[test]
+fn jobs_rest_for_object_requests_but_not_for_monitoring() {
+    for (api, target, is_client) in [
+        (Api::S3, "/bucket/key", true),
+        (Api::Web, "/index.html", true),
+        (Api::Admin, "/backup/bucket/key", true),
+        (Api::S3, "/minio/health/live", false),
+        (Api::Admin, "/metrics", false),
+        (Api::Admin, "/v2/ListWorkers", false),
+    ] {
+        let mut node = single_node();
+        let head = RequestHead { target: target.into(), ..request_head() };
+        let origin = node.admit(api, NOW, head).origin();
+        assert_eq!(node.status(NOW).pace.has_clients, is_client, "{target}");
+        node.end_request(NOW, origin);
+        let later = |seconds: u32| Now { mono: NOW.mono.after(seconds * SECOND), ..NOW };
+        assert_eq!(node.status(later(9)).pace.has_clients, is_client, "{target}");
+        assert!(!node.status(later(10)).pace.has_clients, "{target}");
+    }
+}

@@ -33,7 +33,7 @@ impl Host {
             |NoteQuota { holder, refused_bytes }| self.quotas.note(now, holder, refused_bytes),
             |TakeActiveQuotas(samples)| self.quotas.take_active(now, samples),
             |MarkQuotasScanned(mark)| std::mem::replace(&mut self.quotas.has_scanned, mark),
-            |Rest(query)| self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, query),
+            |Rest(query)| self.pacer.compute_rest(now, self.view.config.tuning.pace, query),
             |ChooseSource(query)| self.load_scheduler.choose_source(
                 now,
                 &self.view,

@@ -40,7 +40,7 @@ impl Host {
         self.counting_disk.examined.get()
     }
 
-    /// The calls of [`Disk::unlink`] since [`Self::open_counted_dirs`], with those that have failed.
+    /// The calls of [`Disk::unlink`] since [`Self::open_counted_dirs`], failed ones included.
     pub fn unlinks_tried(&self) -> u64 {
         self.counting_disk.unlinks.get()
     }

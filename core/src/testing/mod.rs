@@ -102,7 +102,7 @@ pub struct Host {
     lookups: LookupLimiter,
     turnover: TurnoverLimiter,
     quotas: QuotaWatch,
-    pacer: Pacer,
+    pub pacer: Pacer,
     load_scheduler: LoadScheduler,
     keep_memory: crate::job::keep::KeepMemory,
     resume_point: crate::job::facts::offload_progress::ResumePoint,

@@ -268,8 +268,8 @@ fn newer_snapshots_are_named_and_restored_one_at_a_time() {
         call_ok(node, "POST CreateMetadataSnapshot?node=self", None);
     }
     drop(nodes);
-    for node in 0..3 {
-        let snapshots = dirs[node].path().join(plan::SNAPSHOTS_DIR);
+    for (node, dir) in dirs.iter().enumerate() {
+        let snapshots = dir.path().join(plan::SNAPSHOTS_DIR);
         fs::rename(locate(node, plan::SNAPSHOTS_DIR), &snapshots).expect("moved");
         fs::remove_dir_all(locate(node, "")).expect("removed");
         fs::create_dir(locate(node, "")).expect("created");

@@ -224,15 +224,15 @@ families! {
          including incomplete runs.";
 
     PACE_FACTOR = "mews_pace_rest_factor" Gauge [] "Pause after each step of background work, as a \
-         multiple of the duration of the step, at the pace normal. 1, or more while requests are \
-         slower than usual.";
+         multiple of the duration of the step, at the pace normal. 1 within ten seconds after an \
+         S3 or website request, otherwise 0.";
     PACE_REST = "mews_pace_rest_seconds" Gauge [] "Current pause of the background job that paused \
          last.";
     PACE_RECENT = "mews_pace_wait_recent_seconds" Gauge ["operation"] "Smoothed recent time that \
          requests waited for the database, the disk or another node (Remote). 0 before the first \
          request.";
     PACE_USUAL = "mews_pace_wait_usual_seconds" Gauge ["operation"] "Usual time that requests \
-         wait. Background work slows down while the recent time is more than twice as long.";
+         wait, for comparison with the recent time.";
 
     BUCKET_BYTES = "mews_bucket_bytes" Gauge ["id", "name"] "Bytes of a bucket's objects and old \
          versions, as far as this node has their metadata.";

@@ -204,7 +204,7 @@ impl Node {
             obstacles: Vec::new(),
             contacts: cluster.membership.list_contacts().collect(),
             jobs: self.jobs.schedule.list_statuses().collect(),
-            pace: self.flow.pacer.status(cluster.view.config.tuning.pace),
+            pace: self.flow.pacer.status(now.mono, cluster.view.config.tuning.pace),
             requests: self.flow.requests(),
             peer_requests: self.flow.peer_requests(),
             consistency: cluster.view.config.consistency,
@@ -405,12 +405,16 @@ impl Node {
             None
         } else {
             self.health.count_request();
-            self.flow.find_refusal(now, &self.cluster.view)
+            self.flow.find_refusal(&self.cluster.view)
         };
         let view = self.cluster.build_request_view(self.flow.is_crowded());
         let seed = self.cluster.seed.child();
+        let is_administrative = self.service.is_administrative(api, &view, &head);
+        if !is_administrative {
+            self.flow.pacer.begin_client_request();
+        }
         let task = self.service.create_request_task(api, view, seed, head, refusal);
-        self.cluster.begin_task(task.with_request_id(), false)
+        self.cluster.begin_task(task.with_request_id(is_administrative), false)
     }
 
     /// Reports the end of a request. Call this once for each [`Node::admit`], with its [`Task::origin`].

@@ -16,6 +16,9 @@ use crate::{
 
 /// Creates the tasks that a node runs.
 pub trait Service: Send + Sync {
+    /// See [`RequestId::is_administrative`](mews_base::id::RequestId::is_administrative).
+    fn is_administrative(&self, api: Api, view: &View, head: &RequestHead) -> bool;
+
     /// Answers a client's request, or tells the client why it is refused.
     fn create_request_task(
         &self,

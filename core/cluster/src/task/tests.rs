@@ -204,7 +204,7 @@ fn a_slow_request_blames_only_the_waits_that_held_it_up() {
              metadata disk 10 ms";
         assert_eq!(cx.report_slowness(Duration::from_secs(2)), expected);
     });
-    let mut task = task.with_request_id().with_metrics(NODE, Arc::default());
+    let mut task = task.with_request_id(false).with_metrics(NODE, Arc::default());
     let at = |millis: u64| at_nanos(millis * 1_000_000);
     task.start(at(0));
     let pulled = PulledChunk {
@@ -230,7 +230,7 @@ fn the_wait_for_answers_that_arrive_together_counts_once() {
         let report = cx.report_slowness(Duration::from_secs(2));
         assert_eq!(report, "2000 ms: metadata disk 2000 ms");
     });
-    let mut task = task.with_request_id().with_metrics(NODE, Arc::default());
+    let mut task = task.with_request_id(false).with_metrics(NODE, Arc::default());
     task.start(at_nanos(0));
     let answers = [0, 1].map(|id| (EffectId(id), empty_completion()));
     task.handle_events(at_nanos(2_000_000_000), answers.into());

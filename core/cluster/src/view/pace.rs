@@ -5,10 +5,10 @@
 pub enum Pace {
     /// A tenth of the time, and next to nothing during requests.
     Idle,
-    /// Half of the time, and less while requests wait longer than usual.
+    /// Half of the time while clients use the node, and otherwise all of it.
     #[default]
     Normal,
-    /// Nearly all of the time: there are no requests to yield to.
+    /// All of the time, also beside clients.
     Fast,
 }
 

@@ -47,8 +47,8 @@ const PAGE_BLOCKS: usize = 32;
 /// The time between two batches.
 const BATCH_MILLIS: u64 = 24 * 3600 * 1000;
 
-/// The rest after each block, as a multiple of the time that the block took. So the scrub uses a third of the disk,
-/// unless an operator has requested the pass.
+/// The rest after each block, as a multiple of the rest of other jobs. So the scrub leaves two
+/// thirds of the disk to clients. Like every job, it does not rest without clients.
 const REST_FACTOR: u32 = 2;
 
 const CLOCK_IN_DOUBT: &str = "the clock has jumped by over a day; correct it, or if it is right, \
@@ -111,7 +111,7 @@ impl ScrubRow {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScrubRequest {
-    /// Start a pass at once, and run it at full speed.
+    /// Start a pass at once, and check all blocks instead of a daily share.
     Start,
     Pause(Duration),
     Resume,

@@ -54,7 +54,7 @@ impl RepairRun<'_> {
     }
 }
 
-/// Continues beyond the end of a list, because a short page would cost as many flushes as a full one.
+/// Continues beyond the end of a list, because a short page costs as many flushes as a full one.
 async fn read_full_page(cx: &Cx, after: Option<Hash>) -> Result<Vec<ListedFile>, PeerError> {
     let pass = FilePass::Repair(Repair::Rebalance.name());
     let mut files = pass.read_page(cx, after, FILES_PER_STEP).await?;

@@ -415,7 +415,7 @@ fn every_node_serves_only_pending_acme_challenges() {
         let api = mews_base::api::Api::S3;
         let task =
             service.create_request_task(api, view, mews_base::seed::Seed::new([3; 32]), head, None);
-        let mut running = cluster.hosts[2].start_task(task.with_request_id());
+        let mut running = cluster.hosts[2].start_task(task.with_request_id(false));
         while running.step(&mut cluster.hosts[2]) {}
         (running.reply.status, running.reply.text().to_owned())
     };

@@ -1,5 +1,6 @@
 //! The scrub: its schedule, its saved progress, and the damage that it finds.
 
+use mews_cluster::node::pace::{Operation, Waits};
 use mews_store::block::disk::Disk;
 
 use super::*;
@@ -273,4 +274,39 @@ fn scrub_tries_to_unlink_only_the_leftovers_of_blocks_that_have_some() {
     assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).bad_blocks), (100, 0));
     assert_eq!(host.disk.list_files(), files);
     assert_eq!(host.unlinks_tried(), 3 * 2 * 12, "three blocks, with twelve names on each disk");
+}
+
+/// The blocks that a requested pass verifies in 200 ms, if each effect takes a millisecond.
+fn count_verified_blocks(mut host: Host) -> usize {
+    send_command(&mut host, scrub::ScrubRequest::Start);
+    let (task, _) = crate::create_task(Job::Scrub, host.view.clone(), host.seed.child());
+    let mut running = host.start_task(task);
+    let end = host.now.mono.after(Duration::from_millis(200));
+    host.trace.clear();
+    while host.now.mono < end && running.step(&mut host) {}
+    host.trace.iter().filter(|line| line.starts_with("Chore Scrub")).count()
+}
+
+#[test]
+fn scrub_keeps_a_fifth_of_its_speed_beside_a_light_client() {
+    let build_host = || {
+        let mut host = bare_host(10);
+        host.put_data(POSITION, test_id(1), &(0..200).map(test_block).collect::<Vec<_>>());
+        host
+    };
+    let alone = count_verified_blocks(build_host());
+    let mut host = build_host();
+    for request in 0..120 {
+        // After a while, the client also reads blocks that are not in the page cache.
+        let needs_seek = request >= 80 && request % 5 == 0;
+        let mut waits = Waits::default();
+        waits.add(
+            Operation::LoadBlock,
+            Duration::from_micros(if needs_seek { 15_000 } else { 100 }),
+        );
+        host.elapse(Duration::from_millis(250));
+        host.pacer.record_waits(host.now.mono, &waits);
+    }
+    let beside = count_verified_blocks(host);
+    assert!(alone / 5 < beside && beside < alone * 2 / 3, "{beside} blocks, and {alone} alone");
 }

@@ -354,7 +354,7 @@ fn only_an_allowed_page_sees_the_refusal_of_an_overloaded_node() {
         let (head, ..) = req.into_head(host.now.wall);
         let task =
             create_api_task(host.view.clone(), Seed::new([0; 32]), head, Some(RefusalReason::Busy));
-        let mut running = host.start_task(task.with_request_id());
+        let mut running = host.start_task(task.with_request_id(false));
         while running.step(&mut host) {}
         assert_eq!((running.reply.status, allowed_origin(&running.reply)), (status, origin));
     }

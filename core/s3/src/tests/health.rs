@@ -49,7 +49,7 @@ fn counts_as_failed(path: &str, refusal: Option<RefusalReason>) -> bool {
     let host = Host::new();
     let (head, ..) = Req::get(path).anonymous().into_head(host.now.wall);
     let mut task = create_api_task(host.view.clone(), Seed::new([0; 32]), head, refusal)
-        .with_request_id()
+        .with_request_id(false)
         .with_metrics(host.view.node, host.view.metrics.clone());
     task.start(host.now);
     let mut has_failed = false;

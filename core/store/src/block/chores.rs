@@ -114,7 +114,7 @@ impl BlockStore {
         Ok(FileList { from, next, files: found.into_values().collect() })
     }
 
-    /// Collects files, up to one more than a list holds. Returns the start of the first unread folder.
+    /// Collects up to one more file than a list holds. Returns where the unread folders begin.
     fn scan_folders(
         &self,
         dirs: &[&BlockDir],

@@ -398,8 +398,8 @@ pub(super) struct SpaceBudget<'a> {
 }
 
 impl SpaceBudget<'_> {
-    /// Lets [`Self::is_spared`] count these bytes of each directory as free. Otherwise a group would
-    /// move too many blocks off the database's disk, and the next rebalance would move them back.
+    /// Lets [`Self::is_spared`] count these bytes of each directory as free. Otherwise a group
+    /// would move too many blocks off the database's disk, and the next rebalance some back.
     pub(super) fn with_leaving_bytes(self, leaving: Vec<u64>) -> Self {
         Self { leaving, ..self }
     }

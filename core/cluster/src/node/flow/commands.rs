@@ -30,7 +30,7 @@ impl Command for Rest {
         let view = &node.cluster.view;
         // Jobs do not rest while the node lacks rows, because until then it cannot serve requests.
         let pace = if view.recovering { Pace::Fast } else { view.config.tuning.pace };
-        node.flow.pacer.compute_rest(now.mono, pace, node.flow.requests, self.0)
+        node.flow.pacer.compute_rest(now.mono, pace, self.0)
     }
 }
 

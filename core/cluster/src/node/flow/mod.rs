@@ -108,8 +108,7 @@ impl FlowControl {
     }
 
     /// The reason for refusing the client request that has just begun, if any.
-    pub(super) fn find_refusal(&mut self, now: Now, view: &View) -> Option<RefusalReason> {
-        self.pacer.record_request(now.mono);
+    pub(super) fn find_refusal(&self, view: &View) -> Option<RefusalReason> {
         if self.count_limited_requests() > REQUESTS_MAX {
             Some(RefusalReason::Busy)
         } else if view.ring.version() == 0 {
@@ -126,8 +125,10 @@ impl FlowControl {
         if let Some(request) = origin.request {
             self.uplink.forget_request(request);
             self.shares.forget_request(request);
+            if !request.is_administrative() {
+                self.pacer.end_client_request(now.mono);
+            }
         }
-        self.pacer.record_request(now.mono);
     }
 
     /// False if too many are in flight.

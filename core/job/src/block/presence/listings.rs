@@ -33,7 +33,7 @@ impl Listings {
         cx.ask(control::Remember(self)).await;
     }
 
-    /// The blocks that have no file in the listings, or only a quarantined one. `blocks` are sorted.
+    /// Those of the sorted `blocks` that have no file in the listings, or only a quarantined one.
     pub(super) async fn select_unlisted(&mut self, cx: &Cx, blocks: Vec<Hash>) -> Vec<Hash> {
         if self.dirs.is_empty() {
             return blocks;

@@ -1,4 +1,4 @@
-//! Rests of background work depend on the waiting times of requests, within bounds.
+//! Rests of background work depend on the presence of clients, within bounds.
 
 use proptest::{collection::vec, prelude::*};
 
@@ -44,7 +44,7 @@ impl TestPacer {
         took: Duration,
         rested: Duration,
     ) -> RestAdvice {
-        self.pacer.compute_rest(self.now, pace, 0, RestQuery { work, took, rested })
+        self.pacer.compute_rest(self.now, pace, RestQuery { work, took, rested })
     }
 
     /// The total rest after a step of this duration, in the present state.
@@ -55,45 +55,34 @@ impl TestPacer {
 }
 
 #[test]
-fn rest_equals_step_time_at_baseline_latency() {
+fn jobs_rest_only_within_ten_seconds_after_a_client() {
     let mut machine = TestPacer::new();
-    assert_eq!(machine.total_rest(Pace::Normal, 20 * MILLI), 20 * MILLI);
-    machine.serve_requests(60, 3 * MILLI);
-    assert_eq!(machine.total_rest(Pace::Normal, 20 * MILLI), 20 * MILLI);
-    machine.advance_time(2 * SECOND);
-    assert_eq!(machine.total_rest(Pace::Idle, 20 * MILLI), 180 * MILLI);
+    assert_eq!(machine.total_rest(Pace::Normal, 20 * MILLI), Duration::ZERO);
+    machine.serve_requests(1, 3 * MILLI);
     assert_eq!(machine.total_rest(Pace::Fast, 20 * MILLI), Duration::ZERO);
+    machine.advance_time(10 * SECOND - MILLI);
+    assert_eq!(machine.total_rest(Pace::Normal, 20 * MILLI), 20 * MILLI);
+    machine.advance_time(MILLI);
+    assert_eq!(machine.total_rest(Pace::Normal, 20 * MILLI), Duration::ZERO);
 }
 
 #[test]
-fn rest_grows_and_shrinks_with_request_latency() {
+fn slow_requests_do_not_lengthen_rests() {
     let mut machine = TestPacer::new();
     machine.serve_requests(30, 3 * MILLI);
-    let usual = machine.total_rest(Pace::Normal, 10 * MILLI);
-    let mut rests = vec![usual];
-    for _ in 0..3 {
-        machine.serve_requests(2, 30 * MILLI);
-        rests.push(machine.total_rest(Pace::Normal, 10 * MILLI));
-    }
-    assert!(rests.is_sorted_by(|a, b| a < b), "{rests:?}");
-    assert!(rests[3] >= 32 * usual, "{rests:?}");
-    // The disk is fast again, and requests continue: the rest shrinks slowly.
-    machine.serve_requests(10, 3 * MILLI);
-    let later = machine.total_rest(Pace::Normal, 10 * MILLI);
-    assert!(usual < later && later < rests[3], "{later:?}");
-    // Without requests, it shrinks soon.
-    machine.advance_time(8 * SECOND);
-    assert_eq!(machine.total_rest(Pace::Normal, 10 * MILLI), usual);
-}
-
-#[test]
-fn lasting_slowdown_becomes_the_baseline() {
-    let mut machine = TestPacer::new();
-    machine.serve_requests(30, 3 * MILLI);
-    machine.serve_requests(60, 9 * MILLI);
-    assert!(machine.total_rest(Pace::Normal, 10 * MILLI) > 100 * MILLI);
-    machine.serve_requests(1200, 9 * MILLI);
+    machine.serve_requests(30, 300 * MILLI);
     assert_eq!(machine.total_rest(Pace::Normal, 10 * MILLI), 10 * MILLI);
+}
+
+#[test]
+fn idle_pace_rests_without_clients() {
+    let mut machine = TestPacer::new();
+    for (work, ratio) in
+        [(WorkKind::Maintenance, 9), (WorkKind::Backlog, 1), (WorkKind::Recovery, 1)]
+    {
+        let advice = machine.query_rest(Pace::Idle, work, 10 * MILLI, Duration::ZERO);
+        assert_eq!(advice.rest, ratio * 10 * MILLI, "{work:?}");
+    }
 }
 
 #[test]
@@ -105,8 +94,7 @@ fn each_operation_has_a_baseline_of_its_own() {
             machine.pacer.record_waits(machine.now, &build_waits(operation, took * MILLI));
         }
     }
-    assert_eq!(machine.total_rest(Pace::Normal, 10 * MILLI), 10 * MILLI);
-    let status = machine.pacer.status(Pace::Normal);
+    let status = machine.pacer.status(machine.now, Pace::Normal);
     let of = |operation| status.waits.iter().find(|waited| waited.operation == operation);
     assert_eq!(of(Operation::Read).map(|waited| waited.baseline), Some(MILLI));
     assert_eq!(of(Operation::LoadBlock).map(|waited| waited.recent), Some(40 * MILLI));
@@ -114,17 +102,9 @@ fn each_operation_has_a_baseline_of_its_own() {
 }
 
 #[test]
-fn submillisecond_slowdown_does_not_lengthen_rests() {
-    let mut machine = TestPacer::new();
-    machine.serve_requests(30, MILLI / 100);
-    machine.serve_requests(30, MILLI / 2);
-    assert_eq!(machine.total_rest(Pace::Normal, 10 * MILLI), 10 * MILLI);
-}
-
-#[test]
 fn idle_pace_yields_to_running_and_recent_requests() {
     let mut machine = TestPacer::new();
-    machine.pacer.record_request(machine.now);
+    machine.serve_requests(1, MILLI);
     assert_eq!(machine.total_rest(Pace::Idle, MILLI), REST_MAX);
     machine.advance_time(SECOND / 2);
     assert_eq!(machine.total_rest(Pace::Idle, MILLI), REST_MAX);
@@ -134,32 +114,21 @@ fn idle_pace_yields_to_running_and_recent_requests() {
     machine.advance_time(SECOND / 2);
     let turn = machine.query_rest(Pace::Idle, WorkKind::Maintenance, MILLI, SECOND);
     assert_eq!(turn, RestAdvice { rest: Duration::ZERO, ask_again: false });
-    let ask = RestQuery { work: WorkKind::Maintenance, took: MILLI, rested: SECOND };
-    let turn = machine.pacer.compute_rest(machine.now, Pace::Idle, 1, ask);
+    machine.pacer.begin_client_request();
+    machine.advance_time(60 * SECOND);
+    let turn = machine.query_rest(Pace::Idle, WorkKind::Maintenance, MILLI, SECOND);
     assert!(turn.ask_again, "a request that hangs is under way, too");
 }
 
 #[test]
-fn rest_of_backlog_work_is_capped_under_load() {
+fn rest_of_backlog_and_recovery_is_capped() {
     let mut machine = TestPacer::new();
-    machine.serve_requests(30, 3 * MILLI);
-    machine.serve_requests(30, 300 * MILLI);
+    machine.serve_requests(1, 3 * MILLI);
     for pace in [Pace::Idle, Pace::Normal] {
-        machine.query_rest(pace, WorkKind::Backlog, 100 * MILLI, Duration::ZERO);
-        assert_eq!(machine.pacer.last_rest, REST_BACKLOG_MAX, "{pace:?}");
-    }
-}
-
-#[test]
-fn fetching_missing_copies_does_not_slow_down_under_load() {
-    let mut machine = TestPacer::new();
-    machine.serve_requests(30, 3 * MILLI);
-    machine.serve_requests(30, 300 * MILLI);
-    for (pace, expected) in
-        [(Pace::Idle, 10 * MILLI), (Pace::Normal, 10 * MILLI), (Pace::Fast, Duration::ZERO)]
-    {
-        machine.query_rest(pace, WorkKind::Recovery, 10 * MILLI, Duration::ZERO);
-        assert_eq!(machine.pacer.last_rest, expected, "{pace:?}");
+        for work in [WorkKind::Backlog, WorkKind::Recovery] {
+            machine.query_rest(pace, work, 5 * SECOND, Duration::ZERO);
+            assert_eq!(machine.pacer.last_rest, REST_BACKLOG_MAX, "{pace:?}, {work:?}");
+        }
     }
 }
 
@@ -168,8 +137,8 @@ fn fetching_missing_copies_does_not_slow_down_under_load() {
 enum PacerEvent {
     Wait(Operation, u64),
     Request,
-    /// A job's step of this number of milliseconds, with this number of requests in flight.
-    Step(WorkKind, u64, usize),
+    /// A job's step of this number of milliseconds.
+    Step(WorkKind, u64),
 }
 
 fn arbitrary_event() -> impl Strategy<Value = (u64, PacerEvent)> {
@@ -180,8 +149,7 @@ fn arbitrary_event() -> impl Strategy<Value = (u64, PacerEvent)> {
     let what = prop_oneof![
         3 => (operation, millis()).prop_map(|(operation, took)| PacerEvent::Wait(operation, took)),
         1 => Just(PacerEvent::Request),
-        2 => (work, millis(), 0..3_usize)
-            .prop_map(|(work, took, requests)| PacerEvent::Step(work, took, requests)),
+        2 => (work, millis()).prop_map(|(work, took)| PacerEvent::Step(work, took)),
     ];
     (prop_oneof![0..20_u64, 0..5000_u64], what)
 }
@@ -208,12 +176,14 @@ proptest! {
                     again.pacer.record_waits(again.now, &waits);
                 }
                 PacerEvent::Request => {
-                    machine.pacer.record_request(machine.now);
-                    again.pacer.record_request(again.now);
+                    for pacer in [&mut machine.pacer, &mut again.pacer] {
+                        pacer.begin_client_request();
+                        pacer.end_client_request(machine.now);
+                    }
                 }
-                PacerEvent::Step(work, took, requests) => {
+                PacerEvent::Step(work, took) => {
                     let most = match (pace, work) {
-                        (Pace::Fast, _) => REST_FAST_MAX,
+                        (Pace::Fast, _) => Duration::ZERO,
                         (_, WorkKind::Backlog | WorkKind::Recovery) => REST_BACKLOG_MAX,
                         (_, WorkKind::Maintenance) => REST_MAX,
                     };
@@ -221,8 +191,8 @@ proptest! {
                     let mut asked = 0;
                     loop {
                         let ask = RestQuery { work, took: Duration::from_millis(took), rested };
-                        let turn = machine.pacer.compute_rest(machine.now, pace, requests, ask);
-                        prop_assert_eq!(turn, again.pacer.compute_rest(again.now, pace, requests, ask));
+                        let turn = machine.pacer.compute_rest(machine.now, pace, ask);
+                        prop_assert_eq!(turn, again.pacer.compute_rest(again.now, pace, ask));
                         machine.advance_time(turn.rest);
                         again.now = machine.now;
                         rested += turn.rest;
