@@ -115,6 +115,8 @@ pub enum Feature {
     AgreedPromotions,
     /// Gossip about the snapshots of an earlier cluster.
     EarlierSnapshots,
+    /// Digests of the pages that snapshots list.
+    SnapshotDigests,
 }
 
 impl Feature {
@@ -163,7 +165,7 @@ impl Feature {
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
             Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
-            Self::AgreedPromotions | Self::ExpiryPause | Self::EarlierSnapshots => Level(10),
+            Self::AgreedPromotions | Self::ExpiryPause | Self::EarlierSnapshots | Self::SnapshotDigests => Level(10),
         }
     }
 }

@@ -7,12 +7,12 @@ use std::{fmt, sync::LazyLock};
 
 use mews_core::{
     level::{
-        Level,
+        Feature, Level,
         items::{self, ItemLevels},
     },
     placement::lineage::Lineage,
     rpc,
-    store::{Batch, Op, Table},
+    store::{Batch, Op, Read, Table},
     table::{
         self,
         access::{AccessKeyRow, AliasRow, BucketRow, SettingRow},
@@ -50,6 +50,12 @@ type CheckResult<T = ()> = Result<T, LevelTooNew>;
 pub(crate) fn check_request(message: &Message, level: Level) -> CheckResult {
     let request = rpc::decode_request(message).map_err(ser::Error::custom)?;
     request.serialize(LevelChecker::new(level))?;
+    // Both variants are older than their combination.
+    if matches!(request, rpc::Request::ReadSnapshot { read: Read::ListDigest(_), .. })
+        && level < Feature::SnapshotDigests.level()
+    {
+        return Err(LevelTooNew("the digest of a snapshot's page".to_owned()));
+    }
     // The payload of a probe is padding.
     if matches!(request, rpc::Request::Probe(_)) { Ok(()) } else { check_lineage(message, level) }
 }

@@ -119,7 +119,10 @@ async fn handle_request(
         }
         // A former holder and a recovering node answer too: an absent row of a snapshot proves nothing anyway.
         Request::ReadSnapshot { snapshot, read, .. } => {
-            let is_plain = matches!(read, Read::Get(_) | Read::Scan { .. } | Read::List(_));
+            let is_plain = matches!(
+                read,
+                Read::Get(_) | Read::Scan { .. } | Read::List(_) | Read::ListDigest(_)
+            );
             if !is_plain || !read.is_bounded() {
                 return Err(PeerError::Malformed);
             }

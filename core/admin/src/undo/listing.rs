@@ -16,7 +16,6 @@ use mews_base::{
 use mews_cluster::{
     effect::PeerError,
     flow::{self, BoxFuture},
-    quorum,
     task::Cx,
     view::View,
 };
@@ -43,6 +42,7 @@ use mews_store::{
 use super::{
     bucket::UndoSource,
     coverage::has_quorums,
+    equal_pages::{ListAnswer, ListSource, read_pages},
     gaps::{TrashSource, find_horizon},
     period::Period,
     snapshots::Offers,
@@ -79,6 +79,8 @@ struct ShardList {
 /// The lists of one snapshot, after its row of the bucket, unless that is missing or deleted.
 type SnapshotPage = (Option<BucketRow>, Vec<ShardList>);
 
+type SourceAnswers<T> = Vec<Result<T, PeerError>>;
+
 /// Builds the reads of one page.
 struct ListReader<'a> {
     cx: &'a Cx,
@@ -100,10 +102,7 @@ pub(super) async fn read_keys(
     let reader = ListReader::new(cx, source, offered.len() + trashes.len(), prefix, after);
     let positions = source.list_positions();
     let replicas = list_replicas(cx.view(), &positions);
-    let snapshot_reads = offered.iter().map(|snapshot| reader.read_snapshot(snapshot)).collect();
-    let replica_reads = replicas.iter().map(|node| reader.read_replica(*node)).collect();
-    let (of_snapshots, of_replicas) =
-        flow::join(join_all(snapshot_reads), join_all(replica_reads)).await;
+    let (of_snapshots, of_replicas) = reader.read_sources(&offered, &replicas).await;
 
     // The replicas whose snapshots and trash have all answered, or can never answer.
     let mut complete_nodes = replicas.clone();
@@ -282,7 +281,7 @@ fn describe_failure(snapshot: &SnapshotSource, error: &PeerError) -> String {
 }
 
 /// The outputs in the order of the futures.
-async fn join_all<T>(futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
+pub(super) async fn join_all<T>(futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
     let mut window = flow::Window::new(futures.len().max(1));
     futures.into_iter().for_each(|future| window.push(future));
     let mut outputs = Vec::new();
@@ -322,51 +321,62 @@ impl<'a> ListReader<'a> {
         Self { cx, bucket: source.id, groups, query }
     }
 
-    fn build_read(&self, shards: Vec<u16>) -> Read {
-        Read::List(ListQuery { shards, ..self.query.clone() })
+    /// The answers of the snapshots and of the replicas, each in their order.
+    async fn read_sources(
+        &self,
+        snapshots: &[SnapshotSource],
+        replicas: &[NodeId],
+    ) -> (SourceAnswers<SnapshotPage>, SourceAnswers<Vec<ShardList>>) {
+        let sources = snapshots.iter().map(ListSource::Snapshot);
+        let mut queries = Vec::new();
+        for source in sources.chain(replicas.iter().copied().map(ListSource::Replica)) {
+            for shards in &self.groups {
+                queries.push((source, self.build_query(source, shards.clone())));
+            }
+        }
+        let row_reads = snapshots.iter().map(|snapshot| self.read_bucket_row(snapshot)).collect();
+        let (rows, answers) = flow::join(join_all(row_reads), read_pages(self.cx, &queries)).await;
+        let mut answers = answers.into_iter();
+        let mut of_snapshots = Vec::new();
+        for row in rows {
+            let lists = self.take_lists(&mut answers);
+            of_snapshots.push(row.and_then(|row| Ok((row, lists?))));
+        }
+        (of_snapshots, replicas.iter().map(|_| self.take_lists(&mut answers)).collect())
     }
 
-    fn read_snapshot<'s>(
+    fn build_query(&self, source: ListSource<'_>, shards: Range<u16>) -> ListQuery {
+        let ring = &self.cx.view().ring;
+        let is_listed = |shard: &u16| match source {
+            ListSource::Snapshot(_) => true,
+            ListSource::Replica(node) => {
+                ring.replicas(Position::of_shard(self.bucket, *shard)).nodes.contains(&node)
+            }
+        };
+        ListQuery { shards: shards.filter(is_listed).collect(), ..self.query.clone() }
+    }
+
+    fn read_bucket_row<'s>(
         &'s self,
         snapshot: &'s SnapshotSource,
-    ) -> BoxFuture<'s, Result<SnapshotPage, PeerError>> {
+    ) -> BoxFuture<'s, Result<Option<BucketRow>, PeerError>> {
         Box::pin(async move {
-            let row =
-                snapshot.read(self.cx, Read::Get(vec![(Table::Bucket, self.bucket.0.to_vec())]));
-            let mut reads: Vec<BoxFuture<'_, _>> = Vec::new();
-            for shards in &self.groups {
-                reads.push(Box::pin(
-                    snapshot.read(self.cx, self.build_read(shards.clone().collect())),
-                ));
-            }
-            let (row, answers) = flow::join(row, join_all(reads)).await;
-            let Answer::Values(mut values) = row? else { return Err(PeerError::Malformed) };
+            let read = Read::Get(vec![(Table::Bucket, self.bucket.0.to_vec())]);
+            let Answer::Values(mut values) = snapshot.read(self.cx, read).await? else {
+                return Err(PeerError::Malformed);
+            };
             let row: Option<BucketRow> =
                 table::decode_optional(Table::Bucket, values.pop().flatten())?;
-            Ok((row.filter(|row| !row.deleted), self.collect_lists(answers)?))
+            Ok(row.filter(|row| !row.deleted))
         })
     }
 
-    fn read_replica(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<ShardList>, PeerError>> {
-        Box::pin(async move {
-            let ring = &self.cx.view().ring;
-            let is_held = |shard: &u16| {
-                ring.replicas(Position::of_shard(self.bucket, *shard)).nodes.contains(&node)
-            };
-            let mut reads: Vec<BoxFuture<'_, _>> = Vec::new();
-            for shards in &self.groups {
-                let read = self.build_read(shards.clone().filter(is_held).collect());
-                reads.push(Box::pin(quorum::read_holder(self.cx, node, read)));
-            }
-            self.collect_lists(join_all(reads).await)
-        })
-    }
-
-    /// Takes one answer for each group of shards.
-    fn collect_lists(
+    /// Takes the answers of the next source: one for each group of shards, also if one has failed.
+    fn take_lists(
         &self,
-        answers: Vec<Result<Answer, PeerError>>,
+        answers: &mut impl Iterator<Item = ListAnswer>,
     ) -> Result<Vec<ShardList>, PeerError> {
+        let answers: Vec<_> = answers.take(self.groups.len()).collect();
         let mut lists = Vec::new();
         for (shards, answer) in self.groups.iter().zip(answers) {
             let Answer::Listing(listing) = answer? else { return Err(PeerError::Malformed) };

@@ -6,6 +6,7 @@
 mod bucket;
 mod coverage;
 mod cursor;
+mod equal_pages;
 mod former;
 mod gaps;
 mod listing;

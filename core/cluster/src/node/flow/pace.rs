@@ -26,7 +26,7 @@ pub const REST_MAX: Duration = Duration::from_secs(10);
 /// page of 256 rows per second is more than the number of objects that such a slow disk can write.
 pub const REST_BACKLOG_MAX: Duration = Duration::from_secs(1);
 
-/// A longer rest is split into pieces of this length, so that it ends soon after the load has fallen.
+/// A longer rest is split into pieces of this length, so that it ends soon after the clients.
 const REST_SLICE: Duration = Duration::from_millis(500);
 
 /// How long after a client's request jobs still rest.
