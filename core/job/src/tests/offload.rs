@@ -314,6 +314,26 @@ fn move_with_equally_many_copies_verifies_no_file_again() {
     assert_eq!(cluster.hosts[1].count(Table::Fetch), 0);
 }
 
+#[test]
+fn released_file_stays_while_it_is_the_last_copy() {
+    let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));
+    let block = test_block(1);
+    assert_eq!(cluster.run(1, Job::Fetch), JobOutcome::Done);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    let list_copies_after_reap = |cluster: &mut Cluster| {
+        cluster.elapse(PAST_ALL_DELAYS);
+        cluster.run_to_end(0, Job::Queue);
+        cluster.list_sound_copies(block.hash())
+    };
+    cluster.hosts[1].lose_block(block.hash());
+    assert_eq!(list_copies_after_reap(&mut cluster), [0]);
+    assert_eq!(cluster.hosts[1].files.store(std::slice::from_ref(&block)), [Ok(())]);
+    cluster.set_down(&[1]);
+    assert_eq!(list_copies_after_reap(&mut cluster), [0, 1]);
+    cluster.set_down(&[]);
+    assert_eq!(list_copies_after_reap(&mut cluster), [1]);
+}
+
 #[derive(Clone, Debug)]
 enum ClusterAction {
     /// A job of a node runs to its end.

@@ -17,6 +17,7 @@ use super::{
     entries::{WaitingRange, read_counts, reschedule_ops},
     expiry::has_firm_hold_ended,
     hold::{StoredHold, list_holds, select_daily_holds},
+    holders::select_last_copies,
     trashed::{TrashLedger, TrashWindow, prepare_admission},
     unlink::{ReapEntry, Reaped, reap_entries},
 };
@@ -113,12 +114,39 @@ impl BlockGate {
         let delay = match self.permit {
             None => RECHECK_DELAY,
             Some(_) if self.awaits_sync => SYNC_DELAY,
-            Some(permit) => return reap_entries(cx, permit, entries).await,
+            Some(permit) => {
+                let entries = self.postpone_last_copies(cx, entries).await?;
+                return reap_entries(cx, permit, entries).await;
+            }
         };
+        self.postpone_entries(cx, entries, delay).await?;
+        Ok(Reaped::default())
+    }
+
+    /// Returns the other entries. A tight disk frees its space all the same.
+    async fn postpone_last_copies(
+        &self,
+        cx: &Cx,
+        entries: Vec<ReapEntry>,
+    ) -> Result<Vec<ReapEntry>, PeerError> {
+        let last_copies = select_last_copies(cx, entries.iter().map(|(_, block)| *block)).await?;
+        if last_copies.is_empty() || is_short_of_space(cx).await {
+            return Ok(entries);
+        }
+        let (kept, free) = entries.into_iter().partition(|(_, block)| last_copies.contains(block));
+        self.postpone_entries(cx, kept, RECHECK_DELAY).await?;
+        Ok(free)
+    }
+
+    async fn postpone_entries(
+        &self,
+        cx: &Cx,
+        entries: Vec<ReapEntry>,
+        delay: Duration,
+    ) -> Result<(), PeerError> {
         let due = self.now.after(delay);
         let ops = entries.into_iter().flat_map(|entry| reschedule_ops(entry, due));
-        commit_local(cx, ops.collect()).await?;
-        Ok(Reaped::default())
+        commit_local(cx, ops.collect()).await
     }
 
     /// The due times of the blocks that wait for the end of a firm hold.
@@ -196,13 +224,14 @@ impl BlockGate {
 ///
 /// A nearly full disk deletes without waiting, because it may itself be the reason for the missed writes.
 async fn must_await_sync(cx: &Cx) -> bool {
-    if !cx.ask(control::MayLackWrites).await {
-        return false;
-    }
+    cx.ask(control::MayLackWrites).await && !is_short_of_space(cx).await
+}
+
+async fn is_short_of_space(cx: &Cx) -> bool {
     let block_size = u64::from(cx.view().config.block_size);
     let metadata_room = cx.ask(control::MeasureMetadataRoom).await;
-    cx.ask(control::MeasureShortage).await.bytes == 0
-        && metadata_room.is_none_or(|room| room >= block_size)
+    cx.ask(control::MeasureShortage).await.bytes > 0
+        || metadata_room.is_some_and(|room| room < block_size)
 }
 
 /// What happens to a block whose deletion is due.

@@ -1,7 +1,7 @@
 //! Asks the holders of a block whether they still need this node's file of it.
 //!
 //! The file may be the last sound copy. It therefore stays unless each holder has answered, and has either no reference or a file.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Hash, NodeId, Position};
 use mews_cluster::{effect::PeerError, task::Cx};
@@ -27,6 +27,8 @@ struct ReleasedBlock {
     needed_by: Vec<NodeId>,
     /// Whether a holder has not answered, or needs the block and lacks a sound file.
     must_stay: bool,
+    /// Whether a holder needs the block and has a file.
+    has_other_file: bool,
 }
 
 /// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
@@ -83,6 +85,22 @@ pub(super) async fn select_unneeded_blocks(cx: &Cx, hashes: Vec<Hash>) -> Vec<Ha
     blocks.into_keys().collect()
 }
 
+/// The blocks that this node no longer holds, and of which it may now have the only file. The
+/// holders had theirs when this node gave up its references, but may have lost them since.
+pub(super) async fn select_last_copies(
+    cx: &Cx,
+    hashes: impl Iterator<Item = Hash>,
+) -> Result<BTreeSet<Hash>, PeerError> {
+    let view = cx.view();
+    let released = hashes.filter(|hash| !view.ring.holds(view.node, Position::of_block(*hash)));
+    let mut blocks = released.map(|hash| (hash, ReleasedBlock::default())).collect();
+    ask_holders(cx, &mut blocks).await;
+    blocks.retain(|_, block| !block.has_other_file);
+    release_absent_blocks(cx, &mut blocks).await?;
+    blocks.retain(|_, block| block.must_stay);
+    Ok(blocks.into_keys().collect())
+}
+
 /// Asks each holder once about all its blocks.
 async fn ask_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
     let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
@@ -130,6 +148,7 @@ async fn ask_holder(
         let block = blocks.get_mut(hash).expect("made from the same blocks");
         block.needed_by.push(node);
         block.must_stay |= !has_file;
+        block.has_other_file |= has_file;
     }
     Ok(())
 }

@@ -18,7 +18,8 @@
 //! # Other ways
 //!
 //! * After a layout change, `holders` gives up a reference only if no holder needs this node's file. The block then continues
-//!   with the `Reap` of step 2. So does a block that the job `keep` releases.
+//!   with the `Reap` of step 2. So does a block that the job `keep` releases. Before the
+//!   reap, the gate asks the holders again, because they may have lost their files meanwhile.
 //! * A file that no row counts never reaches the queue. [`quarantine`] sets it aside, and deletes it only for the operator.
 //!
 //! `earlier` converts the holds of release 0.5.0.
