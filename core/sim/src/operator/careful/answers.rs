@@ -77,8 +77,9 @@ impl CarefulOperator<'_> {
             self.switch_off(subject);
             return self.switch_on(subject).map(|()| true);
         }
-        // The disk is full, or nearly so.
-        let lacks_room = problem.code == code::DISK_FULL.name || problem.subject.kind == "disk";
+        // The disk is full, or nearly so. On a node without a role, only its snapshots show that.
+        let codes = [code::DISK_FULL.name, code::SNAPSHOT_FAILING.name];
+        let lacks_room = codes.contains(&problem.code.as_str()) || problem.subject.kind == "disk";
         Ok(lacks_room && self.enlarge_disk(subject))
     }
 
