@@ -21,6 +21,7 @@ use mews_cluster::{
 use super::{
     action::{Operation, Plan},
     copies, snapshots,
+    wish::is_ban_unconfirmed,
 };
 use crate::{error::AdminError, kept, keyring, recovery};
 
@@ -78,6 +79,11 @@ pub(crate) fn choose_change(status: &Status, removal: Removal) -> Change {
     if is_short || (is_replaced && !neighbours.is_empty()) {
         // Further nodes would add no copy, and would spread a single one over more disks.
         change.roles.extend(neighbours.into_iter().chain(others).take(1));
+    }
+    // No machine can join before the ban holds, and the ban may be waiting for the destroyed node.
+    // So a leaving node stays if no other node is left to store data.
+    if is_destroyed && is_ban_unconfirmed(status) && lineage.count_storage_after(&change) == 0 {
+        change.roles.extend(spare::list_leaving_nodes(status).into_iter().take(1));
     }
     change
 }
