@@ -485,3 +485,18 @@ pub fn describe_queue(host: &Host) -> Result<Option<String>, String> {
     });
     Ok(first)
 }
+
+/// Whether each queued job of a host is the postponed collection of a tombstone that is gone.
+pub(crate) fn has_only_obsolete_retries(host: &Host) -> Result<bool, String> {
+    let Some((db, _)) = host.stores() else { return Err("the node is not running".into()) };
+    let mut jobs = db.read(read_queue).map_err(|error| error.to_string())?;
+    jobs.retain(|(_, job)| !may_be_held(host, job));
+    for (_, job) in jobs {
+        let QueueItem::Collect { table, key, since: Some(_), .. } = job else { return Ok(false) };
+        let Some(table) = Table::ALL.get(usize::from(table)) else { return Ok(false) };
+        if host.read_rows(*table)?.contains_key(&key) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mews_core::{id::Hash, store::Table};
 
-use super::{MINUTE, Operator};
+use super::{DAY, MINUTE, Operator};
 use crate::{consistency, convergence, copies, host::Host, planted::CONVERGES_AFTER_REMEDIES};
 
 /// Some rounds of anti-entropy, and an hourly retry.
@@ -35,13 +35,29 @@ impl Operator<'_> {
                 return Ok(Convergence::AwaitsOperator);
             }
             let waited = self.stress.cluster.world.now.since(began);
-            if waited >= CONVERGE_TIME_MAX {
+            if waited < CONVERGE_TIME_MAX {
+                self.wait((waited / 4).max(MINUTE))?;
+            } else if waited < DAY && self.are_only_obsolete_retries_left()? {
+                // The days that the machines have slept through count as a tombstone's wait, so
+                // its next retry is a day away. Only that retry finds the tombstone collected.
+                self.wait(DAY)?;
+            } else {
                 return Err(format!("{CONVERGES_AFTER_REMEDIES}: {difference}"));
             }
-            self.wait((waited / 4).max(MINUTE))?;
         }
         self.check_deletions()?;
         Ok(Convergence::Reached)
+    }
+
+    /// Whether the replicas are equal, and all queued jobs are about collected tombstones.
+    fn are_only_obsolete_retries_left(&self) -> Result<bool, String> {
+        for host in &self.stress.cluster.hosts {
+            let is_compared = host.is_up() && !self.may_keep_rows(host);
+            if is_compared && !consistency::has_only_obsolete_retries(host)? {
+                return Ok(false);
+            }
+        }
+        Ok(self.find_difference(Queues::Ignored)?.is_none())
     }
 
     /// Excuses only the blocks of which no disk has a file. The ledger judges their loss.
