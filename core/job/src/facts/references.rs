@@ -14,6 +14,10 @@ pub(crate) const DUE_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::Restoration
 
 pub(crate) const AT_ONCE: Timestamp = Timestamp(0);
 
+/// In a requested pass, a node checks all its lists, because the other holders may not have them
+/// yet.
+pub(crate) const REQUESTED_PASS: u8 = 1;
+
 /// The time of the latest loss of rows, on any node, for which this node has requested a pass.
 pub(crate) fn handled_loss_row() -> MetaRow<Timestamp> {
     MetaRows::new(MetaPrefix::Repaired).named("block-refs/loss")
@@ -38,6 +42,22 @@ pub(crate) async fn follow_loss_ops(
         return Ok(Vec::new());
     }
     Ok(vec![request_restoration_op(), handled_loss_row().set_op(&lost_at)])
+}
+
+/// Whether this node has yet to end its pass after a skipped write quorum. Until then, a block
+/// without a reference may belong to an object whose references were on the lost nodes.
+pub(crate) async fn may_lack_references(cx: &Cx) -> Result<bool, PeerError> {
+    let view = cx.view();
+    let forced = view.ring.forced_version();
+    if forced == 0 || !view.has_role() {
+        return Ok(false);
+    }
+    // The first sync under the forced layout requests the pass.
+    if view.complete_version < forced || DUE_ROW.read_sound(cx).await? == Some(AT_ONCE) {
+        return Ok(true);
+    }
+    let running = Repair::References.progress_row().read_sound(cx).await?;
+    Ok(running.is_some_and(|row| row.pass == REQUESTED_PASS))
 }
 
 /// Whether a connected storage node has yet to end a pass, or has left a reference to a retry.

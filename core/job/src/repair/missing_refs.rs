@@ -19,7 +19,7 @@ use super::{
     lookup::{Lookup, confirm_items, order_by_reach},
 };
 use crate::{
-    facts::references::{AT_ONCE, DUE_ROW},
+    facts::references::{AT_ONCE, DUE_ROW, REQUESTED_PASS},
     pacing::run_concurrently,
     rows::{commit_if, commit_local, malformed_key, parse_position, scan_from},
 };
@@ -28,9 +28,6 @@ const CONCURRENT_BLOCKS: usize = 16;
 
 /// In the monthly pass, only the first holder of a list checks it.
 const MONTHLY_PASS: u8 = 0;
-
-/// In a requested pass, a node checks all its lists, because the other holders may not have them yet.
-pub(super) const REQUESTED_PASS: u8 = 1;
 
 /// A new request begins a running pass again, because the pass may be past the new lists. A retry waits for its end.
 pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {

@@ -19,10 +19,10 @@ use mews_store::{
 use super::{
     RepairRun, is_first_holder, is_old,
     lookup::{Lookup, confirm_items, order_by_reach},
-    missing_refs::REQUESTED_PASS,
     unclaimed::StepError,
 };
 use crate::{
+    facts::references::REQUESTED_PASS,
     gc::{
         drop_replicated::{DataKind, DataRef},
         remains::{DataRemains, read_remains},

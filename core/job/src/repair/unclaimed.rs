@@ -9,9 +9,9 @@ use mews_domain::meta::{self, MetaRow, MetaRows};
 use mews_store::table::names::MetaPrefix;
 use serde::{Deserialize, Serialize};
 
-use super::{Repair, RepairRow, RepairRun, is_running, missing_refs};
+use super::{Repair, RepairRow, RepairRun, is_running};
 use crate::{
-    facts::references::{handled_loss_row, request_restoration_op},
+    facts::references::{REQUESTED_PASS, handled_loss_row, request_restoration_op},
     gc::veto::{self, CleanupError, Deletion, Doubt, Permit, Scope},
     outcome::NO_AGREED_TIME,
     rows::{commit_local, is_database_failure},
@@ -123,7 +123,7 @@ pub async fn launch_search(cx: &Cx, repair: Repair, freeing: Freeing) -> Result<
     }
     let mut row = RepairRow::new(cx.own_time().date());
     if repair == Repair::BlockRefs {
-        row.pass = missing_refs::REQUESTED_PASS;
+        row.pass = REQUESTED_PASS;
     }
     let is_confirmed = freeing == Freeing::Confirmed;
     let search = SearchRow { started: row.started, consent, is_confirmed, ..SearchRow::default() };
@@ -203,7 +203,7 @@ impl RepairRun<'_> {
             Err(StepError::Failed(PeerError::Unreachable | PeerError::Syncing)) => ABSENT_NODES,
             Err(failed @ StepError::Failed(_)) => return Err(failed),
         };
-        let is_restoring = repair == Repair::BlockRefs && row.pass == missing_refs::REQUESTED_PASS;
+        let is_restoring = repair == Repair::BlockRefs && row.pass == REQUESTED_PASS;
         self.row = row;
         self.search = SearchRow { is_waiting: !is_restoring, ..search };
         Err(StepError::Wait(reason))

@@ -334,6 +334,23 @@ fn released_file_stays_while_it_is_the_last_copy() {
     assert_eq!(list_copies_after_reap(&mut cluster), [1]);
 }
 
+#[test]
+fn survivor_deletes_no_file_before_it_has_restored_its_references() {
+    let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));
+    assert_eq!(cluster.run(1, Job::Fetch), JobOutcome::Done);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    cluster.set_layouts(&[&build_layout(3, 3, |_| vec![0])], 3);
+    let view = cluster.hosts[0].view_mut();
+    view.ring = view.ring.clone().with_forced(3);
+    cluster.hosts[0].apply_ops(vec![facts::references::request_restoration_op()]);
+    for has_file in [true, false] {
+        cluster.elapse(PAST_ALL_DELAYS);
+        cluster.run_to_end(0, Job::Queue);
+        assert_eq!(cluster.hosts[0].is_block_intact(test_block(1).hash()), has_file);
+        super::repair::finish_repairs(&mut cluster, 0);
+    }
+}
+
 #[derive(Clone, Debug)]
 enum ClusterAction {
     /// A job of a node runs to its end.

@@ -22,6 +22,7 @@ use super::{
     unlink::{ReapEntry, Reaped, reap_entries},
 };
 use crate::{
+    facts::references::may_lack_references,
     gc::veto::{self, Deletion, Permit, Scope},
     rows::{commit_local, remove_op},
 };
@@ -92,7 +93,7 @@ impl BlockGate {
         let daily_holds = select_daily_holds(stored);
         let trash = TrashWindow::load(cx).await?;
         let permit = veto::find_permit(cx, Deletion::UnreferencedBlock, Scope::Node).await?;
-        let awaits_sync = must_await_sync(cx).await;
+        let awaits_sync = must_await_sync(cx).await?;
         Ok(Self {
             firm_holds,
             daily_holds,
@@ -220,11 +221,13 @@ impl BlockGate {
 }
 
 /// Whether deletions wait for a sync, because this node may have missed a write. That write may be a copy that refers to an
-/// unreferenced block, and this node may have the block's last sound file.
+/// unreferenced block, and this node may have the block's last sound file. After a loss of nodes, they
+/// also wait until the node has restored the references of its objects.
 ///
 /// A nearly full disk deletes without waiting, because it may itself be the reason for the missed writes.
-async fn must_await_sync(cx: &Cx) -> bool {
-    cx.ask(control::MayLackWrites).await && !is_short_of_space(cx).await
+async fn must_await_sync(cx: &Cx) -> Result<bool, PeerError> {
+    let lacks_rows = cx.ask(control::MayLackWrites).await || may_lack_references(cx).await?;
+    Ok(lacks_rows && !is_short_of_space(cx).await)
 }
 
 async fn is_short_of_space(cx: &Cx) -> bool {
