@@ -165,7 +165,10 @@ impl Feature {
             Self::Trash | Self::Trace => Level(7),
             Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
             Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
-            Self::AgreedPromotions | Self::ExpiryPause | Self::EarlierSnapshots | Self::SnapshotDigests => Level(10),
+            Self::AgreedPromotions
+            | Self::ExpiryPause
+            | Self::EarlierSnapshots
+            | Self::SnapshotDigests => Level(10),
         }
     }
 }

@@ -47,9 +47,9 @@ pub(super) fn restore_from_backup(
     }
 }
 
-const ADVICE_FOR_OTHER_FOLDER: &str = "\nIf `mews fix` cannot find the folder, `mews restore FOLDER \
-    --objects-only` restores both unreadable and missing objects. Check its plan, because it also \
-    undoes deletions and replaces older contents";
+const ADVICE_FOR_OTHER_FOLDER: &str = "\nIf `mews fix` cannot find the folder, \
+    `mews restore FOLDER --objects-only` restores both unreadable and missing objects. Check its \
+    plan, because it also undoes deletions and replaces older contents";
 
 /// Each of the two steps has a confirmation of its own, because a missing object may have been
 /// deleted on purpose.

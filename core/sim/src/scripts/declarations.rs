@@ -107,6 +107,9 @@ fn has_problem_after_power_cut(stress: &mut Stress, code: &str) -> Result<bool, 
 fn records_loss(effect: &Effect, _: NodeId) -> bool {
     let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
     let records = [MetaKey::Loss.bytes(), MetaKey::GivenUp.bytes()];
-    let is_record = |op: &Op| matches!(op, Op::Merge { table: Table::Meta, key, .. } if records.contains(&&key[..]));
+    let is_record = |op: &Op| {
+        let Op::Merge { table: Table::Meta, key, .. } = op else { return false };
+        records.contains(&&key[..])
+    };
     batch.ops.iter().any(is_record)
 }

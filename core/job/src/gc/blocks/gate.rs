@@ -221,8 +221,8 @@ impl BlockGate {
 }
 
 /// Whether deletions wait for a sync, because this node may have missed a write. That write may be a copy that refers to an
-/// unreferenced block, and this node may have the block's last sound file. After a loss of nodes, they
-/// also wait until the node has restored the references of its objects.
+/// unreferenced block, and this node may have the block's last sound file. After a loss of nodes,
+/// they also wait until the node has restored the references of its objects.
 ///
 /// A nearly full disk deletes without waiting, because it may itself be the reason for the missed writes.
 async fn must_await_sync(cx: &Cx) -> Result<bool, PeerError> {
