@@ -124,14 +124,14 @@ impl BlockGate {
         Ok(Reaped::default())
     }
 
-    /// Returns the other entries. A tight disk frees its space all the same.
+    /// Returns the other entries. Even a tight disk keeps a file that may be the last copy.
     async fn postpone_last_copies(
         &self,
         cx: &Cx,
         entries: Vec<ReapEntry>,
     ) -> Result<Vec<ReapEntry>, PeerError> {
         let last_copies = select_last_copies(cx, entries.iter().map(|(_, block)| *block)).await?;
-        if last_copies.is_empty() || is_short_of_space(cx).await {
+        if last_copies.is_empty() {
             return Ok(entries);
         }
         let (kept, free) = entries.into_iter().partition(|(_, block)| last_copies.contains(block));
