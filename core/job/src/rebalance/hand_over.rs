@@ -40,6 +40,7 @@ use mews_store::{
     table::{
         self,
         key::{self, RowRange},
+        queue::QueueItem,
         upload::IntentRow,
     },
 };
@@ -348,7 +349,10 @@ impl HandOver<'_> {
             match verdict {
                 RowVerdict::Delivered | RowVerdict::Obsolete => {}
                 RowVerdict::Wait => progress.waiting += 1,
-                RowVerdict::Forget => forgotten.push(Op::Forget { table, key: row_key.clone() }),
+                RowVerdict::Forget => {
+                    forgotten.push(Op::Forget { table, key: row_key.clone() });
+                    forgotten.extend(self.plan_part_cleanup(table, row_key));
+                }
                 RowVerdict::Hold => {
                     progress.has_kept_rows = true;
                     doubtful.extend(row.as_ref().map(|row| (&row.key[..], &row.value[..])));
@@ -369,6 +373,18 @@ impl HandOver<'_> {
         doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
         Ok(())
+    }
+
+    /// Queues the cleanup of a forgotten upload's parts. A layout may return their position to this
+    /// node before an offload has removed the parts, which would then stay on all holders for good.
+    fn plan_part_cleanup(&self, table: Table, row_key: &[u8]) -> Option<Op> {
+        if table != Table::Upload {
+            return None;
+        }
+        let position = key::position_of(row_key)?;
+        let (_, upload) = key::parse_key_and_id(row_key)?;
+        let job = QueueItem::TidyUpload { position, upload };
+        Some(Op::Enqueue { due: self.cx.own_time().date(), job })
     }
 
     /// A write that began under the old layout can arrive after the earlier pass, which then proves nothing about its row.
