@@ -3,9 +3,8 @@
 //! A dropped intent would refuse the fetched rows under its ID, and a queued drop would write that
 //! intent again without a check. The fetch brings back the drops that other nodes have.
 //!
-//! The rows of a queued drop stay as unclaimed data, because they may be the last ones of an
-//! object. They go only if the [judge](super::judge) proves that the others have erased them.
-//! Otherwise, a repair would restore their references, and report rightly deleted blocks as lost.
+//! The local rows of a queued drop go only if the other holders lack them too. Otherwise, a repair
+//! would restore their references, and report rightly deleted blocks as lost.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +21,7 @@ use mews_store::{
     table::{self, key, queue::QueueItem},
 };
 
-use super::judge::{self, Judge, Testimony, Verdict};
+use super::judge::Testimony;
 use crate::{
     facts::recheck::record_recovery_op,
     gc::own_drops::forget_drops,
@@ -60,7 +59,6 @@ pub(super) async fn forget_all(cx: &Cx) -> Result<(), PeerError> {
 /// Returns their number. All other entries stay, because each asks the present holders before it
 /// drops data.
 async fn forget_queued_drops(cx: &Cx) -> Result<usize, PeerError> {
-    let judge = Judge::load(cx).await?;
     let mut count = 0;
     let entries = (Vec::new(), Some(key::queue_from(key::TRASHED_FROM)));
     let mut pager = Pager::local(cx, Table::Queue, entries);
@@ -71,7 +69,7 @@ async fn forget_queued_drops(cx: &Cx) -> Result<usize, PeerError> {
             if let Ok(QueueItem::DropData { position, data, unless: None }) =
                 table::decode(Table::Queue, &value)
             {
-                checks.push(ForgottenDrop { cx, judge, position, id: data }.remove_erased_data());
+                checks.push(ForgottenDrop { cx, position, id: data }.remove_erased_data());
                 removals.push(remove_op(Table::Queue, row_key));
             }
         }
@@ -87,7 +85,6 @@ async fn forget_queued_drops(cx: &Cx) -> Result<usize, PeerError> {
 #[derive(Clone, Copy)]
 struct ForgottenDrop<'a> {
     cx: &'a Cx,
-    judge: Judge,
     position: Position,
     id: VersionId,
 }
@@ -96,7 +93,7 @@ impl ForgottenDrop<'_> {
     /// Removes the local rows under the ID that the other holders have erased, and likewise the
     /// lists of the parts. The recovery judges their references later.
     async fn remove_erased_data(self) -> Result<(), PeerError> {
-        let Self { cx, position, id, .. } = self;
+        let Self { cx, position, id } = self;
         if !cx.view().ring.holds(cx.view().node, position) {
             // The recovery and the hand-over judge each row there.
             return Ok(());
@@ -127,27 +124,27 @@ impl ForgottenDrop<'_> {
     }
 
     async fn remove_erased_rows(self, table: Table, mut rows: Rows) -> Result<(), PeerError> {
-        let Self { cx, judge, position, id } = self;
+        let Self { cx, position, id } = self;
         let view = cx.view();
-        let written = id.stamp().wall();
         rows.retain(|(_, value)| !value.is_damaged());
-        // If the others have dropped young data, the fetch brings that drop.
-        if rows.is_empty() || judge::is_young(cx, written) {
+        if rows.is_empty() {
             return Ok(());
         }
         let read = Testimony::ask_about(table, rows.iter().map(|(row_key, _)| row_key.clone()));
         let mut holders = view.ring.holders(position);
-        holders.retain(|node| *node != view.node && view.is_up(*node));
+        holders.retain(|node| *node != view.node);
+        let has_other_holders = !holders.is_empty();
+        holders.retain(|node| view.is_up(*node));
         let calls: Vec<_> =
             holders.into_iter().map(|node| (node, cx.read(node, read.clone()))).collect();
         let mut answers = BTreeMap::new();
         for (node, call) in calls {
             match call.await {
                 Ok(answer) => drop(answers.insert(node, Testimony::from_answer(answer))),
-                Err(error) => log::debug!("sync: node {node} is no witness for {id}: {error}"),
+                Err(error) => log::debug!("sync: node {node} does not answer about {id}: {error}"),
             }
         }
-        if judge.judge_missing_row(view, position, written, &answers) == Verdict::InDoubt {
+        if has_other_holders && answers.is_empty() {
             return Ok(());
         }
         let mut ops = Vec::new();

@@ -131,7 +131,7 @@ fn a_recovery_keeps_done_intents_and_closed_uploads() {
 
 /// Otherwise, the rows would spread, and name blocks that were rightly deleted.
 #[test]
-fn rows_of_a_pending_cleanup_go_if_witnesses_have_erased_them() {
+fn rows_of_a_pending_cleanup_go_if_the_other_holders_have_erased_them() {
     for (ops, number) in [(vec![], 5), (completed_upload_ops()[..1].to_vec(), 3)] {
         let mut cluster = three_replicas();
         cluster.apply_on_replicas([data_ops(5), ops].concat());
@@ -151,18 +151,19 @@ fn rows_of_a_pending_cleanup_go_if_witnesses_have_erased_them() {
 }
 
 #[test]
-fn rows_of_a_forgotten_drop_stay_without_a_witness() {
+fn rows_of_a_forgotten_drop_stay_while_no_other_holder_answers() {
     let one_copy = Cluster::without_rows(3, &build_layout(1, 3, |_| vec![2]));
     let mut all_restored = three_replicas();
     (0..2).for_each(|at| begin_recovery(&mut all_restored, at));
-    for mut cluster in [one_copy, all_restored] {
-        cluster.hosts[2].apply_ops([data_ops(5), vec![object_op(1, blocks_content(5))]].concat());
+    // No other node can have an object that names the data of a sole holder.
+    for (mut cluster, list_rows) in [(one_copy, 0), (all_restored, 2)] {
+        cluster.hosts[2].apply_ops(data_ops(5));
         queue_drop(&mut cluster, 2, 5);
         recover(&mut cluster, 2);
         cluster.elapse(2 * HOUR);
         cluster.run(2, Job::Queue);
         let count = |table| cluster.hosts[2].count(table);
-        assert_eq!([Table::BlockList, Table::BlockRef].map(count), [2, 2]);
+        assert_eq!([Table::BlockList, Table::BlockRef].map(count), [list_rows, 2]);
     }
 }
 
