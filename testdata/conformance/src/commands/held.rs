@@ -8,7 +8,7 @@ use std::{
 use mews_core::admin_api::api::ChoiceKind;
 
 use super::{CliRunner, bad_days::start_three_homes, trust::wait_until};
-use crate::{programs, signed};
+use crate::{daemon::BUCKET, programs, signed};
 
 /// Runs a command that `mews fix` has printed. Only the place of the node is added.
 fn run_printed(line: &str, survivor: &CliRunner, returned: &CliRunner, folder: &Path) -> Output {
@@ -57,6 +57,9 @@ fn printed_export_brings_back_the_hidden_writes_of_a_returned_node() {
     home.run_ok(&["bucket", "delete", "scans", "--yes"]);
 
     office.daemon.start_again();
+    // Both nodes have new ports.
+    let address = home.daemon.rpc().to_string();
+    wait_until("the connection", || office.output(&["node", "connect", &address]).status.success());
     wait_until("the question", || !home.list_choices(&[ChoiceKind::Export]).is_empty());
     let export = home.list_choices(&[ChoiceKind::Export]).remove(0);
     let words = Vec::from_iter(export.command.as_deref().unwrap().split(' ').skip(1));
@@ -65,7 +68,7 @@ fn printed_export_brings_back_the_hidden_writes_of_a_returned_node() {
     assert!(!String::from_utf8_lossy(&home.output(&["fix"]).stdout).contains("cannot be restored"));
     for line in text.lines().filter(|line| line.starts_with("  mews")) {
         let output = run_printed(line, &home, &office, folder.path());
-        if line.ends_with("--to default --objects-only") {
+        if line.ends_with(&format!("--to {BUCKET} --objects-only")) {
             assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
             assert_eq!(signed::get(&home.daemon, "letter").body, b"backup");
         } else {
