@@ -202,6 +202,11 @@ fn overwritten_objects_get_their_old_contents_back_after_the_loss_of_the_primary
     cluster.lose_primary();
     // The old data IDs are dropped by now, and the restored objects must not depend on them.
     cluster.work_for(&SITE, 12);
+    // No block is deleted before the references are restored.
+    for at in SITE {
+        super::repair::finish_repairs(&mut cluster, at);
+    }
+    cluster.work_for(&SITE, 4);
     for (key, body) in old {
         assert_eq!(cluster.read_at_site(key), Some(body), "{key}");
     }

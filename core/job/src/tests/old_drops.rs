@@ -6,9 +6,7 @@ use mews_store::table::{access::AccessKeyRow, upload::UploadRow};
 use super::{
     objects::{ENABLE_VERSIONING, send_expecting_success},
     returning_node::cluster_with_old_object,
-    tombstones::{
-        BUCKET, blocks_content, completed_upload_ops, data_ops, merge_op, object_op, shard_position,
-    },
+    tombstones::{BUCKET, completed_upload_ops, data_ops, merge_op, object_op, shard_position},
     *,
 };
 
