@@ -266,12 +266,19 @@ impl CarefulOperator<'_> {
         let may_go = |node: &&NodeResp| {
             node.may_be_switched_off == Some(true) || (ignores_relays && node.is_needed_as_relay)
         };
-        let drained = status.nodes.iter().filter(may_go).filter_map(|it| self.find_machine(&it.id));
+        // Mews says "switch it off" only of a node that is up. A machine that runs out of reach may
+        // still serve clients or relay, beyond a cut or on another side of a fork.
+        let find_released_machine = |node: &NodeResp| {
+            let host = self.find_machine(&node.id)?;
+            (node.is_up || self.machines[host] == Machine::Off).then_some(host)
+        };
+        let drained = status.nodes.iter().filter(may_go).filter_map(find_released_machine);
         let drained: Vec<usize> = drained.collect();
         if drained.is_empty() {
             return Ok(false);
         }
-        let before = self.probe_before_step();
+        let mut before = self.probe_before_step();
+        before.exclude_hosts(&drained);
         for host in &drained {
             self.operator.record(&format!("takes host {host} away"));
             self.erase(*host);

@@ -55,6 +55,14 @@ const CAUSES_OF_READS: [Code; 6] = [
 /// The requests that a host has served before a step.
 pub(super) struct Baseline(Vec<(usize, Probe)>);
 
+impl Baseline {
+    /// For the machines that the step itself switches off. A removed node looks like a serving one
+    /// until it learns that its last layout has retired.
+    pub(super) fn exclude_hosts(&mut self, hosts: &[usize]) {
+        self.0.retain(|(host, _)| !hosts.contains(host));
+    }
+}
+
 /// A node or a zone that may fail.
 struct Dispensable {
     name: String,
