@@ -35,7 +35,7 @@ use mews_domain::pager::Pager;
 use mews_store::{
     Answer, Batch, Guard, Op, Outcome, Read, Rows, Stored, Table,
     digest::{
-        CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
+        self, CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
     },
     table::{
         self,
@@ -79,7 +79,8 @@ pub(super) struct HandOver<'a> {
     pub cx: &'a Cx,
     pub slice: TimeSlice,
     pub judge: Judge,
-    /// Whether the operator has published the held rows: all rows go to the other nodes, deleted or not.
+    /// Whether the operator has published the held rows: they go to the other nodes, deleted or
+    /// not, and so does all data.
     pub restore: bool,
     /// The beginning of an earlier pass over all rows, which held none back, or only discarded ones. The holders then had each
     /// remaining row, or a later one. So a row that they lack now was deleted, and needs no second question.
@@ -309,6 +310,9 @@ impl HandOver<'_> {
         let answers =
             self.read_from_all(sets, &question, |it| Some(Testimony::from_answer(it))).await;
         let mut full_rows = self.load_full_rows(table, rows, progress).await?;
+        if self.restore && matches!(table, Table::Object | Table::Upload) {
+            Box::pin(self.mark_unpublished(table, &mut full_rows)).await?;
+        }
         mark_unreferenced(table, &mut full_rows, &answers);
         self.mark_dropped(sets, &mut full_rows).await;
         if table == Table::BlockRef {
@@ -408,6 +412,24 @@ impl HandOver<'_> {
         row.position().zip(row.written).map_or(Verdict::InDoubt, |(position, written)| {
             judge.judge_missing_row(self.cx.view(), position, written, answers)
         })
+    }
+
+    /// Keeps a restoration from sending old objects and uploads that the operator was not asked
+    /// about. Clients may have deleted them on the holders while other rows were held.
+    async fn mark_unpublished(
+        &self,
+        table: Table,
+        rows: &mut [Option<PendingRow>],
+    ) -> Result<(), PeerError> {
+        let keys = rows.iter().flatten().map(|row| key::published_mark(table, &row.key));
+        let keys: Vec<_> = keys.map(|mark| (Table::Meta, mark)).collect();
+        let marks = quorum::get_local(self.cx, keys).await?;
+        for (row, mark) in rows.iter_mut().flatten().zip(marks) {
+            let is_old = row.written.is_some_and(|written| !judge::is_young(self.cx, written));
+            let is_tombstone = digest::is_tombstone(table, &row.value).unwrap_or(false);
+            row.may_be_deleted = mark.is_none() && is_old && !is_tombstone;
+        }
+        Ok(())
     }
 
     /// Lets old references in doubt be sent if the holders list their data. Its object lives, and may lack just this block.

@@ -73,6 +73,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let held = doubtful_rows::count_rows(cx).await?;
     row.begin_run(held, damage::is_withholding(cx).await?, is_clean);
     let outcome = run_phases(cx, slice, &mut row, is_clean).await;
+    if stored.restore && !row.restore {
+        doubtful_rows::remove_marks(cx).await?;
+    }
     if row != stored {
         PROGRESS_ROW.save(cx, &row).await?;
     }
@@ -121,7 +124,7 @@ async fn run_phases(
             Phase::AwaitingOperator => {
                 row.record_examination(cx.view());
                 if row.restore {
-                    row.end_partial_restoration(doubtful_rows::count_rows(cx).await?);
+                    row.end_partial_restoration(doubtful_rows::count_unrestorable(cx).await?);
                 }
                 return Ok(JobOutcome::Done);
             }

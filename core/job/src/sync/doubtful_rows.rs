@@ -9,13 +9,18 @@ use std::collections::BTreeMap;
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
 use mews_domain::{
     bucket::name::build_export_name,
-    meta::{self, MetaRow},
+    meta::{self, MetaRow, MetaRows},
     pager::{Pager, RowPage},
 };
 use mews_store::{
     Batch, Guard, Op, Outcome, Read, Rows, Stored, Table,
     digest::{self, CompareQuery, RowKey},
-    table::{self, access::BucketRow, key, names::MetaKey},
+    table::{
+        self,
+        access::BucketRow,
+        key,
+        names::{MetaKey, MetaPrefix},
+    },
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -33,6 +38,10 @@ use crate::{
 
 /// Exists from the operator's request to publish the rows until the last one is back in its table.
 const PUBLISH_ROW: MetaRow<Publication> = MetaRow::new(MetaKey::Publish);
+
+/// The objects and uploads that the operator has asked to publish. The marks tell them from the
+/// node's other old rows, which clients may have deleted, until the next hand-over has ended.
+const PUBLISHED_MARKS: MetaRows<()> = MetaRows::new(MetaPrefix::Published);
 
 /// The progress of a publication. Release 0.9.0 stores no value.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -223,6 +232,7 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
     let mut ops = vec![progress, origin::mark_foreign_op(cx), request_restoration_op()];
     let mut released = 0;
     for (held_key, value) in &page.rows {
+        ops.extend(build_mark_key(held_key).map(|mark| PUBLISHED_MARKS.at(mark).set_op(&())));
         match fates.get(&held_key[..]) {
             Some(Fate::Blocked(_)) => {
                 kept += 1;
@@ -248,6 +258,35 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
         cx.ask(control::AskPeersToSync).await;
     }
     Ok(true)
+}
+
+/// `None` unless the held row is an object or an upload.
+fn build_mark_key(held_key: &[u8]) -> Option<Vec<u8>> {
+    let (table, row_key) = key::parse_held_row(held_key)?;
+    matches!(table, Table::Object | Table::Upload).then(|| key::published_mark(table, row_key))
+}
+
+/// The number of held rows, without the objects and uploads that no publication has covered.
+pub(crate) async fn count_unrestorable(cx: &Cx) -> Result<u64, PeerError> {
+    let mut count = count_rows(cx).await?;
+    let mut pager = scan_held(cx, &[]);
+    while let Some(rows) = pager.next_page().await? {
+        let keys = rows.iter().filter_map(|(held_key, _)| build_mark_key(held_key));
+        let keys: Vec<_> = keys.map(|mark| (Table::Meta, mark)).collect();
+        let marks = quorum::get_local(cx, keys).await?;
+        count = count.saturating_sub(marks.iter().filter(|mark| mark.is_none()).count() as u64);
+    }
+    Ok(count)
+}
+
+/// Call when the hand-over that follows a publication has ended.
+pub(crate) async fn remove_marks(cx: &Cx) -> Result<(), PeerError> {
+    let mut pager = Pager::local(cx, Table::Meta, key::published_range());
+    while let Some(rows) = pager.next_page().await? {
+        let ops = rows.into_iter().map(|(mark, _)| remove_op(Table::Meta, mark));
+        commit_local(cx, ops.collect()).await?;
+    }
+    Ok(())
 }
 
 fn plan_publication(held_key: &[u8], held_value: &Stored) -> Result<Op, PeerError> {

@@ -326,6 +326,40 @@ fn an_object_that_is_deleted_while_rows_are_held_raises_no_second_question() {
     assert_eq!((cluster.count_held(0), cluster.hosts[0].count(Table::Object)), (0, 0));
 }
 
+#[test]
+fn a_restoration_revives_no_object_that_was_deleted_while_rows_were_held() {
+    let mut cluster = Cluster::with_old_layout();
+    let version = version_now(&cluster, 1);
+    cluster.write_to_old_quorum(&[object_op(b"in doubt", version, inline_content())]);
+    for host in &mut cluster.hosts {
+        host.apply_ops(vec![object_op(b"deleted later", version, inline_content())]);
+    }
+    cluster.elapse(DAY);
+    cluster.apply_forced_layout();
+    cluster.sync_all();
+    cluster.run_jobs_for_hours(3);
+    assert_eq!(cluster.count_held(0), 1);
+    // The holders have deleted the object, and collected its tombstone.
+    for index in [2, 3, 4] {
+        let key = key::object(BUCKET, 0, b"deleted later");
+        cluster.hosts[index].apply_ops(vec![Op::Forget { table: Table::Object, key }]);
+    }
+    let requested =
+        cluster.run_flow(0, |cx| async move { doubtful_rows::request_publication(&cx).await });
+    assert_eq!(requested, Ok(true));
+    cluster.run_to_end(0, Job::Offload);
+    assert_eq!(cluster.row_counts(Table::Object)[2..], [1, 1, 1]);
+    assert_eq!(cluster.count_held(0), 1, "the deleted object gets a question of its own");
+    cluster.run(0, Job::Watch);
+    let doubt = cluster.hosts[0].watch_report.as_ref().map(|report| report.notices.doubt);
+    assert_eq!(doubt, Some(DoubtState::Open));
+    let (from, until) = key::published_range();
+    let marks = from..until.unwrap();
+    assert!(
+        !cluster.hosts[0].store.rows(Table::Meta).any(|(key, _)| marks.contains(&key.to_vec()))
+    );
+}
+
 /// A write that began under the old layout has reached only the skipped node, after its pass over all rows.
 #[test]
 fn a_row_that_arrives_while_rows_are_held_is_not_discarded_with_them() {

@@ -371,6 +371,15 @@ pub fn held_range(prefix: &[u8]) -> RowRange {
     prefix_range(concat_parts(&[HELD_PREFIX, prefix]))
 }
 
+/// The key in [`Table::Meta`] of the mark on a row that the operator has asked to publish.
+pub fn published_mark(table: Table, row_key: &[u8]) -> Vec<u8> {
+    concat_parts(&[MetaPrefix::Published.bytes(), row_key, &[u8::from(table)]])
+}
+
+pub fn published_range() -> RowRange {
+    prefix_range(MetaPrefix::Published.bytes().to_vec())
+}
+
 /// The prefix of the keys in [`Table::Meta`] for which blocks are held: one for each snapshot of the metadata.
 pub const SNAPSHOT_PREFIX: &[u8] = MetaPrefix::Snapshot.bytes();
 

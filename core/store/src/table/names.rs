@@ -147,6 +147,8 @@ key_table! {
     MetaPrefix {
         /// A held row, by its own key and its table.
         HeldRow = "held/",
+        /// Marks an object or upload that the running restoration covers, by its key and its table.
+        Published = "published/",
         /// A reaped block that may still have a file, by its hash.
         Unlink = "unlink/",
         /// A block of the journal whose file is not durable yet, by its hash.
