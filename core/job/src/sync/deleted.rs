@@ -52,6 +52,7 @@ use super::{
     compare::{PositionRange, key_range, split_positions},
     doubtful_rows,
     judge::{self, Judge, Testimony, Verdict},
+    origin,
     pending_markers::is_pending_marker,
 };
 use crate::{
@@ -62,7 +63,7 @@ use crate::{
     pacing::{rest_after_page, run_concurrently},
     pages::split_into_pages,
     row_origin,
-    rows::remove_op,
+    rows::{commit_local, remove_op},
 };
 
 /// Rows that objects and uploads refer to at their own position are removed with them. References to blocks are at
@@ -136,7 +137,9 @@ impl SyncRun<'_> {
         &self,
         partitions: impl Iterator<Item = (Position, Position)>,
     ) -> Result<bool, PeerError> {
-        let judge = Judge::load(self.cx).await?;
+        let may_have_written_alone = origin::may_have_written_alone(self.cx).await?;
+        let mut judge = Judge::load(self.cx).await?;
+        judge.has_skipped_quorum |= may_have_written_alone;
         let mut all = true;
         let mut by_peer: BTreeMap<NodeId, Vec<PositionRange>> = BTreeMap::new();
         for (first, last) in partitions {
@@ -159,6 +162,11 @@ impl SyncRun<'_> {
                 }
                 Ok(()) => {}
             }
+        }
+        if all && may_have_written_alone {
+            // The remaining rows stay in doubt for a hand-over, or for another recovery. An earlier
+            // mark would hold back the young rows too, which the others can simply fetch.
+            commit_local(self.cx, vec![origin::mark_foreign_op(self.cx)]).await?;
         }
         Ok(all)
     }

@@ -9,6 +9,7 @@
 //!
 //! * the row may be [from another cluster](super::origin);
 //! * the others have continued without a write quorum, which may have acknowledged the row without them;
+//! * a restored image [may have acknowledged it alone](origin::may_have_written_alone);
 //! * one node acknowledges writes alone, with `consistency_mode = "dangerous"`.
 
 use mews_base::{

@@ -5,15 +5,15 @@
 //! and no [judge](super::judge) takes their absence for a deletion.
 
 use mews_base::time::Timestamp;
-use mews_cluster::{effect::PeerError, task::Cx};
+use mews_cluster::{effect::PeerError, node::control, task::Cx};
 use mews_domain::meta;
-use mews_store::{Op, Stored, table::origin::OriginRow};
+use mews_store::{Op, ROWS_LOST, SYNCED_LAYOUT_KEY, Stored, Table, table::origin::OriginRow};
 
 use crate::{
     facts::{
         loss::record_loss, offload_progress::forget_progress_op, references::request_restoration_op,
     },
-    rows::{commit_if, commit_local},
+    rows::{commit_if, commit_local, get_value},
 };
 
 const LOSS_CAUSE: &str = "the database was restored from a snapshot of an earlier cluster. Writes \
@@ -52,6 +52,24 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
         ops.push(record_loss(cx.own_time().date(), LOSS_CAUSE));
     }
     commit_local(cx, ops).await
+}
+
+/// Whether this recovering node may have acknowledged writes alone, by an outdated layout with one
+/// copy. A restored image does so until a peer answers, and no later holder gets these writes.
+pub(super) async fn may_have_written_alone(cx: &Cx) -> Result<bool, PeerError> {
+    let stored = get_value(cx, Table::Meta, SYNCED_LAYOUT_KEY).await?.and_then(Stored::sound);
+    let bytes = stored.and_then(|value| <[u8; 8]>::try_from(value).ok());
+    let synced = bytes.map_or(ROWS_LOST, u64::from_be_bytes);
+    // A database that is known to have lost rows begins with its recovery.
+    if synced == ROWS_LOST {
+        return Ok(false);
+    }
+    let lineage = cx.ask(control::ReadStatus).await.lineage;
+    // A pruned layout may have had one copy.
+    let was_sole_holder = lineage.layout(synced).is_none_or(|layout| {
+        layout.parameters.replication == 1 && layout.storage.contains(&cx.view().node)
+    });
+    Ok(was_sole_holder && synced < lineage.version())
 }
 
 /// Records that the database has rows from now on that no write quorum has.

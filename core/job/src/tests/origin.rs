@@ -1,6 +1,7 @@
 //! A snapshot is restored into a cluster that was founded after it. The founders' lack of its rows proves nothing.
 
 use mews_base::id::ClusterId;
+use mews_cluster::{placement::lineage::Lineage, testing::create_single_node};
 use mews_domain::bucket::delete::{DeleteOutcome, delete_bucket};
 use mews_store::table::{access::BucketRow, origin::OriginRow};
 
@@ -166,5 +167,50 @@ fn restored_and_published_objects_get_their_missing_references_at_once() {
         }
         cluster.run(2, Job::Repair);
         cluster.assert_rows(Table::BlockRef, 2);
+    }
+}
+
+/// The history in which the roles and parameters of `next` follow `first`.
+fn build_lineage(first: &Layout, next: &Layout, now: Timestamp) -> Lineage {
+    let id = ClusterId([1; 16]);
+    let mut lineage = Lineage::new(id, first.clone());
+    for (node, role) in &next.roles {
+        lineage.stage_role(*node, Some(role.clone()), now).unwrap();
+    }
+    lineage.stage_parameters(next.parameters.clone(), now).unwrap();
+    let draft = lineage.draft().unwrap();
+    lineage.apply(draft, id, now).unwrap();
+    lineage
+}
+
+/// The image of node 0 is from the time of one copy, and accepts a write before any peer answers.
+#[test]
+fn write_that_a_restored_image_has_acknowledged_alone_is_kept() {
+    let single = layout_held_by(1, &[0]);
+    let grown = layout_held_by(2, &[0, 1, 2]);
+    for (time_alone, held) in [(Duration::from_secs(60), 0), (PAST_ALL_DELAYS, 1)] {
+        let mut cluster = cluster_with_layouts(std::slice::from_ref(&single));
+        let image = cluster.hosts[0].store.clone();
+        cluster.activate_layouts(&[single.clone(), grown.clone()]);
+        cluster.sync_all();
+        cluster.activate_layouts(std::slice::from_ref(&grown));
+        cluster.run_jobs_for_days();
+
+        cluster.hosts[0].store = image;
+        let written = inline_object_op(b"alone", cluster.now.wall);
+        cluster.hosts[0].apply_ops(vec![written]);
+        cluster.elapse(time_alone);
+        let mut status = create_single_node(cluster.now).status(cluster.now);
+        status.lineage = build_lineage(&single, &grown, cluster.now.wall).into();
+        cluster.hosts[0].status = Some(status);
+        cluster.set_recovering(&[0]);
+        assert!(matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. }));
+        cluster.set_recovering(&[]);
+        assert_eq!(cluster.count_held(0), held);
+        if held > 0 {
+            cluster.publish_held(0);
+        }
+        cluster.sync_all();
+        cluster.assert_rows(Table::Object, 1);
     }
 }
