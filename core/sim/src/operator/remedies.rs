@@ -15,12 +15,15 @@ pub(super) struct Plan {
     call: Call,
     request: Value,
     pub shown: StepResp,
+    /// The keys in the full list to which the plan refers, if the operator has read that list.
+    listed_keys: Vec<String>,
 }
 
 impl Plan {
     pub(super) fn names_key(&self, key: &str) -> bool {
         let lines = self.shown.message.iter();
-        lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == key)
+        let mut words = lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric()));
+        words.any(|word| word == key) || self.listed_keys.iter().any(|listed| listed == key)
     }
 }
 
@@ -44,7 +47,7 @@ impl Operator<'_> {
         request: Value,
     ) -> Result<Plan, Refused> {
         let shown = self.call_step(host, call, &request)?;
-        Ok(Plan { host, call, request, shown })
+        Ok(Plan { host, call, request, shown, listed_keys: Vec::new() })
     }
 
     pub(super) fn plan_choice(
@@ -55,6 +58,19 @@ impl Operator<'_> {
     ) -> Result<Plan, Refused> {
         let request = json!({ "problem": remedy.problem, "choice": choice.id });
         self.plan_step(host, Call::ApplyRemedy, request)
+    }
+
+    /// A plan shows only the first page of held rows. Before a deletion, the operator reads the
+    /// others with the command that the plan names. Returns false if a page was refused.
+    pub(super) fn read_full_list(&mut self, plan: &mut Plan, choice: &ChoiceResp) -> bool {
+        let refers_to_list = |line: &String| line.starts_with("There are more; `mews node held ");
+        if !plan.shown.loses_data || !plan.shown.message.iter().any(refers_to_list) {
+            return true;
+        }
+        let node = choice.nodes.first().expect("a choice about held rows names their node");
+        let (objects, is_complete) = self.list_held_objects(plan.host, node);
+        plan.listed_keys = objects.into_iter().map(|object| object.key).collect();
+        is_complete
     }
 
     pub(super) fn take_step(&mut self, plan: &Plan) -> Result<StepResp, Refused> {

@@ -216,7 +216,7 @@ impl Operator<'_> {
         if self.fire.as_ref().is_none_or(|fire| fire.writes.is_empty()) {
             return Ok(Vec::new());
         }
-        let mut held = self.list_held_objects(host, node);
+        let (mut held, _) = self.list_held_objects(host, node);
         // A restoration leaves the objects with an obstacle on their node.
         held.retain(|it| answer == ChoiceKind::Discard || it.obstacle.is_none());
         let is_named = |write: &StrandedWrite| held.iter().any(|it| is_listed(write, it));
@@ -229,20 +229,21 @@ impl Operator<'_> {
         Ok(named)
     }
 
-    /// All pages of `mews node held`, up to the first that is refused.
-    fn list_held_objects(&mut self, host: usize, node: &str) -> Vec<HeldObject> {
+    /// All pages of `mews node held`, up to the first that is refused, and whether none was.
+    pub(super) fn list_held_objects(&mut self, host: usize, node: &str) -> (Vec<HeldObject>, bool) {
         let query = format!("node={node}");
         let mut objects = Vec::new();
         let mut request = Value::Null;
         loop {
             let listed: Option<PerNode<LocalListHeldObjectsResponse>> =
                 self.call(host, Call::ListHeldObjects, &query, &request);
-            let Some(page) = listed.and_then(|it| it.success.into_values().next()) else { break };
+            let Some(page) = listed.and_then(|it| it.success.into_values().next()) else {
+                return (objects, false);
+            };
             objects.extend(page.objects);
-            let Some(next) = page.next else { break };
+            let Some(next) = page.next else { return (objects, true) };
             request = json!({ "after": next });
         }
-        objects
     }
 
     /// For a settled cluster that holds no rows back.

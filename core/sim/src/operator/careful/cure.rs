@@ -403,7 +403,10 @@ impl CarefulOperator<'_> {
         let is_free = FREE_CHOICES.contains(&choice.kind);
         let failed_blocks = self.list_failed_blocks(choice)?;
         let outcome = match self.operator.plan_choice(host, remedy, choice) {
-            Ok(plan) => {
+            Ok(mut plan) => {
+                if !self.operator.read_full_list(&mut plan, choice) {
+                    return Ok(());
+                }
                 let planned = self.read_situation(host);
                 if !self.hesitate()? || self.node_of(host) != node {
                     return Ok(());
