@@ -49,7 +49,8 @@ pub(super) fn describe_discard(node: NodeId, page: &HeldPage) -> (Vec<String>, V
         let rest = format!("There are more; {command} lists them all.");
         lines.extend(all.describe(DISCARDED.to_owned(), &rest));
     }
-    if page.objects.iter().any(|it| it.export_bucket.is_some()) {
+    // The references of one large object can fill the first page.
+    if page.next.is_some() || page.objects.iter().any(|it| it.export_bucket.is_some()) {
         lines.push(format!("To keep them, export them first; {command} shows how."));
     }
     lines.extend(describe_present(page));
@@ -120,5 +121,12 @@ mod tests {
         assert!(lines[2].starts_with("To keep them, export them first"), "{lines:?}");
         let (lines, _) = describe_discard(NODE, &build_page(&[], 2));
         assert_eq!(lines, Vec::from_iter(describe_present(&build_page(&[], 2))));
+    }
+
+    #[test]
+    fn discard_advises_the_export_if_only_later_pages_can_have_objects() {
+        let page = HeldPage { rows: 300, next: Some("more".to_owned()), ..build_page(&[], 0) };
+        let (lines, _) = describe_discard(NODE, &page);
+        assert!(lines.iter().any(|line| line.starts_with("To keep them, export")), "{lines:?}");
     }
 }
