@@ -1,16 +1,14 @@
 //! Group commit: selects the queued batches for one transaction.
 //!
 //! There is no timer. A group holds the batches that arrived during the last commit, up to some
-//! bounds. The batches of background jobs have a further one, so that requests wait only briefly.
+//! bounds. The batches of background jobs also have a bound on their time, so that requests wait
+//! only briefly: a random row costs microseconds in the page cache, and two seeks on a hard disk.
 
 use std::{collections::VecDeque, time::Duration};
 
 use mews_base::time::Instant;
 
-use super::{
-    Batch, ObjectReply, Op, Table,
-    row_limit::{FAST_TIME, RowLimit},
-};
+use super::{Batch, ObjectReply, Op};
 
 /// Batches in a transaction at most. It keeps a commit short, and so the wait of the next group: at about 20 µs a
 /// batch, 20 ms.
@@ -34,8 +32,10 @@ const GROUP_BLOCK_BYTES_MAX: usize = 512 << 10;
 /// the slowest replica of a quorum write its rows whenever it lags a little.
 const ABANDONED_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// This many rows with adjacent keys count as one random row, because they share a page.
-const ADJACENT_ROWS: usize = 16;
+/// A transaction ends once its background batches have taken this long. An SSD applies some
+/// thousand rows in this time. The sync and the batches of requests do not count, because fewer
+/// background rows would not shorten them.
+const BACKGROUND_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A batch that waits for the writer.
 #[derive(Debug)]
@@ -50,21 +50,19 @@ pub struct QueuedBatch<W> {
 
 /// The batches that wait for the writer, in the order of their arrival.
 ///
-/// **Invariant:** only a request's batch passes an earlier one, and only a background batch that
-/// waits for admission. At least every second group admits the oldest background batch.
+/// **Invariant:** only a request's batch passes an earlier one, and only a background batch during
+/// the clients' turn. At least every second group admits the oldest background batch.
 #[derive(Debug)]
 pub struct CommitQueue<W> {
     /// Each with the time of its arrival.
     batches: VecDeque<(Instant, QueuedBatch<W>)>,
-    background_limit: RowLimit,
-    /// The last commit had background rows and was not fast, so waiting requests get the next one.
+    /// The last transaction has used up its background time, so waiting requests get the next one.
     is_clients_turn: bool,
 }
 
 impl<W> Default for CommitQueue<W> {
     fn default() -> Self {
-        let background_limit = RowLimit::default();
-        Self { batches: VecDeque::new(), background_limit, is_clients_turn: false }
+        Self { batches: VecDeque::new(), is_clients_turn: false }
     }
 }
 
@@ -102,24 +100,18 @@ impl<W> CommitQueue<W> {
     /// Takes the batches of the next transaction, on a disk that is full or not. The group is empty
     /// only if the queue is. A batch over a bound is the last of its group.
     pub fn take_group(&mut self, now: Instant, full_disk: bool) -> CommitGroup<W> {
-        let rows_max = self.background_limit.rows(now);
         let has_client = self.batches.iter().any(|(_, queued)| !queued.is_background);
-        let mut admits = !(self.is_clients_turn && has_client);
-        let mut group = CommitGroup::new();
+        let passes_background = self.is_clients_turn && has_client;
+        let mut group = CommitGroup::new(now);
         let mut passed = Vec::new();
         while !group.is_full(full_disk)
             && let Some((arrived_at, queued)) = self.batches.pop_front()
         {
-            if queued.is_background {
-                let rows = group.background_rows + count_random_rows(&queued.batch);
-                admits &= group.background_rows == 0 || rows <= rows_max;
-                if !admits {
-                    passed.push((arrived_at, queued));
-                    continue;
-                }
-                group.background_rows = rows;
+            if queued.is_background && passes_background {
+                passed.push((arrived_at, queued));
+            } else {
+                group.push(arrived_at, queued);
             }
-            group.push(queued);
         }
         for entry in passed.into_iter().rev() {
             self.batches.push_front(entry);
@@ -127,13 +119,51 @@ impl<W> CommitQueue<W> {
         group
     }
 
-    /// Adapts the admission to the duration of a commit that has just ended.
-    pub fn record_commit(&mut self, now: Instant, group: &CommitGroup<W>, took: Duration) {
-        let has_background = group.background_rows > 0;
-        self.is_clients_turn = has_background && took > FAST_TIME;
-        if has_background {
-            self.background_limit.record_step(now, group.background_rows, took);
+    /// Removes the batches from the group that its transaction has not admitted, and queues them
+    /// again in their former places. Their deferred blocks must be committed again with them,
+    /// because a checkpoint in between saves only blocks that have a reference.
+    pub fn end_group(&mut self, group: &mut CommitGroup<W>) {
+        self.is_clients_turn = group.timer.last_admitted.is_some();
+        let Some(last) = group.timer.last_admitted else { return };
+        let rest = group.batches.drain(last + 1..).zip(group.waiters.drain(last + 1..));
+        for ((batch, waiter), arrival) in rest.zip(&group.timer.arrivals[last + 1..]).rev() {
+            let Arrival { at, is_background, block_bytes } = *arrival;
+            let queued = QueuedBatch { batch, waiter, is_background, block_bytes };
+            self.batches.push_front((at, queued));
         }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Arrival {
+    at: Instant,
+    is_background: bool,
+    block_bytes: usize,
+}
+
+/// Times the batches of a group while the writer applies them, and decides which one is the last.
+#[derive(Debug)]
+pub struct GroupTimer {
+    /// In the order of the batches.
+    arrivals: Vec<Arrival>,
+    batch_began: Instant,
+    background_time: Duration,
+    /// The index of the batch that has used up the background time.
+    last_admitted: Option<usize>,
+}
+
+impl GroupTimer {
+    /// Call after each applied batch. Returns whether the transaction must end with this batch.
+    pub fn end_batch(&mut self, now: Instant, index: usize) -> bool {
+        let began = std::mem::replace(&mut self.batch_began, now);
+        if self.arrivals[index].is_background {
+            self.background_time += now.since(began);
+        }
+        let is_last = self.background_time >= BACKGROUND_TIME_MAX;
+        if is_last {
+            self.last_admitted = Some(index);
+        }
+        is_last
     }
 }
 
@@ -143,25 +173,33 @@ pub struct CommitGroup<W> {
     pub batches: Vec<Batch>,
     /// In the order of the batches.
     pub waiters: Vec<W>,
+    pub timer: GroupTimer,
     bytes: usize,
     block_bytes: usize,
     changes: usize,
-    background_rows: usize,
 }
 
 impl<W> CommitGroup<W> {
-    fn new() -> Self {
+    fn new(now: Instant) -> Self {
+        let timer = GroupTimer {
+            arrivals: Vec::new(),
+            batch_began: now,
+            background_time: Duration::ZERO,
+            last_admitted: None,
+        };
         Self {
             batches: Vec::new(),
             waiters: Vec::new(),
+            timer,
             bytes: 0,
             block_bytes: 0,
             changes: 0,
-            background_rows: 0,
         }
     }
 
-    fn push(&mut self, queued: QueuedBatch<W>) {
+    fn push(&mut self, arrived_at: Instant, queued: QueuedBatch<W>) {
+        let QueuedBatch { is_background, block_bytes, .. } = queued;
+        self.timer.arrivals.push(Arrival { at: arrived_at, is_background, block_bytes });
         self.bytes += estimate_bytes(&queued.batch);
         self.block_bytes += queued.block_bytes;
         self.changes += queued.batch.ops.len();
@@ -175,21 +213,6 @@ impl<W> CommitGroup<W> {
             || self.block_bytes >= GROUP_BLOCK_BYTES_MAX
             || (full_disk && self.changes >= FULL_DISK_CHANGES_MAX)
     }
-}
-
-/// Roughly how many random rows a batch changes; at least one. Jobs change the queue and the block
-/// lists in the order of their keys. Such commits are fast on any disk, and must not raise the
-/// limit for the others.
-fn count_random_rows(batch: &Batch) -> usize {
-    let is_adjacent = |op: &&Op| match op {
-        Op::Merge { table, .. } | Op::Remove { table, .. } | Op::Forget { table, .. } => {
-            matches!(table, Table::Queue | Table::BlockList | Table::Meta)
-        }
-        Op::Enqueue { .. } => true,
-        Op::Collect { .. } | Op::Claim { .. } | Op::Correct(_) | Op::Reap { .. } => false,
-    };
-    let adjacent = batch.ops.iter().filter(is_adjacent).count();
-    (batch.ops.len() - adjacent + adjacent / ADJACENT_ROWS).max(1)
 }
 
 /// Roughly how many bytes a batch writes.

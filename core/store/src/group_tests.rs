@@ -1,6 +1,7 @@
-use mews_base::{id::Hash, time::Timestamp};
+use mews_base::time::Timestamp;
 
 use super::*;
+use crate::Table;
 
 const START: Instant = Instant(0);
 
@@ -10,19 +11,35 @@ fn sized_batch(bytes: usize) -> Batch {
     Batch::new(Timestamp(0), vec![Op::Merge { table: Table::Meta, key, value, inline: None }])
 }
 
-fn random_rows(count: usize) -> Batch {
-    Batch::new(Timestamp(0), vec![Op::Reap { block: Hash([0; 32]) }; count])
-}
-
 fn push<W>(queue: &mut CommitQueue<W>, batch: Batch, waiter: W, is_background: bool) {
     queue.push(START, QueuedBatch { batch, waiter, is_background, block_bytes: 0 });
 }
 
-/// Commits the next group in this time, and returns its waiters.
-fn commit<W>(queue: &mut CommitQueue<W>, millis: u64) -> Vec<W> {
-    let group = queue.take_group(START, false);
-    queue.record_commit(START, &group, Duration::from_millis(millis));
+/// Queues batches. Those whose names contain "job" are background batches.
+fn push_named(queue: &mut CommitQueue<&'static str>, names: &[&'static str]) {
+    for name in names {
+        push(queue, sized_batch(1), *name, name.contains("job"));
+    }
+}
+
+/// Commits the next group, and returns its waiters. `millis` gives the duration of a batch.
+fn commit_timed<W>(queue: &mut CommitQueue<W>, millis: impl Fn(&W) -> u64) -> Vec<W> {
+    let mut group = queue.take_group(START, false);
+    let mut now = START;
+    for (index, waiter) in group.waiters.iter().enumerate() {
+        now = now.after(Duration::from_millis(millis(waiter)));
+        if group.timer.end_batch(now, index) {
+            break;
+        }
+    }
+    queue.end_group(&mut group);
+    assert_eq!(group.batches.len(), group.waiters.len());
     group.waiters
+}
+
+/// Like [`commit_timed`], with the same duration for each batch.
+fn commit<W>(queue: &mut CommitQueue<W>, millis: u64) -> Vec<W> {
+    commit_timed(queue, |_| millis)
 }
 
 #[test]
@@ -50,58 +67,54 @@ fn commit_group_is_full_by_batch_count_or_bytes() {
 }
 
 #[test]
-fn clients_pass_the_background_batches_beyond_the_limit() {
+fn transaction_ends_with_the_batch_that_uses_up_the_background_time() {
     let queue = &mut CommitQueue::default();
-    for (name, rows) in [("job 1", 10), ("put 1", 500), ("job 2", 10), ("job 3", 1), ("put 2", 1)] {
-        push(queue, random_rows(rows), name, name.starts_with("job"));
-    }
-    assert_eq!(commit(queue, 1), ["job 1", "put 1", "put 2"], "job 3 stays behind job 2");
-    assert_eq!(commit(queue, 1), ["job 2", "job 3"]);
+    push_named(queue, &["job 1", "put 1", "job 2", "job 3", "put 2", "job 4"]);
+    assert_eq!(commit(queue, 60), ["job 1", "put 1", "job 2"]);
+    assert_eq!(commit(queue, 60), ["put 2"]);
+    push_named(queue, &["job 5"]);
+    assert_eq!(commit(queue, 1), ["job 3", "job 4", "job 5"]);
 }
 
 #[test]
 fn slow_commits_alternate_between_clients_and_one_whole_page_of_a_job() {
     let queue = &mut CommitQueue::default();
-    (0..3).for_each(|_| push(queue, random_rows(256), "page", true));
-    assert_eq!(commit(queue, 4000), ["page"]);
-    assert_eq!(commit(queue, 4000), ["page"], "no client waits");
-    push(queue, random_rows(1), "put", false);
+    push_named(queue, &["job"; 3]);
+    assert_eq!(commit(queue, 4000), ["job"]);
+    assert_eq!(commit(queue, 4000), ["job"], "no client waits");
+    push_named(queue, &["put"]);
     assert_eq!(commit(queue, 4000), ["put"]);
-    push(queue, random_rows(1), "put", false);
-    assert_eq!(commit(queue, 4000), ["page", "put"], "clients never starve the jobs");
+    push_named(queue, &["put"]);
+    assert_eq!(commit(queue, 4000), ["job"], "clients never starve the jobs");
 }
 
 #[test]
-fn fast_commits_soon_admit_all_concurrent_pages_together() {
+fn cached_pages_share_a_commit_but_the_cold_ones_after_them_do_not() {
     let queue = &mut CommitQueue::default();
-    let mut commit_round = || {
-        (0..8).for_each(|_| push(queue, random_rows(256), (), true));
-        let groups = std::iter::repeat_with(|| commit(queue, 5).len());
-        groups.take_while(|pages| *pages > 0).collect::<Vec<_>>()
-    };
-    assert_eq!(commit_round(), [1, 4, 3]);
-    assert_eq!(commit_round(), [8]);
+    push_named(queue, &["job"; 8]);
+    assert_eq!(commit(queue, 5).len(), 8);
+    push_named(queue, &["job"; 8]);
+    assert_eq!(commit(queue, 4000).len(), 1);
 }
 
 #[test]
-fn fast_commits_of_adjacent_rows_admit_no_more_random_ones() {
+fn slow_batches_of_clients_do_not_hold_back_the_jobs() {
     let queue = &mut CommitQueue::default();
-    let removal = Op::Remove { table: Table::BlockList, key: Vec::new() };
-    push(queue, Batch::new(Timestamp(0), vec![removal; 64]), (), true);
-    commit(queue, 1);
-    (0..8).for_each(|_| push(queue, random_rows(16), (), true));
-    assert_eq!(commit(queue, 1).len(), 1);
+    for _ in 0..2 {
+        let names = ["put", "job", "put", "job", "put", "job"];
+        push_named(queue, &names);
+        assert_eq!(commit_timed(queue, |name| if *name == "put" { 400 } else { 5 }), names);
+    }
 }
 
 #[test]
 fn abandoned_background_batch_gives_up_after_a_while() {
     let queue = &mut CommitQueue::default();
-    for name in ["abandoned job", "job", "abandoned put"] {
-        push(queue, random_rows(1), name, name.ends_with("job"));
-    }
+    push_named(queue, &["slow job", "abandoned job", "job", "abandoned put"]);
+    assert_eq!(commit(queue, 4000), ["slow job"]);
     let is_abandoned = |name: &&str| name.starts_with("abandoned");
     assert!(queue.remove_abandoned(START, is_abandoned).is_empty());
     let later = START.after(ABANDONED_WAIT_MAX);
     assert_eq!(queue.remove_abandoned(later, is_abandoned), ["abandoned job"]);
-    assert_eq!(commit(queue, 1), ["job", "abandoned put"]);
+    assert_eq!([commit(queue, 1), commit(queue, 1)], [["abandoned put"], ["job"]]);
 }

@@ -249,10 +249,23 @@ impl Db {
         batches: &[Batch],
         blocks: &[DeferredBlock],
     ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
+        self.commit_until(batches, blocks, &mut |_| false)
+    }
+
+    /// Like [`Db::commit_with_blocks`], but ends with the first batch for which `is_last` is true.
+    /// Later batches are not applied, and have no outcome.
+    ///
+    /// # Errors
+    /// As [`Db::commit`].
+    pub fn commit_until(
+        &self,
+        batches: &[Batch],
+        blocks: &[DeferredBlock],
+        is_last: LastBatchCheck,
+    ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
         let mut journal = self.lock_journal();
-        let mut commit = |batches: &[Batch], blocks: &[DeferredBlock]| {
-            self.apply_and_commit(batches, !blocks.is_empty(), |transaction, outcomes| {
-                debug_assert_eq!(batches.len(), outcomes.len(), "each batch has its outcome");
+        let mut commit = |batches: &[Batch], blocks: &[DeferredBlock], is_last: LastBatchCheck| {
+            self.apply_and_commit(batches, is_last, !blocks.is_empty(), |transaction, outcomes| {
                 let applied = applied_batches(batches, outcomes);
                 self.prepare_commit(journal.as_mut(), &applied, blocks, transaction)
             })
@@ -260,9 +273,9 @@ impl Db {
         // The record comes first, so that the last batch of a repair sees all damage met until now. Only a damaged page
         // can fail a batch of the record, and such a page is reported anyway.
         if let Some(record) = self.damage.rows.take_record() {
-            commit(&record, &[])?;
+            commit(&record, &[], &mut |_| false)?;
         }
-        commit(batches, blocks)
+        commit(batches, blocks, is_last)
     }
 
     /// Applies the batches in one transaction, and commits it if that has changed anything, or `is_forced`. `prepare` is
@@ -270,6 +283,7 @@ impl Db {
     fn apply_and_commit(
         &self,
         batches: &[Batch],
+        is_last: LastBatchCheck,
         is_forced: bool,
         mut prepare: impl FnMut(
             &mut WriteTransaction,
@@ -282,7 +296,7 @@ impl Db {
         self.damage.guard_transaction(|| {
             loop {
                 let mut transaction = self.damage.guard_write(|| self.database.begin_write())?;
-                match self.apply_all(batches, &transaction, &damaged) {
+                match self.apply_all(batches, is_last, &transaction, &damaged) {
                     Ok(outcomes) => {
                         let applied = outcomes
                             .iter()
@@ -321,6 +335,7 @@ impl Db {
     fn apply_all(
         &self,
         batches: &[Batch],
+        is_last: LastBatchCheck,
         transaction: &WriteTransaction,
         damaged: &BTreeMap<usize, StoreError>,
     ) -> Result<Vec<Result<Outcome, StoreError>>, (usize, StoreError)> {
@@ -328,16 +343,26 @@ impl Db {
         let mut change_log = self.lock_change_log();
         let mut tables = WriteTables::new(transaction, self, &mut replaced);
         tables.change_log = change_log.as_mut();
-        let outcomes = batches.iter().enumerate().map(|(at, batch)| match damaged.get(&at) {
-            Some(error) => Ok(Err(error.clone())),
-            None => match apply_batch(batch, &mut tables, &self.delays) {
-                Ok(outcome) => Ok(Ok(outcome)),
-                Err(error) => Err((at, error)),
-            },
-        });
-        outcomes.collect()
+        let mut outcomes = Vec::with_capacity(batches.len());
+        for (at, batch) in batches.iter().enumerate() {
+            outcomes.push(match damaged.get(&at) {
+                Some(error) => Err(error.clone()),
+                None => {
+                    Ok(apply_batch(batch, &mut tables, &self.delays)
+                        .map_err(|error| (at, error))?)
+                }
+            });
+            if is_last(at) {
+                break;
+            }
+        }
+        Ok(outcomes)
     }
 }
+
+/// Gets the index of each batch that has just been applied, and decides whether the transaction
+/// ends there. A damaged batch makes the transaction begin again at index 0.
+pub type LastBatchCheck<'a> = &'a mut dyn FnMut(usize) -> bool;
 
 impl std::fmt::Debug for Db {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

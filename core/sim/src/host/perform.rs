@@ -361,13 +361,20 @@ impl Host {
         self.fail_abandoned_batches(world);
         let process = self.process();
         let mut group = process.commit_queue.take_group(world.now, false);
-        let waiters = group.waiters.iter_mut();
-        let blocks: Vec<_> = waiters.filter_map(|waiter| waiter.deferred.take()).collect();
-        let committed = process.db.commit_with_blocks(&group.batches, &blocks);
+        let waiters = group.waiters.iter();
+        let blocks: Vec<_> = waiters.filter_map(|waiter| waiter.deferred.clone()).collect();
         // A simulated commit takes no time. Some count as slow, so that requests pass the jobs.
-        let took =
-            Duration::from_millis(if world.stats.commits.is_multiple_of(3) { 1000 } else { 1 });
-        process.commit_queue.record_commit(world.now, &group, took);
+        let batch_time =
+            Duration::from_millis(if world.stats.commits.is_multiple_of(3) { 100 } else { 1 });
+        let mut now = world.now;
+        for index in 0..group.batches.len() {
+            now = now.after(batch_time);
+            if group.timer.end_batch(now, index) {
+                break;
+            }
+        }
+        process.commit_queue.end_group(&mut group);
+        let committed = process.db.commit_with_blocks(&group.batches, &blocks);
         world.stats.commits += 1;
         let count = group.batches.len();
         world.trace.record(world.now, format_args!("{count} batches committed"));

@@ -291,10 +291,11 @@ impl Db {
                     batch.guards.retain(|guard| !may_rely_on_damage(guard));
                 }
             }
-            let outcomes = self.apply_and_commit(&batches, true, |transaction, _| {
-                write_position(transaction, self, JournalPosition { number, ..position })?;
-                transaction.set_durability(Durability::None).map_err(engine_error)
-            })?;
+            let outcomes =
+                self.apply_and_commit(&batches, &mut |_| false, true, |transaction, _| {
+                    write_position(transaction, self, JournalPosition { number, ..position })?;
+                    transaction.set_durability(Durability::None).map_err(engine_error)
+                })?;
             if journal::applied_batches(&batches, &outcomes).len() < batches.len() {
                 log::error!("a part of record {number} of the journal cannot be applied again");
                 whole = false;

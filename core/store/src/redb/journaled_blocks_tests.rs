@@ -1,6 +1,10 @@
 //! Blocks in the journal, with power failures and failing, full and missing data disks.
 
-use mews_base::{error::PeerError, id::VersionId, seed::Seed};
+use mews_base::{
+    error::PeerError,
+    id::{Hash, VersionId},
+    seed::Seed,
+};
 
 use super::*;
 use crate::{
@@ -20,6 +24,12 @@ const JOURNAL_LEN: usize = 20 << 10;
 
 fn test_block(number: u8) -> Payload {
     encode_block(vec![number; 2000].into(), number.is_multiple_of(2).then_some(1))
+}
+
+fn reference_batch(block: Hash) -> Batch {
+    let row = BlockRefRow::Live { owner: None };
+    let op = Op::merge(key::block_ref(block, VersionId::default()), &row);
+    Batch::new(Timestamp(1), vec![op]).with_stored_block(block)
 }
 
 /// The disks of a node.
@@ -87,12 +97,7 @@ impl RunningNode {
         let block = test_block(number);
         let hash = block.hash();
         let deferred = self.files.store_or_defer(&[block], u32::MAX).remove(0)?;
-        let op = Op::merge(
-            key::block_ref(hash, VersionId::default()),
-            &BlockRefRow::Live { owner: None },
-        );
-        let batch = Batch::new(Timestamp(1), vec![op]).with_stored_block(hash);
-        self.db.commit_with_blocks(&[batch], deferred.as_slice())?.remove(0)?;
+        self.db.commit_with_blocks(&[reference_batch(hash)], deferred.as_slice())?.remove(0)?;
         Ok(())
     }
 
@@ -302,4 +307,19 @@ fn checkpoint_that_does_not_wait_for_the_data_disk_loses_no_block() {
         assert_eq!(node.disks.data.steps(), steps, "they are written once");
         node.assert_files_are_durable(1..12);
     }
+}
+
+#[test]
+fn batch_beyond_the_end_of_a_transaction_is_committed_later_with_its_block() {
+    let mut node = RunningNode::with_blocks(&["a"], 0);
+    node.db.set_sync_runner(drop);
+    let blocks = [0, 1].map(test_block);
+    let stored = node.files.store_or_defer(&blocks, u32::MAX).into_iter();
+    let deferred: Vec<_> = stored.map(|stored| stored.unwrap().unwrap()).collect();
+    let batches = blocks.each_ref().map(|block| reference_batch(block.hash()));
+    assert_eq!(node.db.commit_until(&batches, &deferred, &mut |_| true).unwrap().len(), 1);
+    assert_eq!(node.db.has_block_count(blocks[1].hash()), Ok(false));
+    node.db.checkpoint().unwrap();
+    node.db.commit_with_blocks(&batches[1..], &deferred[1..]).unwrap();
+    node.cut_power(1).start().unwrap().assert_has_blocks(0..2);
 }

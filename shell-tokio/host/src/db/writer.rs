@@ -189,16 +189,18 @@ fn run_writer(
             queue.push(arrived_at, batch);
         }
         let mut group = queue.take_group(arrived_at, full_disk);
-        let stored = group.waiters.iter_mut().filter_map(|waiter| waiter.block.as_mut());
-        let blocks: Vec<_> = stored.filter_map(|block| block.deferred.take()).collect();
+        let stored = group.waiters.iter().filter_map(|waiter| waiter.block.as_ref());
+        // Cloned, because a batch that returns to the queue needs its block again.
+        let blocks: Vec<_> = stored.filter_map(|block| block.deferred.clone()).collect();
         let began = Instant::now();
         commits.begin(began);
-        let committed = db.commit_with_blocks(&group.batches, &blocks);
+        let mut is_last = |index| group.timer.end_batch(now(), index);
+        let committed = db.commit_until(&group.batches, &blocks, &mut is_last);
         drop(blocks);
         commits.end(Instant::now());
         let took = began.elapsed();
+        queue.end_group(&mut group);
         store::count_commit(db.metrics(), &group.batches, took);
-        queue.record_commit(now(), &group, took);
         drop(group.batches);
         let waiters = group.waiters;
         match committed {
