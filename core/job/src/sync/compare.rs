@@ -394,16 +394,15 @@ impl SyncRun<'_> {
             let pairs = keys.iter().cloned().zip(rows.iter().cloned());
             let ops: Vec<Op> =
                 pairs.filter_map(|(key, row)| Some(merge_op(table, key, row?))).collect();
-            let count = ops.len() as u64;
             if table == Table::Object {
                 Box::pin(self.fetch_manifests(peer, &ops)).await?;
             }
-            if self.merge_rows(peer, ops, guard).await? {
-                pulled += count;
-                self.cx.view().metrics.table(table).received.add(count);
-                let answered = keys.drain(..rows.len()).zip(&rows);
-                withheld.extend(answered.filter(|(_, row)| row.is_none()).map(|(key, _)| key));
-            }
+            let merged = self.merge_rows(peer, ops, guard).await?;
+            pulled += merged as u64;
+            self.cx.view().metrics.table(table).received.add(merged as u64);
+            let first_unmerged = (0..rows.len()).filter(|at| rows[*at].is_some()).nth(merged);
+            let answered = keys.drain(..first_unmerged.unwrap_or(rows.len())).zip(&rows);
+            withheld.extend(answered.filter(|(_, row)| row.is_none()).map(|(key, _)| key));
         }
         Ok((pulled, withheld))
     }
@@ -440,21 +439,24 @@ impl SyncRun<'_> {
         Ok(meta::COLLECTED_COUNT.guard_encoded(count))
     }
 
-    /// Merges rows into this node's tables. A row that does not decode does not block the others. Returns false if the
-    /// rows have to be requested again.
+    /// Merges rows into this node's tables, in their order, and returns how many it has passed. The
+    /// guard has refused the remaining ones, which have to be requested again. A row that does not
+    /// decode does not block the others.
     pub(super) async fn merge_rows(
         &self,
         peer: NodeId,
         ops: Vec<Op>,
         guard: Guard,
-    ) -> Result<bool, PeerError> {
+    ) -> Result<usize, PeerError> {
         let kind = PageKind::at(self.cx.view().node, "merge rows");
+        let mut merged = 0;
         for page in split_into_pages(self.cx, kind, &ops) {
             if !self.merge_page(peer, page, &guard).await? {
-                return Ok(false);
+                break;
             }
+            merged += page.len();
         }
-        Ok(true)
+        Ok(merged)
     }
 
     async fn merge_page(&self, peer: NodeId, ops: &[Op], guard: &Guard) -> Result<bool, PeerError> {

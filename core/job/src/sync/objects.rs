@@ -172,7 +172,7 @@ impl SyncRun<'_> {
         self.pull_listed(peer, Table::Object, &outdated).await.map(drop)
     }
 
-    /// Merges rows with their payloads. If the guard fails, fetches them again.
+    /// Merges rows with their payloads. If the guard fails, fetches the remaining ones again.
     async fn merge_objects(
         &mut self,
         peer: NodeId,
@@ -185,11 +185,9 @@ impl SyncRun<'_> {
             .map(|((row_key, value), payload)| merge_op(Table::Object, row_key, (value, payload)))
             .collect();
         self.fetch_manifests(peer, &ops).await?;
-        if !self.merge_rows(peer, ops, guard.clone()).await? {
-            return self.pull_listed(peer, Table::Object, &hashes).await.map(drop);
-        }
-        self.pulled += hashes.len() as u64;
-        self.cx.view().metrics.table(Table::Object).received.add(hashes.len() as u64);
-        Ok(())
+        let merged = self.merge_rows(peer, ops, guard.clone()).await?;
+        self.pulled += merged as u64;
+        self.cx.view().metrics.table(Table::Object).received.add(merged as u64);
+        self.pull_listed(peer, Table::Object, &hashes[merged..]).await.map(drop)
     }
 }

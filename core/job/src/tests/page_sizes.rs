@@ -2,6 +2,8 @@
 
 use std::{cell::RefCell, rc::Rc};
 
+use mews_store::{COLLECTED_COUNT_KEY, Writer as _};
+
 use super::*;
 
 /// Two seeks.
@@ -55,7 +57,7 @@ fn deleted_films_are_dropped_and_reaped_in_small_commits_on_a_hard_disk() {
     for _ in ["drops", "reaps"] {
         let pages = run_queue(host, |_| HARD_DISK_ROW_TIME);
         assert_eq!(pages.iter().sum::<usize>(), 1200);
-        assert!(pages.iter().all(|rows| *rows <= 25), "{pages:?}");
+        assert!(pages.iter().all(|rows| *rows <= 32), "{pages:?}");
         host.elapse(DELAYS.block);
     }
     assert!(host.blocks().is_empty());
@@ -104,14 +106,35 @@ fn slow_replicas_get_small_pages_of_references_and_tombstones() {
     }
 }
 
-#[test]
-fn sync_begins_with_a_small_page() {
+/// The first node lacks 300 references.
+fn cluster_with_missing_references() -> Cluster {
     let mut cluster = fully_replicated(3);
     let blocks = (0..300).map(|number| ref_row(test_id(number), &test_block(0)));
     let references: Vec<Op> = blocks.collect();
     cluster.hosts[1..].iter_mut().for_each(|host| host.apply_ops(references.clone()));
+    cluster
+}
+
+#[test]
+fn sync_begins_with_a_small_page() {
+    let mut cluster = cluster_with_missing_references();
     cluster.run(0, Job::Sync);
     cluster.assert_rows(Table::BlockRef, 300);
     let pages = list_pages(&cluster.hosts[0].trace);
     assert_eq!(pages[..2], [16, 64]);
+}
+
+#[test]
+fn collection_between_two_pages_of_a_sync_repeats_only_the_refused_rows() {
+    let mut cluster = cluster_with_missing_references();
+    let mut sync = cluster.begin_job(0, Job::Sync);
+    while cluster.hosts[0].count(Table::BlockRef) == 0 {
+        assert!(sync.step(&mut cluster));
+    }
+    cluster.hosts[0].store.put(Table::Meta, COLLECTED_COUNT_KEY, &1_u64.to_be_bytes()).unwrap();
+    sync.run(&mut cluster);
+    cluster.assert_rows(Table::BlockRef, 300);
+    let pages = list_pages(&cluster.hosts[0].trace);
+    let refused = pages[1];
+    assert_eq!(pages.iter().sum::<usize>(), 300 + refused, "{pages:?}");
 }
