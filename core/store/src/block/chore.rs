@@ -40,7 +40,7 @@ pub enum BlockChore {
         act: bool,
     },
     /// Move blocks to the data directories where they belong, in this order and with shared syncs →
-    /// [`ChoreReport::Moved`]. Fails only while a disk is slow.
+    /// [`ChoreReport::Moved`]. Fails only while a disk is slow or hangs.
     Rebalance(Vec<Hash>),
     /// Tell which directories are in place, without touching their disks → [`ChoreReport::Dirs`].
     IdentifyDirs,

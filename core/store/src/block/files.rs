@@ -11,7 +11,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64},
     },
 };
@@ -107,6 +107,8 @@ pub struct BlockStore {
     pub(super) next_tmp_id: AtomicU64,
     /// False while the database has stashed blocks.
     pub(super) may_defer: AtomicBool,
+    /// Held while a group of blocks moves between directories.
+    pub(super) rebalancing: Mutex<()>,
     pub(super) fresh_blocks: FreshBlocks,
     pub(super) hash_cache: HashCache,
     pub(super) metrics: Arc<Metrics>,
@@ -152,6 +154,7 @@ impl BlockStore {
         Ok(Self {
             dirs: BlockDirs::open(disk, dirs, reserve, used_before, left_out)?,
             may_defer: AtomicBool::new(true),
+            rebalancing: Mutex::default(),
             fresh_blocks: FreshBlocks::default(),
             hash_cache: HashCache::new(HASH_CACHE_BYTES_MIN),
             pins: Arc::default(),

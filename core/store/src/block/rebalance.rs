@@ -4,7 +4,10 @@
 //! files, renames them and syncs their folders, whatever `data_fsync` says. Only then are the old
 //! files unlinked. A block is pinned from its read until that unlink.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{PoisonError, TryLockError},
+};
 
 use bytes::Bytes;
 use mews_base::{error::PeerError, id::Hash, sort};
@@ -195,6 +198,16 @@ impl MoveGroup<'_> {
 impl BlockStore {
     /// See [`BlockChore::Rebalance`](super::chore::BlockChore::Rebalance).
     pub(super) fn rebalance(&self, blocks: &[Hash]) -> Result<MoveReport, PeerError> {
+        // The shell repeats a chore beside its first attempt once a directory stalls. Two groups
+        // with the same blocks would copy them twice, and their pins would keep the old files.
+        let _rebalancing = match self.rebalancing.try_lock() {
+            Ok(guard) => guard,
+            Err(TryLockError::WouldBlock) if self.has_stalled_dir() => {
+                let reason = "earlier moves wait for a disk that does not answer";
+                return Err(PeerError::Disk(reason.to_owned()));
+            }
+            Err(_) => self.rebalancing.lock().unwrap_or_else(PoisonError::into_inner),
+        };
         let mut group = MoveGroup {
             store: self,
             pending: BTreeMap::new(),

@@ -4,6 +4,7 @@ use super::{
     dirs::{files_in, tiny_block},
     *,
 };
+use crate::block::watch::Access;
 
 /// A disk whose directory `old` has these blocks, durably.
 fn fill_old_dir(blocks: &[Payload]) -> Arc<MemDisk> {
@@ -50,6 +51,21 @@ fn large_group_is_synced_in_parts() {
 fn groups_are_small_where_each_file_needs_its_own_sync() {
     let blocks: Vec<Payload> = (0..16).map(tiny_block).collect();
     assert_eq!(record_syncs(&blocks, false), (vec![7, 7, 2], 3));
+}
+
+#[test]
+fn second_attempt_copies_nothing_while_the_first_waits_for_a_disk() {
+    let blocks = test_blocks(0..10);
+    let disk = fill_old_dir(&blocks);
+    let files = open_for_drain(disk.clone(), &["new"]);
+    let first_attempt = files.rebalancing.lock().unwrap();
+    let slow_unlink = files.begin_call("old", Access::Write).unwrap();
+    assert!((0..5).any(|second| files.tick(Timestamp(second))), "the shell repeats the chore");
+    let chore = BlockChore::Rebalance(blocks.iter().map(Payload::hash).collect());
+    assert!(matches!(files.run_chore(&chore, &no_refs), Err(PeerError::Disk(_))));
+    assert_eq!(files_in(&disk, "new"), 0);
+    drop((slow_unlink, first_attempt));
+    assert_eq!(rebalance_all(&files, &blocks), 10);
 }
 
 /// Calls `check` after a rebalance that has failed at one of its steps, for each step.
