@@ -11,6 +11,10 @@ use crate::{block::presence, pass::FilePass};
 /// receives only a part of them.
 const FILES_PER_STEP: usize = 256;
 
+/// With large blocks, a step has fewer files. A hard disk moves these bytes within the longest
+/// rest, so requests still get half of its time.
+const BYTES_PER_STEP: usize = 256 << 20;
+
 /// Failed moves that a rebalance logs as errors.
 const ERRORS_LOGGED: u64 = 10;
 
@@ -35,9 +39,11 @@ impl RepairRun<'_> {
     pub(super) async fn rebalance_page(&mut self) -> Result<bool, PeerError> {
         let cx = self.cx;
         let after = Hash::from_slice(&self.row.after);
-        let mut files = read_full_page(cx, after).await?;
+        let limit =
+            (BYTES_PER_STEP / cx.view().config.block_size as usize).clamp(1, FILES_PER_STEP);
+        let mut files = read_full_page(cx, after, limit).await?;
         // A short page is the last one. A further step would list its folder again.
-        let last = files.get(FILES_PER_STEP - 1).map(|last| last.block.0.to_vec());
+        let last = files.get(limit - 1).map(|last| last.block.0.to_vec());
         sort::by_key(&mut files, |file| file.position);
         let blocks = files.iter().map(|file| file.block).collect();
         let report = cx.run_chore(BlockChore::Rebalance(blocks)).await?.into_moves();
@@ -55,13 +61,17 @@ impl RepairRun<'_> {
 }
 
 /// Continues beyond the end of a list, because a short page costs as many flushes as a full one.
-async fn read_full_page(cx: &Cx, after: Option<Hash>) -> Result<Vec<ListedFile>, PeerError> {
+async fn read_full_page(
+    cx: &Cx,
+    after: Option<Hash>,
+    limit: usize,
+) -> Result<Vec<ListedFile>, PeerError> {
     let pass = FilePass::Repair(Repair::Rebalance.name());
-    let mut files = pass.read_page(cx, after, FILES_PER_STEP).await?;
-    while files.len() < FILES_PER_STEP
+    let mut files = pass.read_page(cx, after, limit).await?;
+    while files.len() < limit
         && let Some(last) = files.last()
     {
-        let more = pass.read_page(cx, Some(last.block), FILES_PER_STEP - files.len()).await?;
+        let more = pass.read_page(cx, Some(last.block), limit - files.len()).await?;
         if more.is_empty() {
             break;
         }

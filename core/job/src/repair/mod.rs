@@ -281,13 +281,14 @@ impl RepairRun<'_> {
                 // The repair was cancelled, or launched anew.
                 return Ok(JobOutcome::Done);
             }
-            if is_over {
-                return Ok(JobOutcome::Paused);
-            }
             // After the loss of a disk, this repair finds the missing copies.
             let work =
                 if repair == Repair::Blocks { WorkKind::Recovery } else { WorkKind::Maintenance };
+            // Also at the end of a slice, because the next one may begin at once.
             yield_to_requests(cx, work, began, 1).await;
+            if is_over {
+                return Ok(JobOutcome::Paused);
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Long passes take turns, resume after a restart, and list each folder once.
 
 use mews_base::{id::BucketId, time::Stamp};
+use mews_cluster::view::Pace;
 use mews_core::testing::CommitFault;
 use mews_store::{
     COUNTER_REPAIR_KEY, RECOUNT_DUE_KEY, Writer as _,
@@ -347,4 +348,34 @@ fn rebalance_moves_full_pages_although_lists_end_between_them() {
     while host.run(Job::Repair) == JobOutcome::Paused {}
     let groups = host.trace.iter().filter(|line| line.starts_with("Chore Rebalance"));
     assert_eq!(groups.count(), 4);
+}
+
+#[test]
+fn rebalance_of_large_blocks_has_fewer_files_in_a_step() {
+    let mut host = bare_host(12);
+    host.view_mut().config.block_size = 16 << 20;
+    add_counted_files(&mut host, 7, 100);
+    host.run(Job::Repair);
+    launch_repair(&mut host, Repair::Rebalance);
+    host.trace.clear();
+    while host.run(Job::Repair) == JobOutcome::Paused {}
+    let groups = host.trace.iter().filter(|line| line.starts_with("Chore Rebalance"));
+    assert_eq!(groups.count(), 100_usize.div_ceil(16));
+}
+
+#[test]
+fn repair_rests_after_a_step_that_has_used_up_its_slice() {
+    let mut host = bare_host(13);
+    host.view_mut().config.tuning.pace = Pace::Idle;
+    add_counted_files(&mut host, 7, 600);
+    while host.run(Job::Repair) == JobOutcome::Paused {}
+    launch_repair(&mut host, Repair::Rebalance);
+    let (task, slot) = create_task(Job::Repair, host.view.clone(), host.seed.child());
+    let mut running = host.start_task(task);
+    running.run_until(&mut host, "Chore Rebalance");
+    host.elapse(host.view.config.slice_length);
+    let moved_at = host.now.mono;
+    while running.step(&mut host) {}
+    assert_eq!(slot.get().unwrap().outcome, JobOutcome::Paused);
+    assert!(host.now.mono.since(moved_at) >= mews_cluster::node::pace::REST_MAX);
 }
