@@ -127,6 +127,8 @@ fn sync_begins_with_a_small_page() {
 #[test]
 fn collection_between_two_pages_of_a_sync_repeats_only_the_refused_rows() {
     let mut cluster = cluster_with_missing_references();
+    // Otherwise, one step would perform all commits of an answer.
+    cluster.slow_disks = true;
     let mut sync = cluster.begin_job(0, Job::Sync);
     while cluster.hosts[0].count(Table::BlockRef) == 0 {
         assert!(sync.step(&mut cluster));
