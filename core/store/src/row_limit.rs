@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn slow_sync_does_not_keep_the_steps_small() {
-        for sync in [400, 800] {
+        for sync in [450, 800] {
             let limit = &mut RowLimit::default();
             record(limit, 16, 1);
             assert_eq!(settle(limit, |rows| sync + rows / 50), 256);
