@@ -24,7 +24,8 @@ pub fn resolve_header(value: Option<&[u8]>, size: u64) -> RangeRequest {
             RangeRequest::Part(first..end)
         }
         (None, Some(0)) => RangeRequest::Unsatisfiable,
-        (None, Some(_)) if size == 0 => RangeRequest::Unsatisfiable,
+        // RFC 9110 calls this range satisfiable, but no `Content-Range` can describe zero bytes.
+        (None, Some(_)) if size == 0 => RangeRequest::Whole,
         (None, Some(suffix)) => RangeRequest::Part(size - suffix.min(size)..size),
         (None, None) => RangeRequest::Whole,
     }
@@ -80,13 +81,13 @@ mod tests {
         assert_eq!(resolve_text("bytes=-3", 10), RangeRequest::Part(7..10));
         assert_eq!(resolve_text("bytes=-30", 10), RangeRequest::Part(0..10));
         assert_eq!(resolve_text("bytes=-0", 10), RangeRequest::Unsatisfiable);
+        assert_eq!(resolve_text("bytes=-1", 0), RangeRequest::Whole);
     }
 
     #[test]
     fn a_range_past_the_end_is_unsatisfiable() {
         assert_eq!(resolve_text("bytes=10-", 10), RangeRequest::Unsatisfiable);
         assert_eq!(resolve_text("bytes=0-", 0), RangeRequest::Unsatisfiable);
-        assert_eq!(resolve_text("bytes=-1", 0), RangeRequest::Unsatisfiable);
     }
 
     #[test]

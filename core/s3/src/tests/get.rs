@@ -105,6 +105,16 @@ fn range_requests_return_the_right_bytes() {
 }
 
 #[test]
+fn suffix_range_of_an_empty_object_returns_the_object() {
+    let mut host = Host::new();
+    put_ok(&mut host, "/bucket/k", "");
+    assert_eq!(get_range(&mut host, "/bucket/k", "bytes=-8"), (200, String::new(), Vec::new()));
+    for range in ["bytes=0-", "bytes=-0"] {
+        assert_eq!(get_range(&mut host, "/bucket/k", range).0, 416, "{range}");
+    }
+}
+
+#[test]
 fn range_request_loads_only_its_blocks() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", test_data(300_500));
