@@ -114,10 +114,17 @@ impl<'a> SourceReader<'a> {
     }
 }
 
-/// The GET request for a piece of a version. With `If-Match`, it never returns another content.
+/// Whether a read needs `If-Match` to get the listed content. A version ID other than `null`
+/// already fixes the content, and SeaweedFS 4.18 would compare the header with the ETag of the
+/// newest version.
+fn needs_condition(listed: &ListedVersion) -> bool {
+    !listed.etag.is_empty() && matches!(listed.id.as_deref(), None | Some("" | "null"))
+}
+
+/// The GET request for a piece of a version. It never returns another content.
 fn build_read<'a>(key: &'a str, listed: &ListedVersion, piece: Piece) -> S3Request<'a> {
     let mut request = S3Request::object("GET", key);
-    if !listed.etag.is_empty() {
+    if needs_condition(listed) {
         request = request.header("if-match", format!("\"{}\"", listed.etag));
     }
     let mut parameter = String::new();
@@ -129,4 +136,18 @@ fn build_read<'a>(key: &'a str, listed: &ListedVersion, piece: Piece) -> S3Reque
         }
     }
     request.query(select_version(&parameter, listed.id.as_deref()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_versions_that_can_be_overwritten_are_read_with_a_condition() {
+        let conditions = [None, Some("null"), Some(""), Some("3a")].map(|id| {
+            let id = id.map(str::to_owned);
+            needs_condition(&ListedVersion { id, etag: "1".to_owned(), ..ListedVersion::default() })
+        });
+        assert_eq!(conditions, [true, true, true, false]);
+    }
 }

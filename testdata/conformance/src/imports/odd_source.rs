@@ -54,6 +54,13 @@ struct MockBucket {
 }
 
 impl MockBucket {
+    /// Like SeaweedFS 4.18, compares `If-Match` with the current version, whichever one is read.
+    fn fails_condition(&self, key: &str, head: &str) -> bool {
+        let wanted = head.lines().find_map(|line| line.strip_prefix("if-match: "));
+        let current = self.objects.get(key).map(MockObject::etag);
+        wanted.is_some_and(|wanted| current.as_deref() != Some(wanted.trim_matches('"')))
+    }
+
     /// The status, the header lines and the body.
     fn answer_request(&self, head: &str) -> (u16, String, String) {
         let target = head.split(' ').nth(1).expect("a request line");
@@ -63,6 +70,8 @@ impl MockBucket {
             (403, String::new(), String::new())
         } else if !head.contains("/far-away/s3/") {
             (301, "x-amz-bucket-region: far-away\r\n".to_owned(), String::new())
+        } else if key.is_some_and(|key| self.fails_condition(key, head)) {
+            (412, String::new(), String::new())
         } else if let Some((_, answer)) = self.answers.iter().find(|it| head.starts_with(*it.0)) {
             answer.clone()
         } else if let (None, true) = (key, query.contains("list-type=2")) {
@@ -268,6 +277,35 @@ fn abandoned_bucket_keeps_versioning_enabled() {
     parse_incomplete(&import.run_import(&["--yes"]));
     let versioning = signed::get(&import.target, "?versioning=").body;
     assert!(String::from_utf8_lossy(&versioning).contains("Enabled"));
+}
+
+#[test]
+fn old_versions_are_copied_from_a_store_that_checks_conditions_against_the_newest() {
+    let import = MockImport::start();
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    import.put_setting("versioning=", enabled);
+    import.put_object("draft", MockObject::with_parts(&["new"]));
+    let mut list = String::new();
+    for (id, requests) in [
+        ("new", ["HEAD /conformance/draft?versionId=new", "GET /conformance/draft?versionId=new"]),
+        ("old", ["HEAD /conformance/draft?versionId=old", "GET /conformance/draft?versionId=old"]),
+    ] {
+        let etag = MockObject::with_parts(&[id]).etag();
+        for request in requests {
+            import.put_answer(request, &format!("etag: \"{etag}\"\r\n"), id);
+        }
+        list += &format!(
+            "<Version><Key>draft</Key><VersionId>{id}</VersionId><IsLatest>{}</IsLatest>\
+             <ETag>{etag}</ETag><Size>3</Size></Version>",
+            id == "new"
+        );
+    }
+    let list = format!("<ListVersionsResult>{list}</ListVersionsResult>");
+    import.put_answer("GET /conformance?versions=", "", &list);
+    parse_summary(&import.run_import(&["--yes"]));
+    let copies = String::from_utf8(signed::get(&import.target, "?versions=").body).expect("XML");
+    assert_eq!(copies.matches("<Version>").count(), 2, "{copies}");
+    assert_eq!(signed::get(&import.target, "draft").body, b"new");
 }
 
 #[test]
