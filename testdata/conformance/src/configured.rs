@@ -23,6 +23,15 @@ test_both_daemons! {
     an_existing_store_starts_with_its_placeholder_token_disabled,
 }
 
+#[test]
+fn bucket_list_of_minio_gets_a_warning_that_names_its_replacement() {
+    let variables = [("MINIO_DEFAULT_BUCKETS", "uploads,assets:download")];
+    let daemon = Daemon::start_with(crate::programs::mewsd(), &variables);
+    let is_warning =
+        |line: &str| line.contains("MINIO_DEFAULT_BUCKETS") && line.contains("MEWS_BUCKETS");
+    crate::busy_board::wait_until("the warning", || daemon.output().lines().any(is_warning));
+}
+
 fn write_with_mode(path: &Path, text: &str, mode: u32) {
     fs::write(path, text).expect("a file");
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("its mode");

@@ -84,6 +84,12 @@ pub fn apply_environment(
     {
         log::warn!("MINIO_ROOT_USER has no effect beside another access key, or on a joining node");
     }
+    if read_env("MINIO_DEFAULT_BUCKETS").is_some_and(|value| !value.is_empty()) {
+        log::warn!(
+            "MINIO_DEFAULT_BUCKETS has no effect; list the buckets in MEWS_BUCKETS instead, as in \
+             `uploads, assets:public`"
+        );
+    }
     let mut errors: Vec<String> = reader.errors.into_iter().map(|error| error.text).collect();
     for (key, token) in [("admin_token", &admin_token), ("metrics_token", &metrics_token)] {
         if token.as_deref().is_some_and(super::placeholders::is_placeholder) {
