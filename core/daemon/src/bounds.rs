@@ -7,7 +7,9 @@ use mews_store::block::hash_cache::HASH_CACHE_BYTES_MIN;
 pub struct ResourceLimits {
     /// Client connections of the S3 API and of websites. Further ones are refused with 503.
     pub connections: usize,
-    /// The part of these connections that websites may use, with and without TLS together.
+    /// The connections to the S3 API that the memory allows, with and without TLS together.
+    pub s3_connections: usize,
+    /// The part of all connections that websites may use, with and without TLS together.
     pub visitors: usize,
     /// Downloads in progress, on all ports together.
     pub downloads: usize,
@@ -60,8 +62,11 @@ const MIB: u64 = 1 << 20;
 
 /// Limits for a process that may open `open_files` files, on a machine with `memory` bytes and `cores` cores.
 pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLimits {
-    // One file descriptor each. One node should not hold more than 8192 idle connections (13 KiB each, about 100 MiB).
+    // One file descriptor each. An idle connection takes 13 KiB, or 30 KiB with TLS.
     let connections = open_files.saturating_sub(RESERVED_FILES).clamp(CONNECTIONS_MIN as u64, 8192);
+    // A stalled response that fits into the buffers of TLS and the socket is no longer a download,
+    // but keeps about 130 KiB. From 256 MiB on, such responses take at most half of the memory.
+    let s3_connections = (memory / MIB * 4).max(1024);
     // The working memory is a 64th per direction, and at least 16 blocks of 1 MiB: these keep the disk of a small board busy.
     let buffers = (memory / 64).clamp(16 * MIB, 256 * MIB);
     // Between the usual sizes, because the kernel reports less than a machine has.
@@ -78,6 +83,7 @@ pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLim
     let blocking_threads = (cores * 4).clamp(8, 64);
     ResourceLimits {
         connections: size(connections),
+        s3_connections: size(s3_connections),
         visitors: size(visitors.min(connections / 4)),
         downloads: size(downloads),
         direction_bytes: size((memory / 8).clamp(16 * MIB, 256 * MIB)),

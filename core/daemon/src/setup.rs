@@ -123,7 +123,7 @@ impl Setup {
         };
         // Plain HTTP and TLS have a port each.
         let ports = self.apis().chain(self.tls_apis()).filter(|(each, _)| *each == api).count();
-        all / ports.max(1)
+        all.min(bounds.s3_connections) / ports.max(1)
     }
 }
 
@@ -267,9 +267,24 @@ mod tests {
             let bounds = compute_limits(files, 1 << 30, 4);
             [Api::S3, Api::Web, Api::Admin].map(|api| setup.max_connections(api, &bounds))
         };
-        assert_eq!(of(&with, 1 << 20), [7424, 768, 64]);
-        assert_eq!(of(&without, 1 << 20)[0], 8192);
+        assert_eq!(of(&with, 1 << 20), [4096, 768, 64]);
+        assert_eq!([of(&with, 1024)[0], of(&without, 1024)[0]], [672, 896]);
         assert_eq!(of(&with, 144), [16, 4, 64], "however few there are");
+    }
+
+    #[test]
+    fn s3_ports_share_four_connections_for_each_mib() {
+        let plain = parse_setup("quickstart");
+        let listen = vec![(Api::S3, plain.s3.unwrap())];
+        let tls = Some(Tls { certificate: Certificate::SelfSigned, listen });
+        let both = Setup { tls, ..plain.clone() };
+        let list_limits = |setup: &Setup, api| {
+            let bounds = [64, 256, 512, 4096].map(|mib| compute_limits(1 << 20, mib << 20, 4));
+            bounds.map(|bounds| setup.max_connections(api, &bounds))
+        };
+        assert_eq!(list_limits(&plain, Api::S3), [1024, 1024, 2048, 7168]);
+        assert_eq!(list_limits(&both, Api::S3), [512, 512, 1024, 3584]);
+        assert_eq!(list_limits(&both, Api::Web), [512, 512, 512, 1024]);
     }
 
     #[test]

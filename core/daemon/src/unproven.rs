@@ -3,17 +3,21 @@
 //! itself soon.
 //!
 //! Tenants share the places of proven connections. A connection beyond its tenant's share is served, but stays unproven.
-//! So one tenant may use nearly the whole port, and yet a newcomer finds room.
+//! So one tenant may use nearly the whole port, and yet a newcomer finds room. Such a tenant loses
+//! its stalled connections first.
 //!
 //! Connections that have been idle for long keep their places only while the port has room.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
     time::Duration,
 };
 
 use mews_base::id::Tenant;
+
+use crate::downloads::SILENCE_MIN;
 
 /// Connections are counted per network: an IPv4 address, or an IPv6 /64, the smallest allocation of a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,21 +32,38 @@ impl From<IpAddr> for Subnet {
     }
 }
 
+/// At the limit, the group with the most unproven connections loses one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    /// The connections from a network that have sent no valid request.
+    Network(Subnet),
+    /// The connections beyond a tenant's share. If they counted by network, a crowd of visitors
+    /// would displace any client that opens two connections at once.
+    Tenant(Tenant),
+}
+
+#[derive(Debug)]
+struct Connection<C> {
+    network: Subnet,
+    group: Group,
+    handle: C,
+}
+
 /// Up to `max` unproven connections. `C` is the handle that closes a connection.
 #[derive(Debug)]
 pub struct UnprovenConnections<C> {
     max: usize,
     next_id: u64,
     /// Sorted by age.
-    open: BTreeMap<u64, (Subnet, C)>,
-    /// The number of connections per network.
-    networks: BTreeMap<Subnet, usize>,
+    open: BTreeMap<u64, Connection<C>>,
+    /// The number of unproven connections in each group.
+    groups: BTreeMap<Group, usize>,
     /// The limits of proven connections, and of these together with the unproven ones.
     proven_max: usize,
     total_max: usize,
     /// The tenant of each proven connection.
     proven: BTreeMap<u64, Tenant>,
-    shares: BTreeMap<Tenant, BTreeMap<u64, (Subnet, C)>>,
+    shares: BTreeMap<Tenant, BTreeMap<u64, Connection<C>>>,
 }
 
 impl<C> UnprovenConnections<C> {
@@ -51,7 +72,7 @@ impl<C> UnprovenConnections<C> {
             max,
             next_id: 0,
             open: BTreeMap::new(),
-            networks: BTreeMap::new(),
+            groups: BTreeMap::new(),
             proven_max: usize::MAX,
             total_max: usize::MAX,
             proven: BTreeMap::new(),
@@ -67,16 +88,22 @@ impl<C> UnprovenConnections<C> {
         Self { total_max: connections - margin, proven_max: connections - 2 * margin, ..self }
     }
 
-    /// Adds a connection. Returns its ID and, at the limit, the connection to close: the oldest one of the network with
-    /// the most connections. So each network keeps its share, however many connections another one opens.
-    pub fn add(&mut self, from: IpAddr, connection: C) -> (u64, Option<C>) {
+    /// Adds a connection. Returns its ID and, at the limit, the connection to close. That one is
+    /// from the largest group, so each network keeps its share, however many connections another
+    /// one opens. `stall_time` is the time for which a client has kept the node waiting.
+    pub fn add(
+        &mut self,
+        from: IpAddr,
+        handle: C,
+        stall_time: impl Fn(&C) -> Duration,
+    ) -> (u64, Option<C>) {
         let id = self.next_id;
         let network = Subnet::from(from);
         self.next_id += 1;
-        self.insert_unproven(id, (network, connection));
+        self.insert_unproven(id, Connection { network, group: Group::Network(network), handle });
         let crowded =
             self.open.len() > self.max || self.open.len() + self.proven.len() > self.total_max;
-        (id, crowded.then(|| self.choose_victim()).and_then(|oldest| self.remove(oldest)))
+        (id, if crowded { self.evict_from_largest_group(stall_time) } else { None })
     }
 
     /// Call it before [`Self::add`], for a port with so many `places`. Once three quarters are taken, removes the connection
@@ -91,18 +118,17 @@ impl<C> UnprovenConnections<C> {
             return None;
         }
         let all = self.open.iter().chain(self.shares.values().flatten());
-        let (time, id) = all.map(|(id, (_, connection))| (idle_time(connection), *id)).max()?;
+        let (time, id) = all.map(|(id, connection)| (idle_time(&connection.handle), *id)).max()?;
         if time < idle_min { None } else { self.remove(id) }
     }
 
     /// Protects a connection from being closed. If all places are taken, it gets one of the tenant with the most.
     pub fn prove(&mut self, id: u64, tenant: Tenant) {
-        if !self.open.contains_key(&id)
-            || (self.proven.len() >= self.proven_max && self.free_place(tenant).is_none())
-        {
-            return;
+        let Some(connection) = self.remove_unproven(id) else { return };
+        let connection = Connection { group: Group::Tenant(tenant), ..connection };
+        if self.proven.len() >= self.proven_max && self.free_place(tenant).is_none() {
+            return self.insert_unproven(id, connection);
         }
-        let connection = self.remove_unproven(id).expect("checked above");
         self.proven.insert(id, tenant);
         self.shares.entry(tenant).or_default().insert(id, connection);
     }
@@ -119,10 +145,10 @@ impl<C> UnprovenConnections<C> {
 
     /// Removes a connection that has ended, or needs no limit any more. `None` if it was closed before.
     pub fn remove(&mut self, id: u64) -> Option<C> {
-        self.remove_unproven(id).or_else(|| self.remove_proven(id)).map(|(_, handle)| handle)
+        self.remove_unproven(id).or_else(|| self.remove_proven(id)).map(|removed| removed.handle)
     }
 
-    fn remove_proven(&mut self, id: u64) -> Option<(Subnet, C)> {
+    fn remove_proven(&mut self, id: u64) -> Option<Connection<C>> {
         let tenant = self.proven.remove(&id)?;
         let share = self.shares.get_mut(&tenant)?;
         let connection = share.remove(&id);
@@ -132,26 +158,64 @@ impl<C> UnprovenConnections<C> {
         connection
     }
 
-    fn insert_unproven(&mut self, id: u64, connection: (Subnet, C)) {
-        *self.networks.entry(connection.0).or_default() += 1;
+    fn insert_unproven(&mut self, id: u64, connection: Connection<C>) {
+        *self.groups.entry(connection.group).or_default() += 1;
         self.open.insert(id, connection);
     }
 
-    fn remove_unproven(&mut self, id: u64) -> Option<(Subnet, C)> {
-        let (network, connection) = self.open.remove(&id)?;
-        let count = self.networks.get_mut(&network).expect("it is counted");
+    fn remove_unproven(&mut self, id: u64) -> Option<Connection<C>> {
+        let connection = self.open.remove(&id)?;
+        let count = self.groups.get_mut(&connection.group).expect("it is counted");
         *count -= 1;
         if *count == 0 {
-            self.networks.remove(&network);
+            self.groups.remove(&connection.group);
         }
-        Some((network, connection))
+        Some(connection)
     }
 
-    fn choose_victim(&self) -> u64 {
-        let most = self.networks.values().max();
-        let of_most = |(network, _): &(Subnet, C)| self.networks.get(network) == most;
-        let oldest = self.open.iter().find(|(_, connection)| of_most(connection));
-        *oldest.expect("one has just been added").0
+    /// Leaves one unproven connection fewer, and returns the connection to close.
+    fn evict_from_largest_group(&mut self, stall_time: impl Fn(&C) -> Duration) -> Option<C> {
+        let most = self.groups.values().max();
+        let (&oldest, connection) =
+            self.open.iter().find(|(_, connection)| self.groups.get(&connection.group) == most)?;
+        let Group::Tenant(tenant) = connection.group else { return self.remove(oldest) };
+        let Some(stalled) = self.find_stalled_in_share(tenant, &stall_time) else {
+            return self.remove(self.choose_beyond_share(tenant, stall_time)?);
+        };
+        let closed = self.remove(stalled);
+        self.prove(oldest, tenant);
+        closed
+    }
+
+    /// The proven connection of a tenant that has stalled longest, unless it may just be slow.
+    fn find_stalled_in_share(
+        &self,
+        tenant: Tenant,
+        stall_time: impl Fn(&C) -> Duration,
+    ) -> Option<u64> {
+        let share = self.shares.get(&tenant)?.iter();
+        let (time, id) = share.map(|(id, proven)| (stall_time(&proven.handle), *id)).max()?;
+        if time < SILENCE_MIN { None } else { Some(id) }
+    }
+
+    /// Among the unproven connections of a tenant, the one of the network with the most that has
+    /// stalled longest.
+    fn choose_beyond_share(
+        &self,
+        tenant: Tenant,
+        stall_time: impl Fn(&C) -> Duration,
+    ) -> Option<u64> {
+        // The number of connections of each network, and its longest stall.
+        let mut networks = BTreeMap::<Subnet, (usize, Option<_>)>::new();
+        for (id, connection) in &self.open {
+            if connection.group == Group::Tenant(tenant) {
+                let (count, longest) = networks.entry(connection.network).or_default();
+                *count += 1;
+                *longest = Some((stall_time(&connection.handle), Reverse(*id))).max(*longest);
+            }
+        }
+        let (_, longest) = networks.into_values().max()?;
+        longest.map(|(_, Reverse(id))| id)
     }
 }
 
@@ -163,24 +227,87 @@ mod tests {
         text.parse().unwrap()
     }
 
+    fn never_stalled<C>(_: &C) -> Duration {
+        Duration::ZERO
+    }
+
+    /// A port with 48 places for proven connections, and 8 for others. A connection is the number
+    /// of seconds for which it has stalled.
+    struct Port(UnprovenConnections<u64>);
+
+    impl Port {
+        /// Serves a visitor from each of 56 networks. `stalls` has the positions of stalled ones.
+        fn fill(stalls: &[(u8, u64)]) -> Self {
+            let mut port = Self(UnprovenConnections::new(32).with_shares(64));
+            for network in 0..56 {
+                let stall = stalls.iter().find(|(at, _)| *at == network).map_or(0, |it| it.1);
+                assert_eq!(port.serve_visitor(network, stall), None);
+            }
+            port
+        }
+
+        fn connect(&mut self, network: u8, seconds: u64) -> (u64, Option<u64>) {
+            self.0.add([10, 0, 0, network].into(), seconds, |it| Duration::from_secs(*it))
+        }
+
+        fn serve_visitor(&mut self, network: u8, seconds: u64) -> Option<u64> {
+            let (id, closed) = self.connect(network, seconds);
+            self.0.prove(id, Tenant::default());
+            closed
+        }
+    }
+
+    #[test]
+    fn full_tenant_loses_its_stalled_connections_before_the_active_ones() {
+        let mut port = Port::fill(&[(3, 10), (4, 9), (5, 60), (50, 1), (52, 2)]);
+        let closed = [100, 101, 102, 103, 104].map(|network| port.serve_visitor(network, 0));
+        assert_eq!(closed, [60, 10, 2, 1, 0].map(Some));
+    }
+
+    #[test]
+    fn parallel_connections_of_a_newcomer_displace_the_crowd_and_not_each_other() {
+        let mut port = Port::fill(&[]);
+        assert_eq!([1; 4].map(|client| port.connect(200, client).1), [Some(0); 4]);
+    }
+
+    #[test]
+    fn network_with_the_most_visitors_beyond_the_share_displaces_only_its_own() {
+        let mut port = Port::fill(&[(55, 5), (54, 6), (53, 4)]);
+        assert_eq!([0; 2].map(|seconds| port.serve_visitor(200, seconds)), [Some(6), Some(5)]);
+        assert_eq!([0; 20].map(|seconds| port.serve_visitor(200, seconds)), [Some(0); 20]);
+        assert_eq!([100, 101].map(|network| port.serve_visitor(network, 0)), [Some(0), Some(4)]);
+    }
+
+    #[test]
+    fn crowd_of_visitors_never_displaces_the_paused_download_of_a_key() {
+        let mut port = Port::fill(&[]);
+        let (paused, _) = port.connect(200, 500);
+        port.0.prove(paused, Tenant::of("key"));
+        for network in 0..200 {
+            assert_ne!(port.serve_visitor(network, 20), Some(500));
+            assert_ne!(port.connect(network, 0).1, Some(500));
+        }
+    }
+
     #[test]
     fn oldest_unproven_connection_is_closed_at_the_limit() {
         let mut open = UnprovenConnections::new(2);
-        assert_eq!(open.add(parse_ip("10.0.0.1"), 'a'), (0, None));
-        assert_eq!(open.add(parse_ip("10.0.0.1"), 'b'), (1, None));
-        assert_eq!(open.add(parse_ip("10.0.0.1"), 'c'), (2, Some('a')));
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'a', never_stalled), (0, None));
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'b', never_stalled), (1, None));
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'c', never_stalled), (2, Some('a')));
         assert_eq!(open.remove(0), None, "it was closed");
         assert_eq!(open.remove(1), Some('b'), "it has proven itself");
-        assert_eq!(open.add(parse_ip("10.0.0.1"), 'd'), (3, None));
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'd', never_stalled), (3, None));
     }
 
     #[test]
     fn one_address_cannot_evict_connections_of_others() {
         let mut open = UnprovenConnections::new(4);
-        open.add(parse_ip("10.0.0.1"), 0);
-        open.add(parse_ip("10.0.0.2"), 1);
-        let closed: Vec<i32> =
-            (2..100).filter_map(|each| open.add(parse_ip("10.0.0.3"), each).1).collect();
+        open.add(parse_ip("10.0.0.1"), 0, never_stalled);
+        open.add(parse_ip("10.0.0.2"), 1, never_stalled);
+        let closed: Vec<i32> = (2..100)
+            .filter_map(|each| open.add(parse_ip("10.0.0.3"), each, never_stalled).1)
+            .collect();
         assert_eq!(closed, (2..98).collect::<Vec<_>>());
     }
 
@@ -189,7 +316,7 @@ mod tests {
         let mut open = UnprovenConnections::new(32).with_shares(64);
         let mut connect = |name: &'static str, count| {
             let each = (0..count).filter_map(|_| {
-                let (id, closed) = open.add(parse_ip("10.0.0.1"), name);
+                let (id, closed) = open.add(parse_ip("10.0.0.1"), name, never_stalled);
                 open.prove(id, Tenant::of(name));
                 closed
             });
@@ -199,7 +326,7 @@ mod tests {
         assert_eq!(connect("phone", 24), ["tablet"; 24]);
         assert_eq!(connect("tablet", 80), ["tablet"; 80]);
         assert_eq!((0..184).filter_map(|id| open.remove(id)).count(), 56);
-        assert!(open.shares.is_empty() && open.networks.is_empty());
+        assert!(open.shares.is_empty() && open.groups.is_empty());
     }
 
     #[test]
@@ -208,7 +335,7 @@ mod tests {
         // A connection is the number of seconds for which it has been idle.
         let mut connect = |idle: u64| {
             let closed = open.evict_idle(8, Duration::from_secs(30), |it| Duration::from_secs(*it));
-            let (id, _) = open.add(parse_ip("10.0.0.1"), idle);
+            let (id, _) = open.add(parse_ip("10.0.0.1"), idle, never_stalled);
             open.prove(id, Tenant::default());
             closed
         };

@@ -18,6 +18,7 @@ use serde_json::Value;
 use crate::{
     busy_board::{read_status, send_head, wait_until},
     daemon::{ACCESS_KEY, Daemon, quickstart_args},
+    metrics::read_metric,
     programs,
     signed::{self, presign_target},
     websites::{enable_website, site_host, web_address},
@@ -81,6 +82,11 @@ fn wait_for_single_cut(daemon: &Daemon, cut: Reject) -> Value {
     entry
 }
 
+fn count_refused(daemon: &Daemon, api: &str) -> f64 {
+    let labels = format!("{{api=\"{api}\",reason=\"limit\"}}");
+    read_metric(daemon, &format!("mews_connections_refused_total{labels}"))
+}
+
 /// Repeats a refused request. None may succeed before a download that began at `began` can count as silent.
 fn wait_for_replacement(began: Instant, request: impl Fn() -> u16) {
     loop {
@@ -112,6 +118,7 @@ fn idle_browsers_make_room_and_a_burst_is_not_cut(binary: &Path) {
         }
     }
     assert!(list_cuts(daemon, cuts::VISITOR_LIMIT).is_empty(), "no client has lost anything");
+    assert_eq!(count_refused(daemon, "web"), 0.0);
 }
 
 fn unanswered_visitor_makes_room_and_is_traced(binary: &Path) {
@@ -123,6 +130,7 @@ fn unanswered_visitor_makes_room_and_is_traced(binary: &Path) {
     }
     let entry = wait_for_single_cut(daemon, cuts::VISITOR_LIMIT);
     assert_eq!([&entry["operation"], &entry["client"]], ["Refused", "127.0.0.1"]);
+    assert_eq!(count_refused(daemon, "web"), 1.0);
 }
 
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "the kernel may buffer a video"))]
@@ -161,5 +169,6 @@ fn paused_signed_download_makes_room_at_the_limit_of_downloads(binary: &Path) {
     });
     let entry = wait_for_single_cut(daemon, cuts::DOWNLOAD_LIMIT);
     assert_eq!([&entry["accessKeyId"], &entry["object"]], [ACCESS_KEY, "video"]);
+    assert_eq!(count_refused(daemon, "s3"), 1.0);
     wait_until("the reset", || count_resets(&paused) == 1);
 }

@@ -57,6 +57,7 @@ mod shared;
 mod signed;
 mod slow_clients;
 mod stalled_disks;
+mod stalled_visitors;
 mod tls;
 mod tools;
 mod transfers;

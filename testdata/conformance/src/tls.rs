@@ -108,7 +108,7 @@ fn certificate_file(daemon: &Daemon) -> PathBuf {
     daemon.dir().join("meta/tls-certificate.pem")
 }
 
-fn read_certificate(daemon: &Daemon) -> String {
+pub(crate) fn read_certificate(daemon: &Daemon) -> String {
     fs::read_to_string(certificate_file(daemon)).expect("the daemon has written it")
 }
 
@@ -199,7 +199,7 @@ fn shutdown_flushes_buffered_tls_responses(binary: &Path) {
 }
 
 /// The address of an API with TLS, from the daemon's output.
-fn wait_for_https_address(daemon: &Daemon, api: &str) -> String {
+pub(crate) fn wait_for_https_address(daemon: &Daemon, api: &str) -> String {
     let began = Instant::now();
     loop {
         let output = daemon.output();
@@ -219,7 +219,7 @@ fn connect_tls(address: SocketAddr, certificate: &str) -> Result<TlsStream, std:
     handshake_by_ip(TcpStream::connect(address)?, address, certificate)
 }
 
-fn handshake_by_ip(
+pub(crate) fn handshake_by_ip(
     stream: TcpStream,
     address: SocketAddr,
     certificate: &str,

@@ -177,9 +177,9 @@ families! {
     BLOCK_RESYNC_SENT = "block_resync_send_counter" Counter ["to"] "Blocks sent to another node \
          for storage. 0 for the node itself.";
 
-    CONNECTIONS_REFUSED = "mews_connections_refused_total" Counter ["api", "reason"] "Rejected \
-         connections: too many connections (limit), or a failed handshake with another node \
-         (handshake).";
+    CONNECTIONS_REFUSED = "mews_connections_refused_total" Counter ["api", "reason"] "Connections \
+         that were refused or cut: at a limit of connections or downloads (limit), or after a \
+         failed handshake with another node (handshake).";
 
     RPC_REQUESTS = "rpc_request_counter" Counter ["rpc_endpoint"] "Requests to other nodes.";
     RPC_TIMEOUTS = "rpc_timeout_counter" Counter ["rpc_endpoint"] "Requests to other nodes that timed out.";

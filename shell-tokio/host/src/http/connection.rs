@@ -1,6 +1,9 @@
 //! Closes a client's connection from outside, and passes the reason of a cut to the trace.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
 
 use mews_core::{daemon::visitors::Activity, http::reject::Reject, time::Instant};
 use tokio::sync::Notify;
@@ -19,6 +22,7 @@ pub struct ConnectionHandle {
 struct CloseSignal {
     reason: OnceLock<Reject>,
     requested: Notify,
+    is_counted: AtomicBool,
 }
 
 impl ConnectionHandle {
@@ -30,6 +34,11 @@ impl ConnectionHandle {
     pub fn request_close(&self, reason: Reject) {
         self.close.reason.get_or_init(|| reason);
         self.close.requested.notify_one();
+    }
+
+    /// Returns true only at the first call, so that the metric counts a connection once.
+    pub fn mark_counted(&self) -> bool {
+        !self.close.is_counted.swap(true, Ordering::Relaxed)
     }
 
     pub async fn wait_for_close_request(&self) -> Reject {

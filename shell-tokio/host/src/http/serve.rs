@@ -179,10 +179,12 @@ impl<R: Runtime> Server<R> {
             idle.request_close(cuts::CONNECTION_LIMIT);
         }
         let permit = permits.try_acquire_owned().ok()?;
-        let (entry, oldest) = unproven.admit(peer.ip(), handle);
-        if let Some(oldest) = oldest {
-            self.host.with_node(|node| node.record_api_overload(self.api));
-            oldest.request_close(cuts::CONNECTION_LIMIT);
+        let stall_time = |connection: &ConnectionHandle| connection.idle.stall_time(now);
+        let (entry, replaced) = unproven.admit(peer.ip(), handle, stall_time);
+        if let Some(replaced) = replaced {
+            // On a full port, the metric also counts the replacement of an idle connection.
+            self.count_cut(&replaced);
+            replaced.request_close(cuts::CONNECTION_LIMIT);
         }
         Some((permit, ConnectionPlace::Api(entry)))
     }
@@ -201,15 +203,43 @@ impl<R: Runtime> Server<R> {
         Some((permit, ConnectionPlace::Website { _visitor: place }))
     }
 
+    /// Closes a connection that a limit has chosen.
+    fn cut_connection(
+        &self,
+        connection: http1::Connection<TimedStream<R>, RequestService<R>>,
+        peer: SocketAddr,
+        handle: &ConnectionHandle,
+        cut: Reject,
+    ) {
+        let is_recorded = self.record_cut(peer, handle, cut);
+        let stream = connection.into_parts().io;
+        // The kernel would keep the rest of a small response for minutes, beyond all limits. Ports
+        // for websites are exempt: they replace idle connections first, so a reset would often hit
+        // a client that is still reading.
+        let discards_unsent = self.api != Api::Web && stream.has_unsent_bytes();
+        if discards_unsent && !is_recorded {
+            self.count_cut(handle);
+            self.record_reject(peer, cut);
+        }
+        stream.close_at_once(discards_unsent);
+    }
+
     /// Call this before the connection closes, so that its running request finds the reason.
-    fn record_cut(&self, peer: SocketAddr, idle: &IdleTracker, cut: Reject) {
+    /// Returns false for an idle connection, which is neither counted nor traced here.
+    fn record_cut(&self, peer: SocketAddr, handle: &ConnectionHandle, cut: Reject) -> bool {
         log::debug!("{peer}: {}", cut.reason);
-        let is_cut = idle.record_cut(self.host.clock.mono(), cut);
-        // The other ports count a connection when they choose it.
-        if is_cut && self.api == Api::Web {
+        let is_cut = handle.idle.record_cut(self.host.clock.mono(), cut);
+        if is_cut {
+            self.count_cut(handle);
+        }
+        self.trace_pending_cut(peer, &handle.idle);
+        is_cut
+    }
+
+    fn count_cut(&self, handle: &ConnectionHandle) {
+        if handle.mark_counted() {
             self.host.with_node(|node| node.record_api_overload(self.api));
         }
-        self.trace_pending_cut(peer, idle);
     }
 
     fn trace_pending_cut(&self, peer: SocketAddr, idle: &IdleTracker) {
@@ -320,8 +350,7 @@ impl<R: Runtime> Server<R> {
         let result = match race(served, race(closing, stopping)).await {
             ConnectionEvent::End(result) => result,
             ConnectionEvent::Close(cut) => {
-                self.record_cut(peer, idle, cut);
-                return connection.into_parts().io.close_at_once();
+                return self.cut_connection(connection, peer, &handle, cut);
             }
             ConnectionEvent::Stop if idle.is_idle() => {
                 return connection.into_parts().io.close_idle().await;
@@ -366,7 +395,7 @@ impl<R: Runtime> Server<R> {
             secured
         };
         let closing = async {
-            self.record_cut(peer, &handle.idle, handle.wait_for_close_request().await);
+            self.record_cut(peer, handle, handle.wait_for_close_request().await);
             None
         };
         let stopping = async {

@@ -31,6 +31,7 @@ use crate::{
     http::{connection::PendingCut, outbox::Outbox},
     mutex::Mutex,
     runtime::{Deadline, Runtime, timeout},
+    system,
     tls::MaybeTlsStream,
 };
 
@@ -94,6 +95,11 @@ impl IdleTracker {
             return Duration::ZERO;
         }
         now.since(Instant(self.0.blocked_since.load(Ordering::Relaxed)))
+    }
+
+    /// For how long the client has neither sent its next request nor accepted bytes.
+    pub fn stall_time(&self, now: Instant) -> Duration {
+        self.idle_time(now).max(self.silent_time(now))
     }
 
     pub fn find_activity(&self, now: Instant) -> Activity {
@@ -284,10 +290,20 @@ impl<R: Runtime> TimedStream<R> {
         .await;
     }
 
-    /// Closes a connection for a newer one. If its client does not read, a reset also frees the kernel's buffer.
-    pub fn close_at_once(self) {
+    /// Whether the kernel still has bytes to send. Only for a connection that is about to close.
+    pub fn has_unsent_bytes(&self) -> bool {
         let socket = self.stream.socket_fd();
-        if self.idle.0.writing.load(Ordering::Relaxed)
+        system::has_unsent_bytes(&socket2::SockRef::from(&socket)).unwrap_or_else(|error| {
+            log::debug!("cannot examine the buffer of a connection: {error}");
+            false
+        })
+    }
+
+    /// Closes a connection for a newer one. A reset also frees the kernel's buffer: if the response
+    /// is incomplete anyway, or with `discards_unsent`.
+    pub fn close_at_once(self, discards_unsent: bool) {
+        let socket = self.stream.socket_fd();
+        if (discards_unsent || self.idle.0.writing.load(Ordering::Relaxed))
             && let Err(error) = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO))
         {
             log::debug!("cannot reset a connection: {error}");

@@ -31,9 +31,14 @@ impl<C> UnprovenLimiter<C> {
     }
 
     /// Admits a connection. Drop its entry once the connection has proven itself, or has ended. Also returns a
-    /// connection to close, if there are too many.
-    pub fn admit(&self, from: IpAddr, connection: C) -> (UnprovenEntry<C>, Option<C>) {
-        let (id, closed) = self.0.lock().add(from, connection);
+    /// connection to close, if there are too many: see [`UnprovenConnections::add`].
+    pub fn admit(
+        &self,
+        from: IpAddr,
+        connection: C,
+        stall_time: impl Fn(&C) -> Duration,
+    ) -> (UnprovenEntry<C>, Option<C>) {
+        let (id, closed) = self.0.lock().add(from, connection, stall_time);
         (UnprovenEntry { all: Arc::clone(&self.0), id }, closed)
     }
 }

@@ -232,7 +232,7 @@ fn accept_peer<R: Runtime>(
     let identity = host.with_node(|node| node.complete_identity(&host.identity, true));
     let connection = Connection::accept(&identity, Seed::new(random_bytes()?), host.clock.now());
     let link = Arc::new(Link::new(host, connection));
-    let (handshake, oldest) = handshakes.admit(peer.ip(), Arc::clone(&link));
+    let (handshake, oldest) = handshakes.admit(peer.ip(), Arc::clone(&link), |_| Duration::ZERO);
     if let Some(oldest) = oldest {
         host.with_node(|node| node.record_link_overload(&peer.to_string()));
         oldest.close();

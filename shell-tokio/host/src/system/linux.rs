@@ -16,6 +16,7 @@ use std::{
 
 use mews_core::syncfs;
 use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
     fs::{Advice, FallocateFlags, OFlags, StatVfsMountFlags, fadvise, fallocate},
     io::{Errno, ReadWriteFlags, preadv2},
 };
@@ -104,6 +105,15 @@ pub fn enable_dual_stack(_: &Socket) -> io::Result<()> {
 /// Lets the kernel buffer at most this many bytes of a connection, beside those in flight.
 pub fn limit_unsent_bytes(socket: &Socket, bytes: u32) -> io::Result<()> {
     socket.set_tcp_notsent_lowat(bytes)
+}
+
+/// Whether the kernel has bytes of a connection that are not in flight yet. Afterwards, the socket
+/// buffers nothing more.
+pub fn has_unsent_bytes(socket: &Socket) -> io::Result<bool> {
+    // A socket is writable only while its unsent bytes are below the limit.
+    limit_unsent_bytes(socket, 1)?;
+    let ready = poll(&mut [PollFd::new(socket, PollFlags::OUT)], Some(&Timespec::default()))?;
+    Ok(ready == 0)
 }
 
 /// The largest buffer that the kernel gives a TCP connection, in bytes; `None` if it does not say so.

@@ -76,6 +76,11 @@ pub fn limit_unsent_bytes(_: &Socket, _: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Unknown, so the kernel keeps the bytes of a closed connection until it gives up on the client.
+pub fn has_unsent_bytes(_: &Socket) -> io::Result<bool> {
+    Ok(false)
+}
+
 pub fn read_tcp_buffer_max() -> Option<u64> {
     None
 }
