@@ -60,6 +60,10 @@ const DISK_SIZE: u64 = 1 << 40;
 /// How often the operator looks at the status at the end, before the cluster must have settled.
 const ROUNDS_MAX: usize = 20;
 
+/// After this many of those looks, connections no longer break at random. Each break makes two
+/// nodes sync, whose messages break further connections, so some node may always be catching up.
+const ROUNDS_WITH_RESETS: usize = ROUNDS_MAX / 2;
+
 struct Operator<'a> {
     stress: &'a mut Stress,
     rng: Rng,
@@ -278,7 +282,10 @@ impl<'a> Operator<'a> {
         self.stress.cluster.net.heal(&mut self.stress.cluster.world);
         self.start_all()?;
         let mut obstacle = String::new();
-        for _ in 0..ROUNDS_MAX {
+        for round in 0..ROUNDS_MAX {
+            if round == ROUNDS_WITH_RESETS {
+                self.stress.cluster.net.conditions.reset_every = 0;
+            }
             self.lift_bans();
             self.wait(3 * MINUTE)?;
             for host in self.list_hosts() {
