@@ -113,6 +113,8 @@ pub enum Feature {
     PartialReads,
     /// Promotions of versions that go through the register of conditional writes.
     AgreedPromotions,
+    /// Gossip about peers whose guessed addresses have changed.
+    MovedPeers,
     /// Gossip about the snapshots of an earlier cluster.
     EarlierSnapshots,
     /// Digests of the pages that snapshots list.
@@ -167,6 +169,7 @@ impl Feature {
             Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
             Self::AgreedPromotions
             | Self::ExpiryPause
+            | Self::MovedPeers
             | Self::EarlierSnapshots
             | Self::SnapshotDigests => Level(10),
         }

@@ -5,6 +5,7 @@
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
 pub mod acme;
+pub mod address;
 pub mod alert;
 mod cbor;
 pub mod effect;

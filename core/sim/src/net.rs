@@ -4,12 +4,14 @@
 //! overtake each other. A lost message eventually breaks its connection. With [`NetConditions::uplink_rate`], the real wire protocol
 //! runs over lines with a rate and a queue instead.
 
+mod addresses;
 mod calls;
 mod dial;
 mod lines;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     time::Duration,
 };
 
@@ -186,8 +188,8 @@ struct SimConnection {
     held_events: Vec<NetEvent>,
     /// The host through which it goes, if any.
     relay: Option<usize>,
-    /// The relay's process has ended.
-    is_relay_down: bool,
+    /// The relay's process has ended, or an address on the path has changed.
+    is_severed: bool,
     /// The real wire protocol, which runs only if uplinks have a rate.
     wire: Option<Box<[WireEnd; 2]>>,
 }
@@ -206,6 +208,10 @@ pub struct Net {
     rng: Rng,
     zones: Vec<usize>,
     node_ids: Vec<NodeId>,
+    /// By host.
+    ips: BTreeMap<usize, IpAddr>,
+    /// Whether no name resolves.
+    pub do_names_fail: bool,
     /// The number of processes that have ended on each host. A connection attempt ends with its process. The next
     /// process uses the same ids again, so a late answer would be taken for another connection.
     crash_counts: Vec<u64>,
@@ -249,6 +255,8 @@ impl Net {
             crash_counts: vec![0; zones.len()],
             zones,
             node_ids,
+            ips: BTreeMap::new(),
+            do_names_fail: false,
             dials: BTreeSet::new(),
             waiting_legs: BTreeMap::new(),
             uplinks_free: BTreeMap::new(),
@@ -320,7 +328,7 @@ impl Net {
     }
 
     fn is_working(&self, conn: &SimConnection) -> bool {
-        conn.ends.iter().all(|end| end.alive) && !conn.is_relay_down && !self.is_cut(conn)
+        conn.ends.iter().all(|end| end.alive) && !conn.is_severed && !self.is_cut(conn)
     }
 
     /// The connections of a host that carry messages both ways: the peer and the number of each.
@@ -427,7 +435,7 @@ impl Net {
         let mut gone = Vec::new();
         for (number, conn) in &mut self.conns {
             if conn.relay == Some(host) {
-                conn.is_relay_down = true;
+                conn.is_severed = true;
                 gone.extend([(*number, 0), (*number, 1)]);
             }
             for at in [0, 1] {
@@ -527,7 +535,7 @@ impl Net {
         from: usize,
         event: NetEvent,
     ) -> Option<NetEvent> {
-        let conn = self.conns.get_mut(&number).filter(|conn| !conn.is_relay_down)?;
+        let conn = self.conns.get_mut(&number).filter(|conn| !conn.is_severed)?;
         if !self.blocked.is_empty()
             && conn.list_hops(from).iter().any(|hop| self.blocked.contains(hop))
         {

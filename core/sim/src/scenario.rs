@@ -199,6 +199,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "script" => {
             let script = seams::find_script(value).or_else(|| lines::find_script(value));
             let script = script.or_else(|| sites::find_script(value));
+            let script = script.or_else(|| crate::scripts::addresses::find_script(value));
             let script = script.or_else(|| crate::scripts::bans::find_script(value));
             let script = script.or_else(|| crate::scripts::alerts::find_script(value));
             let script = script.or_else(|| forks::find_script(value));

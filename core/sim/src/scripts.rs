@@ -1,6 +1,7 @@
 //! Runs that force the coincidence which a fault needs to show: they hold back effects of a node until the other events
 //! have happened.
 
+pub(crate) mod addresses;
 pub(crate) mod alerts;
 pub(crate) mod bans;
 pub(crate) mod cut_off;

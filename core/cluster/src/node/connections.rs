@@ -1,6 +1,6 @@
 //! The host's reports and questions about connections.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use mews_base::{api::Api, id::NodeId, time::Now};
 use mews_wire::{Identity, RateLimits, Rates, WireError};
@@ -48,6 +48,12 @@ impl Node {
         self.cluster.membership.handle_link_down(now, link, reason);
         self.end_hearing_if_due(now);
         self.reconcile(now);
+    }
+
+    /// Reports the IP address that has accepted a dialled connection. Call this before
+    /// [`Node::handle_link_up`].
+    pub fn record_reached_address(&mut self, link: LinkId, reached: SocketAddr) {
+        self.cluster.membership.record_reached_address(link, reached);
     }
 
     /// Reports that no process listens at a dialled address. Call this before [`Node::handle_link_down`].

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
     time::Duration,
 };
 
@@ -22,6 +21,7 @@ use super::{
     status::format_node_name,
 };
 use crate::{
+    address::is_loopback,
     effect::PeerError,
     rpc::{self, Reply, Request},
     trust::{Invitation, JoinRequest, KeyringFile, Secret, Welcome, check_node_name},
@@ -74,7 +74,9 @@ impl Command for TrustCommand {
         node.reconcile(now);
         let state = &node.cluster.membership.keyring;
         let port = node.cluster.membership.info.port;
-        Ok(TrustReport { file: state.file().clone(), is_saved: state.is_saved(), port })
+        let configured_address = node.trust.configured_address.clone();
+        let file = state.file().clone();
+        Ok(TrustReport { file, is_saved: state.is_saved(), port, configured_address })
     }
 }
 
@@ -85,6 +87,8 @@ pub struct TrustReport {
     pub is_saved: bool,
     /// The port at which this node listens for others.
     pub port: Option<u16>,
+    /// `rpc_public_addr`.
+    pub configured_address: Option<String>,
 }
 
 struct Guest {
@@ -130,7 +134,7 @@ impl Trust {
             configured_address: info.address.clone(),
             ..Self::default()
         };
-        info.address = info.address.take().or_else(|| file.public_address.clone());
+        info.address = info.address.take().or_else(|| file.find_announced_address());
         if let Some(name) = &file.name {
             info.hostname.clone_from(name);
         }
@@ -312,7 +316,7 @@ impl Trust {
     }
 
     fn check_address(&self, address: &str, cluster: &ClusterState) -> Result<(), String> {
-        if let Some(option) = self.loopback_option.filter(|_| !is_local_address(address)) {
+        if let Some(option) = self.loopback_option.filter(|_| !is_loopback(address)) {
             let port = cluster.membership.info.port.unwrap_or_default();
             return Err(format!(
                 "this node listens for other nodes only on this machine; set {option} to \
@@ -357,10 +361,10 @@ impl Trust {
                 ));
             }
             file.invitations.push(invitation);
-            if !is_local_address(&address) {
-                file.public_address = Some(address);
+            if !is_loopback(&address) {
+                file.record_invitation_address(address);
             }
-            Ok(file.public_address.clone())
+            Ok(file.find_announced_address())
         })?;
         cluster.membership.info.address = self.configured_address.clone().or(public);
         Ok(())
@@ -437,11 +441,6 @@ fn check_name_is_free(
 
 fn name_peer(membership: &Membership, node: NodeId) -> String {
     format_node_name(node, membership.peers.get(&node).and_then(|it| it.hostname.as_deref()))
-}
-
-fn is_local_address(address: &str) -> bool {
-    address.starts_with("localhost:")
-        || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback())
 }
 
 fn find_invitation(file: &KeyringFile, secret: Secret) -> Option<&Invitation> {

@@ -87,8 +87,10 @@ codes! {
     ONLY_RELAY = "only-relay": Warning, Soon, Own, Sound,
         meaning: "The nodes depend on a single node or zone to reach each other, and requests \
             would fail without it.",
-        way: Ask(Question::Weakness, "Forward the port for other nodes (usually 3901) in one more \
-            zone, or add a gateway.");
+        way: Ask(Question::Weakness, "Forward the port for other nodes (usually 3901) in at least \
+            two zones, or add a gateway. Each home that forwards a port needs a host name or a \
+            fixed IP address: give it to its node with `mewsd join --address`, or as \
+            `rpc_public_addr`.");
     RELAYED_IN_ZONE = "relayed-in-zone": Warning, Soon, Own, Sound,
         meaning: "Two nodes in the same zone are communicating through a relay.",
         way: Outside("On {node}, run `mews node connect HOST:PORT` with the local address of the \

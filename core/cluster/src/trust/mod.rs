@@ -14,7 +14,7 @@ pub use invitation::{Invitation, JoinRequest, JoinToken, Predecessor, Welcome, c
 pub use keyring::{Ban, Keyring, RivalBan};
 pub use mark::BanMark;
 
-use crate::cbor;
+use crate::{address::is_local, cbor};
 
 /// The first byte of the file.
 const FORMAT: u8 = 1;
@@ -44,8 +44,11 @@ pub struct KeyringFile {
     /// The `rpc_secret` before the first ban, for handshakes with members that lack the present secret.
     pub first_secret: Secret,
     pub invitations: Vec<Invitation>,
-    /// The address in this node's latest invitation for other machines.
+    /// The address in this node's latest invitation for other machines, or of `join --address`.
     pub public_address: Option<String>,
+    /// While `public_address` is a local one: the last one that works from elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outside_address: Option<String>,
     /// `mewsd join --name`, which replaces the host name.
     pub name: Option<String>,
     /// The node that has invited this one, with its address.
@@ -98,6 +101,19 @@ impl KeyringFile {
         self.invitations.clear();
         self.first_secret = welcome.first_secret;
         self.inviter = Some((token.node, token.address.clone()));
+    }
+
+    /// Records the address of an invitation. A local one must not replace the name by which other
+    /// homes find this node.
+    pub fn record_invitation_address(&mut self, address: String) {
+        let before = self.find_announced_address().filter(|before| !is_local(before));
+        self.outside_address = if is_local(&address) { before } else { None };
+        self.public_address = Some(address);
+    }
+
+    /// The address that this node tells its peers, unless its configuration has one.
+    pub fn find_announced_address(&self) -> Option<String> {
+        self.outside_address.as_ref().or(self.public_address.as_ref()).cloned()
     }
 }
 

@@ -175,6 +175,8 @@ pub struct Host {
     installation: Installation,
     /// The host that its configuration file names, if not the usual one.
     contact: Option<usize>,
+    /// Whether its configuration file has its own name. Otherwise, its peers must guess.
+    pub has_public_address: bool,
     rpc_secret: Secret,
     rng: Rng,
     /// The error of the wall clock, in milliseconds.
@@ -223,6 +225,7 @@ impl Host {
             options,
             installation: Installation::Configured,
             contact: None,
+            has_public_address: true,
             rpc_secret: Secret::default(),
             rng,
             clock_skew_ms: 0,

@@ -104,6 +104,15 @@ impl Host {
         node.map(|node| node.find_rate_limits(self.now(world), Some(peer))).unwrap_or_default()
     }
 
+    pub fn record_reached_address(&mut self, link: LinkId, reached: std::net::SocketAddr) {
+        self.process().node.record_reached_address(link, reached);
+    }
+
+    /// Deletes the file of peers.
+    pub fn forget_peers(&mut self) {
+        self.state_files.peers = None;
+    }
+
     pub fn record_local_address(&mut self, address: String) {
         self.process().node.record_local_address(address);
     }

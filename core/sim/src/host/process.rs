@@ -108,7 +108,7 @@ impl Host {
             seed,
             hostname: format!("host-{}", self.number),
             listen_port: Some(PORT),
-            public_address: Some(Net::address(self.number)),
+            public_address: self.has_public_address.then(|| Net::address(self.number)),
             disk: None,
             bootstrap,
             saved,

@@ -42,6 +42,12 @@ fn shake_hands(world: &World, hosts: &mut [Host], one: usize, other: usize) -> b
 impl Net {
     /// The host at its public address, or at the one in its own network.
     fn find_host(&self, address: &str) -> Option<usize> {
+        if let Ok(socket) = address.parse() {
+            return self.find_host_by_socket(socket);
+        }
+        if self.do_names_fail {
+            return None;
+        }
         let (name, port) = address.rsplit_once(':')?;
         let host = name.strip_prefix("host-").or(name.strip_prefix(LOCAL_PREFIX))?.parse().ok()?;
         (port.parse() == Ok(PORT) && host < self.zones.len()).then_some(host)
@@ -137,10 +143,13 @@ impl Net {
         } else {
             let from = dial.host;
             let protocol = hosts[dial.host].protocol().min(hosts[to].protocol());
-            let source = format!("host-{from}:{}", 40_000 + self.next_id % 20_000);
+            let source = self.format_source(from, 40_000 + (self.next_id % 20_000) as u16);
             let dialler = hosts[from].node;
             let theirs = hosts[to].link_accepted(world, dialler, protocol, source);
             self.add_connection(world, [(from, dial.link), (to, theirs)], None);
+            if let Some(reached) = self.find_socket(to) {
+                hosts[from].record_reached_address(dial.link, reached);
+            }
             self.report_link_up(world, hosts, dial, to);
         }
     }
@@ -224,7 +233,7 @@ impl Net {
         let held_events = Vec::new();
         self.conns.insert(
             number,
-            SimConnection { ends, calls, held_events, relay, is_relay_down: false, wire },
+            SimConnection { ends, calls, held_events, relay, is_severed: false, wire },
         );
     }
 }

@@ -21,6 +21,10 @@ macro_rules! test_scenarios {
 }
 
 test_scenarios! {
+    address_behind_a_failed_name,
+    address_changes_behind_a_name,
+    address_changes_in_a_lan,
+    address_changes_without_a_name,
     alerts_despite_obstacles,
     alerts_of_each_fault,
     alerts_stay_silent,

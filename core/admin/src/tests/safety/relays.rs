@@ -1,5 +1,7 @@
 //! Nodes that others need in order to reach each other.
 
+use mews_cluster::node::gossip::MovedPeer;
+
 use super::*;
 
 #[test]
@@ -25,6 +27,45 @@ fn the_only_relay_is_a_problem_and_two_forwarded_ports_are_none() {
             None => assert!(message.starts_with("Everything is safe"), "{message}"),
         }
     }
+}
+
+/// Each move names the reporting node, the peer that has moved, and whether that peer has called.
+fn report_moves(status: &mut Status, moves: &[(usize, usize, bool)]) {
+    for &(node, peer, has_called) in moves {
+        status.nodes[node].network.moved_peers.push(MovedPeer { peer: id(peer), has_called });
+    }
+}
+
+#[test]
+fn a_changed_address_is_a_problem_if_two_homes_would_depend_on_it() {
+    for (zones, open, moves, is_problem) in [
+        ("abc", &[0, 1][..], &[(2, 1, false)][..], true),
+        ("abc", &[0, 1, 2], &[(2, 1, true)], false),
+        ("abc", &[0, 1, 2], &[(2, 1, true), (1, 2, true)], true),
+        ("abcG", &[0, 1, 3], &[(2, 1, false)], false),
+        ("ab", &[0], &[(1, 0, false)], false),
+    ] {
+        let replication = zones.len().min(3).try_into().unwrap();
+        let mut status = build_cluster(zones, Parameters { replication, ..Parameters::default() });
+        open_ports(&mut status, open);
+        report_moves(&mut status, moves);
+        let has_problem = list_codes(&status).contains(&"only-relay".to_owned());
+        assert_eq!(has_problem, is_problem, "{zones} {moves:?}");
+        assert_eq!(status.find_needed_relays(), Default::default(), "plans judge the present");
+    }
+}
+
+#[test]
+fn accepting_a_changed_address_does_not_accept_an_only_relay() {
+    let mut status = build_three_copies("abc");
+    open_ports(&mut status, &[0, 1]);
+    report_moves(&mut status, &[(2, 1, false)]);
+    assert_eq!(status.assess_without(&[id(0)]).find_outage(), None, "a restart is allowed");
+    let problem = status.list_problems().remove(0);
+    status.accepted_problems.insert(problem.name(), problem.extent.unwrap());
+    assert!(list_codes(&status).is_empty());
+    open_ports(&mut status, &[0]);
+    assert_eq!(list_codes(&status), ["only-relay"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Connection attempts: to peers, to configured addresses, and to relays.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use mews_base::{
     id::NodeId,
@@ -44,6 +44,8 @@ pub(super) struct DialAttempt {
     segment_size: Option<u16>,
     /// The node that has answered in place of the expected one.
     wrong_peer: Option<NodeId>,
+    /// The IP address that has accepted the connection.
+    reached: Option<SocketAddr>,
 }
 
 impl Membership {
@@ -66,9 +68,13 @@ impl Membership {
             effects.push(NodeEffect::Close { link });
             return self.handle_self_dial(now, attempt);
         }
+        let mut failed_name = None;
         match attempt.target {
             DialTarget::Peer(id) => {
-                self.peers.entry(id).and_modify(|peer| peer.dialling = false);
+                if let Some(peer) = self.peers.get_mut(&id) {
+                    peer.dialling = false;
+                    failed_name = peer.failed_name.take();
+                }
             }
             DialTarget::Bootstrap(index) => {
                 let bootstrap = &mut self.bootstrap[index];
@@ -86,8 +92,34 @@ impl Membership {
         let mut state = Link::new(peer, protocol, true, address.clone(), now.mono);
         state.segment_size = attempt.segment_size;
         self.insert_link(link, state, now, effects);
-        if self.peers.get_mut(&peer).is_some_and(|peer| peer.confirm_address(&address)) {
+        if let Some(name) = &failed_name {
+            log::info!("node {peer} does not answer at {name}, but at its last address {address}");
+        }
+        // The IP address behind a name takes no place among the peer's addresses.
+        self.record_successful_dial(peer, &failed_name.unwrap_or(address), attempt.reached, now);
+    }
+
+    fn record_successful_dial(
+        &mut self,
+        id: NodeId,
+        address: &str,
+        reached: Option<SocketAddr>,
+        now: Now,
+    ) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let is_new = peer.confirm_address(address);
+        let before = peer.memory.clone();
+        if let Some(reached) = reached {
+            peer.memory.record_dial(address, reached, now.wall);
+        }
+        if is_new || peer.memory != before {
             self.save_soon(now);
+        }
+    }
+
+    pub(in crate::node) fn record_reached_address(&mut self, link: LinkId, reached: SocketAddr) {
+        if let Some(attempt) = self.attempts.get_mut(&link) {
+            attempt.reached = Some(reached);
         }
     }
 
@@ -125,6 +157,14 @@ impl Membership {
             DialTarget::Peer(id) => {
                 let Some(peer) = self.peers.get_mut(&id) else { return };
                 peer.dialling = false;
+                if peer.failed_name.take().is_some() {
+                    // The failure of the name has counted for both attempts.
+                    return;
+                }
+                if peer.memory.resolved.contains_key(&attempt.address) && !self.links.is_direct(id)
+                {
+                    peer.failed_name = Some(attempt.address.clone());
+                }
                 // The other addresses are guesses, and may well lead to strangers.
                 if peer.addresses.first() == Some(&attempt.address) {
                     peer.wrong_peer = attempt.wrong_peer;
@@ -176,7 +216,7 @@ impl Membership {
         let places = places.filter(|(_, place)| self.should_dial(place));
         let places = places.map(|(at, place)| (place.backoff.retry_at, DialTarget::Bootstrap(at)));
         let peers =
-            self.peers_to_dial().map(|(id, peer)| (peer.backoff.retry_at, DialTarget::Peer(*id)));
+            self.peers_to_dial().map(|(id, peer)| (peer.next_dial_at(), DialTarget::Peer(*id)));
         let mut due: Vec<_> = places.chain(peers).filter(|(at, _)| *at <= now.mono).collect();
         sort::by_key(&mut due, |(at, _)| *at);
         for (_, target) in due.into_iter().take(DIALS_MAX.saturating_sub(self.attempts.len())) {
@@ -215,6 +255,7 @@ impl Membership {
             deadline,
             segment_size,
             wrong_peer: None,
+            reached: None,
         };
         self.attempts.insert(link, attempt);
         effects.push(NodeEffect::Dial { link, address, expected, leg, segment_size });
@@ -225,7 +266,7 @@ impl Membership {
             return None;
         }
         let bootstrap = self.bootstrap.iter().filter(|place| self.should_dial(place));
-        let due = self.peers_to_dial().map(|(_, peer)| peer.backoff.retry_at);
+        let due = self.peers_to_dial().map(|(_, peer)| peer.next_dial_at());
         due.chain(bootstrap.map(|place| place.backoff.retry_at)).min()
     }
 }

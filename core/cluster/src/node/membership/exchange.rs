@@ -208,6 +208,9 @@ impl Membership {
         if level < Feature::EarlierSnapshots.level() {
             info.notices.snapshots = EarlierSnapshots::default();
         }
+        if level < Feature::MovedPeers.level() {
+            info.network.moved_peers.clear();
+        }
         if level < Feature::DoubtStates.level() {
             info.notices.doubt = DoubtState::default();
         }
@@ -314,6 +317,7 @@ impl Membership {
             self.path_probes.retain(|_, probed| *probed != dead);
             self.track_relay(peer);
         }
+        self.peers.get_mut(&peer)?.set_configured_address(gossip.info.address.as_deref());
         let guess = gossip.info.port.filter(|_| !outbound && relay.is_none()).and_then(|port| {
             let (host, _) = from.rsplit_once(':')?;
             Some(format!("{host}:{port}"))

@@ -13,6 +13,7 @@ use mews_store::block::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::address_memory::AddressMemory;
 use crate::node::status::Machine;
 use crate::{
     acme::Validity,
@@ -163,6 +164,20 @@ pub struct Network {
     /// It has not finished comparing its rows and blocks with the reachable nodes.
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_comparing: bool,
+    /// Not sent to nodes below level 10.
+    #[serde(rename = "m", default, skip_serializing_if = "Vec::is_empty")]
+    pub moved_peers: Vec<MovedPeer>,
+}
+
+/// A peer that the reporting node dials at a guessed public address, which has changed recently.
+/// Neither of the two has a configured address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedPeer {
+    #[serde(rename = "i")]
+    pub peer: NodeId,
+    /// The peer has dialled the reporting node since that change.
+    #[serde(rename = "c", default, skip_serializing_if = "is_default")]
+    pub has_called: bool,
 }
 
 /// The network path from a peer to the reporting node.
@@ -504,4 +519,7 @@ pub struct Known {
     /// Only in the file of peers: the beginning of a member's present absence.
     #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
     pub absent_since: Option<Timestamp>,
+    /// Only in the file of peers.
+    #[serde(rename = "m", default, skip_serializing_if = "is_default")]
+    pub memory: AddressMemory,
 }

@@ -4,6 +4,7 @@
 //! other nodes. A node whose address has changed dials the others itself, and they tell the rest. Every second, a node
 //! exchanges its state with a few others that lack some of it; after a layout change, it does so at once.
 
+mod address_memory;
 mod admission;
 mod ban_mark;
 mod bootstrap;
@@ -58,7 +59,7 @@ use super::{
     links::{Link, LinkId, Links},
     peers::{DialBackoff, PeerState, canonicalize_address},
 };
-use crate::effect::EffectId;
+use crate::{address::parse_ip, effect::EffectId};
 use mews_base::{
     id::{ClusterId, Hash, NodeId},
     level::Level,
@@ -230,9 +231,10 @@ impl Membership {
                 this.progress.restore_count(own.map_or(0, |own| own.progress));
                 for known in &known {
                     this.merge_peer(known, now);
-                    this.peers
-                        .entry(known.id)
-                        .and_modify(|it| it.absent_since = known.absent_since);
+                    if let Some(peer) = this.peers.get_mut(&known.id) {
+                        peer.absent_since = known.absent_since;
+                        peer.restore_memory(known.memory.clone());
+                    }
                 }
                 let forked = known.iter().filter(|known| known.is_forked);
                 this.record_forked(&forked.map(|known| known.id).collect(), now);
@@ -351,6 +353,12 @@ impl Membership {
         if peer != self.me {
             let state = Link::new(peer, protocol, false, canonicalize_address(address), now.mono);
             self.insert_link(link, state, now, effects);
+            let caller = parse_ip(address);
+            if let Some(entry) = self.peers.get_mut(&peer)
+                && std::mem::replace(&mut entry.memory.caller, caller) != caller
+            {
+                self.save_soon(now);
+            }
         }
         link
     }
@@ -502,6 +510,7 @@ impl Membership {
             self.increment_progress(now);
             self.record_absences(now, summary);
             self.classify_lines(now.mono);
+            self.publish_moved_peers(now);
             self.search_relays(now, summary, effects);
             self.improve_relays(now, summary, effects);
             self.probe_processes(now, summary, effects);

@@ -7,12 +7,14 @@ use mews_base::{
     id::{ClusterId, Hash, NodeId},
     level::Level,
     seed::Seed,
+    sort,
     time::{Instant, Now, Timestamp},
 };
 use mews_wire::Rates;
 
 use super::{
     PathMtu, PeerSide, Separation,
+    address_memory::AddressMemory,
     gossip::{LineageDigest, NodeInfo},
 };
 use crate::node::status::Machine;
@@ -150,8 +152,11 @@ pub(in crate::node) struct PeerState {
     pub(in crate::node) wrong_peer: Option<NodeId>,
     /// When the latest gossip that it has answered was sent.
     pub(in crate::node) gossiped_at: Option<Instant>,
-    /// Possible addresses, best first.
+    /// Possible addresses: the one that has worked most recently, then lasting ones, then guesses.
     pub(in crate::node) addresses: Vec<String>,
+    pub(in crate::node) memory: AddressMemory,
+    /// A name that has just failed. The next attempt goes to the last IP address behind it.
+    pub(in crate::node) failed_name: Option<String>,
     /// The index of the next address to try.
     pub(in crate::node) address_index: usize,
     pub(in crate::node) backoff: DialBackoff,
@@ -217,12 +222,36 @@ impl PeerState {
             self.addresses.pop();
         }
         // Insert it after the address that is known to work.
-        self.addresses.insert(self.addresses.len().min(1), address);
+        self.addresses.insert(self.addresses.len().min(1), address.clone());
+        self.sort_addresses();
         debug_assert!(self.addresses.len() <= ADDRESSES_MAX);
         // A new address may be right, so it does not wait for the backoff of the old ones.
-        self.address_index = self.addresses.len().min(2) - 1;
+        self.address_index = self.addresses.iter().position(|it| *it == address).unwrap_or(0);
         self.backoff.retry_at = Instant(0);
         true
+    }
+
+    /// Puts the lasting addresses before the guesses. Otherwise, the guesses at a home whose IP
+    /// address changes each night would delay its name, and finally displace that name.
+    fn sort_addresses(&mut self) {
+        self.memory.resolved.retain(|name, _| self.addresses.contains(name));
+        if let Some(others) = self.addresses.get_mut(1..) {
+            sort::by_key(others, |address| self.memory.rank_address(address));
+        }
+    }
+
+    pub(in crate::node) fn restore_memory(&mut self, memory: AddressMemory) {
+        self.memory = memory;
+        self.sort_addresses();
+    }
+
+    /// Records the address that the peer announces itself.
+    pub(in crate::node) fn set_configured_address(&mut self, address: Option<&str>) {
+        let address = address.filter(|address| is_address(address)).map(canonicalize_address);
+        if self.memory.configured != address {
+            self.memory.configured = address;
+            self.sort_addresses();
+        }
     }
 
     /// Records that the peer was reached at this address. Returns whether the address has changed.
@@ -230,6 +259,7 @@ impl PeerState {
         let changed = self.addresses.first().is_none_or(|first| first != address);
         self.addresses.retain(|known| known != address);
         self.addresses.insert(0, address.to_owned());
+        self.sort_addresses();
         self.addresses.truncate(ADDRESSES_MAX);
         changed
     }
@@ -247,7 +277,16 @@ impl PeerState {
         self.addresses.iter().filter_map(|address| self.dial_errors.get(address).cloned()).collect()
     }
 
+    /// When the next attempt is due. One in place of a failed name does not wait.
+    pub(in crate::node) fn next_dial_at(&self) -> Instant {
+        if self.failed_name.is_some() { Instant(0) } else { self.backoff.retry_at }
+    }
+
     pub(in crate::node) fn next_address(&mut self) -> Option<String> {
+        if let Some(last) = self.failed_name.as_ref().and_then(|it| self.memory.resolved.get(it)) {
+            return Some(last.clone());
+        }
+        self.failed_name = None;
         let address = self.addresses[self.address_index.checked_rem(self.addresses.len())?].clone();
         self.address_index = (self.address_index + 1) % self.addresses.len();
         Some(address)
@@ -297,6 +336,20 @@ mod tests {
         );
         assert!(peer.confirm_address("host:9") && !peer.confirm_address("host:9"));
         assert_eq!(peer.addresses[..2], ["host:9", "host:1"]);
+    }
+
+    #[test]
+    fn guesses_never_displace_the_configured_address() {
+        let mut peer = PeerState::default();
+        peer.set_configured_address(Some("office:1"));
+        peer.add_address("office:1");
+        for serial in 1..=20 {
+            let guess = format!("203.0.113.{serial}:1");
+            peer.add_address(&guess);
+            assert_eq!(peer.next_address().as_ref(), Some(&guess));
+            peer.confirm_address(&guess);
+            assert_eq!(peer.addresses[..2], [guess.as_str(), "office:1"]);
+        }
     }
 
     #[test]

@@ -75,6 +75,7 @@ impl Membership {
             hostname: peer.hostname.clone(),
             is_forked: peer.separation == Separation::Forked,
             absent_since: peer.absent_since,
+            memory: peer.memory.clone(),
         });
         let me = Known { id: self.me, progress: self.progress.count(), ..Known::default() };
         let me = Some(me).filter(|me| me.progress > 0);

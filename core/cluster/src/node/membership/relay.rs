@@ -212,8 +212,7 @@ impl Membership {
         if self.attempts.len() >= 2 * DIALS_MAX {
             return Err(PeerError::Busy);
         }
-        let address = self.peers.get(&relay).and_then(|relay| relay.addresses.first().cloned());
-        let address = address.ok_or(PeerError::Unreachable)?;
+        let address = self.find_relay_address(relay).ok_or(PeerError::Unreachable)?;
         let Meeting { ticket, peer, is_forwarded } = meeting;
         let target =
             DialTarget::Relayed { peer, relay, leg: RelayLeg { ticket, is_dialer: !is_forwarded } };

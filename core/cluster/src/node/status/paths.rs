@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mews_base::id::NodeId;
 
 use super::{NodeStatus, Status};
-use crate::node::gossip::{LINES_MAX, Line};
+use crate::node::gossip::{LINES_MAX, Line, MovedPeer};
 
 /// The connection between two running nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,17 @@ impl Path {
 impl NodeStatus {
     fn find_line(&self, peer: NodeId) -> Option<&Line> {
         self.network.lines.iter().find(|line| line.peer == peer)
+    }
+
+    fn find_moved_peer(&self, peer: NodeId) -> Option<&MovedPeer> {
+        self.network.moved_peers.iter().find(|moved| moved.peer == peer)
+    }
+
+    /// Whether this node would lose the peer at the next change of the peer's address, unless a
+    /// third node helps: the peer cannot dial back, or only at an address that changes too.
+    fn could_lose(&self, peer: &Self) -> bool {
+        let has_moved_too = peer.find_moved_peer(self.id).is_some();
+        self.find_moved_peer(peer.id).is_some_and(|moved| !moved.has_called || has_moved_too)
     }
 
     /// The path to a peer that its list of lines lacks.
@@ -71,7 +82,37 @@ pub(super) fn are_connected(one: &NodeStatus, other: &NodeStatus, running: &[&No
     }
 }
 
+/// Like [`are_connected`], once the guessed addresses that have changed recently change again. Two
+/// nodes then need a third one that reaches both, and tells them the addresses or relays.
+pub(super) fn stay_connected(
+    one: &NodeStatus,
+    other: &NodeStatus,
+    running: &[&NodeStatus],
+) -> bool {
+    let is_lasting = |one: &NodeStatus, other: &NodeStatus| {
+        find_path(one, other) == Path::Direct && !one.could_lose(other) && !other.could_lose(one)
+    };
+    let is_between = |third: &&NodeStatus| {
+        [one, other].into_iter().all(|end| end.id != third.id && is_lasting(third, end))
+    };
+    one.id == other.id
+        || match find_path(one, other) {
+            Path::Unknown => true,
+            Path::Cut => false,
+            Path::Direct | Path::Relayed(_) => {
+                is_lasting(one, other) || running.iter().any(is_between)
+            }
+        }
+}
+
 impl Status {
+    /// The running nodes that another one could lose at the next change of their address.
+    pub fn list_moving_nodes(&self) -> Vec<NodeId> {
+        let running = || self.nodes.iter().filter(|node| node.up);
+        let moving = running().filter(|node| running().any(|other| other.could_lose(node)));
+        moving.map(|node| node.id).collect()
+    }
+
     /// The pairs of nodes that talk through a third, with that relay.
     pub fn list_relayed_pairs(&self) -> BTreeSet<([NodeId; 2], NodeId)> {
         let nodes = self.nodes.iter().filter(|node| node.up);

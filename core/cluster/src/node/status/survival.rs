@@ -6,6 +6,7 @@
 //! | caller | state |
 //! |---|---|
 //! | the health, and the problem `only-relay` | the present one without each node, and without each zone |
+//! | `only-relay`, in addition | the same, after the next change of recently changed addresses |
 //! | "switch it off" | the present one without all nodes that it is said of |
 //! | a remedy that restarts a node, and MinIO's maintenance check | the present one without that node |
 //! | a plan | the one during the change, and the one after it |
@@ -19,7 +20,11 @@ use std::{
 
 use mews_base::id::{ClusterId, NodeId};
 
-use super::{NodeStatus, Status, copies::Availability, paths::are_connected};
+use super::{
+    NodeStatus, Status,
+    copies::Availability,
+    paths::{are_connected, stay_connected},
+};
 use crate::{
     placement::{
         layout::Layout,
@@ -28,6 +33,9 @@ use crate::{
     problem::{format_id, format_ids, join_some},
     view::Consistency,
 };
+
+/// Whether two nodes reach each other while these nodes run.
+type ConnectionTest = fn(&NodeStatus, &NodeStatus, &[&NodeStatus]) -> bool;
 
 /// The requests that fail, the worst first. Each kind includes the later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,11 +171,7 @@ impl Status {
         self.assess_at_each_node(off, |_, _, _| true)
     }
 
-    fn assess_at_each_node(
-        &self,
-        off: &[NodeId],
-        are_connected: fn(&NodeStatus, &NodeStatus, &[&NodeStatus]) -> bool,
-    ) -> Service {
+    fn assess_at_each_node(&self, off: &[NodeId], are_connected: ConnectionTest) -> Service {
         let running = self.nodes.iter().filter(|node| node.up && !off.contains(&node.id));
         let running: Vec<&NodeStatus> = running.collect();
         let members = self.lineage.members();
@@ -230,9 +234,22 @@ impl Status {
         if !self.has_indirect_paths() {
             return WeakPoints::default();
         }
+        self.find_needed_for_connections(are_connected)
+    }
+
+    /// The nodes and zones that connections need if the [moving](Self::list_moving_nodes) addresses
+    /// change again. Only `only-relay` asks, because a change during a short restart is unlikely.
+    pub fn find_needed_after_moves(&self) -> WeakPoints {
+        if self.list_moving_nodes().is_empty() {
+            return WeakPoints::default();
+        }
+        self.find_needed_for_connections(stay_connected)
+    }
+
+    fn find_needed_for_connections(&self, are_connected: ConnectionTest) -> WeakPoints {
         let present = self.assess_without(&[]);
         self.find_weak_points(|off| {
-            let without = self.assess_without(off);
+            let without = self.assess_at_each_node(off, are_connected);
             without.find_decline(&present).is_some()
                 && without.find_decline(&self.assess_connected_without(off)).is_some()
         })

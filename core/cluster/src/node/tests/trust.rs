@@ -47,6 +47,10 @@ pub(super) fn is_alone(net: &Net, host: usize) -> bool {
 }
 
 fn invite_one(net: &mut Net) {
+    invite_at(net, "host-0:1");
+}
+
+fn invite_at(net: &mut Net, address: &str) {
     let created = net.clock(0).wall;
     let expires = created.after(SECOND * 3600);
     let invitation = Invitation {
@@ -57,7 +61,28 @@ fn invite_one(net: &mut Net) {
         guests: [].into(),
         predecessor: None,
     };
-    control_trust(net, 0, TrustCommand::Invite(invitation, "host-0:1".to_owned())).unwrap();
+    control_trust(net, 0, TrustCommand::Invite(invitation, address.to_owned())).unwrap();
+}
+
+#[test]
+fn peers_learn_the_public_name_despite_invitations_with_a_local_address() {
+    let mut net = Net::running(2);
+    for (invited, announced) in [
+        ("192.168.1.5:1", "192.168.1.5:1"),
+        ("home.example.org:1", "home.example.org:1"),
+        ("192.168.1.5:1", "home.example.org:1"),
+        ("nas:1", "home.example.org:1"),
+        ("203.0.113.1:1", "203.0.113.1:1"),
+    ] {
+        invite_at(&mut net, invited);
+        net.run_for(5 * SECOND);
+        net.stop(0);
+        net.start(0);
+        net.run_for(10 * SECOND);
+        let home = &net.node(1).cluster.membership.peers[&host_id(0)];
+        assert_eq!(home.info.as_ref().unwrap().address.as_deref(), Some(announced));
+        assert!(home.addresses[..2].contains(&announced.to_owned()), "{:?}", home.addresses);
+    }
 }
 
 /// `None` if the connection is refused.

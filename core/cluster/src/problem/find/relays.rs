@@ -6,7 +6,7 @@ use mews_base::id::NodeId;
 
 use crate::{
     node::status::Status,
-    problem::{Problem, Subject, code, format_id},
+    problem::{Problem, Subject, code, format_id, format_ids},
 };
 
 pub(super) fn find_problems(status: &Status) -> Vec<Problem> {
@@ -37,11 +37,32 @@ fn find_only_relay(status: &Status) -> Option<Problem> {
         return None;
     }
     let relays = status.find_needed_relays();
-    let mut seen = relays.describe_as_relays()?;
-    for node in status.list_down_members() {
-        seen += &format!(" The gateway {} is down.", format_id(node));
+    let mut sentences = Vec::new();
+    let mut extents = Vec::new();
+    if let Some(sentence) = relays.describe_as_relays() {
+        sentences.push(sentence);
+        extents.push(relays.list_names().join(", "));
     }
-    Some(code::ONLY_RELAY.report(Subject::Cluster, seen).acceptable(relays.list_names().join(", ")))
+    let mut after_moves = status.find_needed_after_moves();
+    after_moves.nodes.retain(|node| !relays.nodes.contains(node));
+    after_moves.zones.retain(|zone| !relays.zones.contains(zone));
+    if !after_moves.is_empty() {
+        sentences.push(format!(
+            "Other nodes know {} only by an IP address that has changed within the last 30 days. \
+             If that address changes again while {} is down, requests fail.",
+            format_ids(&status.list_moving_nodes()),
+            after_moves.format_alternatives()
+        ));
+        extents.push(format!("addresses without {}", after_moves.list_names().join(", ")));
+    }
+    if sentences.is_empty() {
+        return None;
+    }
+    for node in status.list_down_members() {
+        sentences.push(format!("The gateway {} is down.", format_id(node)));
+    }
+    let problem = code::ONLY_RELAY.report(Subject::Cluster, sentences.join(" "));
+    Some(problem.acceptable(extents.join("+")))
 }
 
 /// One problem for each node that has a relay to a later node of its zone.

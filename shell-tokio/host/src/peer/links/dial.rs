@@ -52,6 +52,9 @@ pub(crate) fn dial_peer<R: Runtime>(
         }
         match run.connect(segment_size).await {
             Ok(mut stream) => {
+                if let Some(reached) = run.reached {
+                    host.with_node(|node| node.record_reached_address(id, reached));
+                }
                 report_local_address(&host, &stream);
                 run.run_until_closed(&mut stream).await;
             }
