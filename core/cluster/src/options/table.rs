@@ -116,6 +116,7 @@ pub const OPTIONS: &[(&str, Scope)] = &[
     ("--name", Machine),
     ("--zone", Machine),
     ("--capacity", Machine),
+    ("--address", Machine),
     ("--gateway", Machine),
     ("MEWS_CREATE_STORE", Machine),
     ("MEWS_JOIN", Machine),

@@ -36,11 +36,15 @@ pub struct JoinArgs {
     /// the disk)
     #[argh(option)]
     capacity: Option<String>,
+    /// HOST or HOST:PORT at which other nodes reach this one, if its router forwards a port; also
+    /// for a node that has already joined (default: rpc_public_addr, or the address used last time)
+    #[argh(option)]
+    address: Option<String>,
     /// serve requests without storing copies, for example alongside an application (default:
     /// MEWS_GATEWAY)
     #[argh(switch)]
     gateway: bool,
-    /// configuration file to use instead of --dir and the address options
+    /// configuration file to use instead of --dir and the --*-addr options
     #[argh(option)]
     config: Option<String>,
     /// data directory (default: ./mews-data, then /var/lib/mews)
@@ -116,7 +120,9 @@ impl JoinArgs {
             tags: Vec::new(),
         };
         role.check().map_err(|error| error.to_string())?;
-        Ok(Box::new(JoinOptions { token, name, zone, capacity, is_gateway, exits: self.no_serve }))
+        let address = self.address.clone();
+        let exits = self.no_serve;
+        Ok(Box::new(JoinOptions { token, name, zone, capacity, address, is_gateway, exits }))
     }
 }
 

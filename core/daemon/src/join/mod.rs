@@ -15,7 +15,7 @@ use mews_admin_api::{
 };
 use mews_base::{id::NodeId, seed::Seed};
 use mews_cluster::{
-    node::{control, status::Status},
+    node::{Contact, control, status::Status},
     rpc::AdminCall,
     task::{Cx, Reason, Task},
     trust::JoinToken,
@@ -38,9 +38,27 @@ pub struct JoinOptions {
     pub name: Option<String>,
     pub zone: Option<String>,
     pub capacity: Option<u64>,
+    /// `--address`, as typed.
+    pub address: Option<String>,
     pub is_gateway: bool,
     /// `--no-serve`.
     pub exits: bool,
+}
+
+/// The `HOST:PORT` for the text of `--address`, at a node that listens on `port`.
+pub fn complete_own_address(setup: &Setup, text: &str, port: u16) -> Result<String, StartupError> {
+    let Some(address) = Contact::complete_address(text, port) else {
+        return Err(StartupError::explained(format!(
+            "invalid --address {text:?}; expected HOST or HOST:PORT, such as office.example.org"
+        )));
+    };
+    match &setup.rpc_public {
+        Some(configured) if *configured != address => Err(StartupError::explained(format!(
+            "rpc_public_addr or MEWS_ADDRESS sets the address of this node to {configured}; change \
+             that setting, and remove --address"
+        ))),
+        Some(_) | None => Ok(address),
+    }
 }
 
 /// Why a node has not got the secrets of the cluster.

@@ -15,6 +15,7 @@ pub struct JoinProgress {
     pub name: Option<String>,
     pub zone: Option<String>,
     pub capacity: Option<u64>,
+    pub address: Option<String>,
     pub is_gateway: bool,
     /// Whether the node has stored the secrets of the cluster.
     pub is_admitted: bool,
@@ -32,6 +33,7 @@ impl JoinProgress {
             name: options.name.clone(),
             zone: options.zone.clone(),
             capacity: options.capacity,
+            address: options.address.clone(),
             is_gateway: options.is_gateway,
             is_admitted: false,
             predecessor: saved.and_then(|saved| saved.predecessor),
@@ -55,6 +57,7 @@ impl JoinProgress {
             "name": self.name,
             "zone": self.zone,
             "capacity": self.capacity,
+            "address": self.address,
             "is_gateway": self.is_gateway,
             "is_admitted": self.is_admitted,
             "predecessor": self.predecessor.map(|node| node.to_string()),
@@ -71,6 +74,7 @@ impl JoinProgress {
             name: file["name"].as_str().map(str::to_owned),
             zone: file["zone"].as_str().map(str::to_owned),
             capacity: file["capacity"].as_u64(),
+            address: file["address"].as_str().map(str::to_owned),
             // Release 0.5.0 does not write it.
             is_gateway: file["is_gateway"] == true,
             is_admitted: file["is_admitted"].as_bool()?,
@@ -99,6 +103,7 @@ mod tests {
             name: None,
             zone: Some("attic".to_owned()),
             capacity: Some(5),
+            address: Some("attic.example.org".to_owned()),
             is_gateway: true,
             exits: false,
         };

@@ -55,7 +55,7 @@ pub async fn run<R: Runtime>(
     let tls_apis = bind_apis::<R>(setup, setup.tls_apis(), true, &mut listeners)?;
     let rpc = bind_listener::<R>(setup.rpc)?;
     let bound = BoundAddresses { rpc: rpc.1, apis, tls_apis };
-    let join = join::begin_join::<R>(setup, &store_dir).await?;
+    let join = join::begin_join::<R>(setup, &store_dir, bound.rpc.port()).await?;
     let (host, database_failure) = start::start_host(runtime, &store_dir, setup, bounds, &bound)?;
     folder::record_start(setup);
     let tls = setup.tls.as_ref().map(|_| TlsAcceptor::new(&host, setup, certificates.clone()));

@@ -22,7 +22,7 @@ use mews_core::{
     placement::lineage::Lineage,
     rpc::{self, Reply, Request},
     seed::Seed,
-    trust::{JoinRequest, Welcome},
+    trust::{JoinRequest, KeyringFile, Welcome},
     wire::{Connection, Event, Identity, Priority, WireError},
 };
 
@@ -78,9 +78,39 @@ fn remove_progress(meta: &Path) -> Result<(), StartupError> {
     if_found(fs::remove_file(&path)).map(drop).map_err(startup_error(&path))
 }
 
+/// Does all of a join that precedes the start of the node, which listens for others on `port`.
+pub(super) async fn begin_join<'a, R: Runtime>(
+    setup: &'a Setup,
+    store_dir: &StoreDir,
+    port: u16,
+) -> Result<Option<PendingJoin<'a>>, StartupError> {
+    let complete = |text: &String| join::complete_own_address(setup, text, port);
+    // A later refusal would have used up the token.
+    let given = setup.join.as_ref().and_then(|it| it.address.as_ref()).map(complete).transpose()?;
+    let pending = seek_admission::<R>(setup, store_dir).await?;
+    let interrupted = pending.as_ref().and_then(|it| it.progress.address.as_deref());
+    let address = given.or_else(|| Contact::complete_address(interrupted?, port));
+    if let Some(address) = address {
+        save_own_address(Path::new(&setup.metadata_dir), address)?;
+    }
+    Ok(pending)
+}
+
+fn save_own_address(meta: &Path, address: String) -> Result<(), StartupError> {
+    let files = StateFiles { meta: meta.to_owned() };
+    let before = files.load_keyring()?;
+    let keyring =
+        KeyringFile { public_address: Some(address), outside_address: None, ..before.clone() };
+    if keyring == before {
+        return Ok(());
+    }
+    let saved = files.save(StateFile::Keyring, &keyring.encode());
+    saved.map_err(startup_error(&files.path(StateFile::Keyring)))
+}
+
 /// Gets the secrets, unless the node has joined before. Without a token, it continues an interrupted join. Blocks: no
 /// other task runs yet.
-pub(super) async fn begin_join<'a, R: Runtime>(
+async fn seek_admission<'a, R: Runtime>(
     setup: &'a Setup,
     store_dir: &StoreDir,
 ) -> Result<Option<PendingJoin<'a>>, StartupError> {

@@ -148,6 +148,29 @@ fn a_copied_data_directory_fills_a_new_node() {
 }
 
 #[test]
+fn joined_node_keeps_its_address_across_restarts() {
+    let home = CliRunner::start(&programs::mewsd());
+    let token = home.create_token();
+    let dir = Arc::new(tempfile::tempdir().expect("a temporary directory"));
+    let join = |words: &[&str]| {
+        let args = build_args(dir.path(), &[&["join", "--no-serve"], words].concat());
+        let output = Command::new(programs::mewsd()).args(args).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+    };
+    join(&[&token, "--name", "office", "--address", "127.0.0.1:1"]);
+    for address in ["127.0.0.1:1", "127.0.0.1:2"] {
+        let args = vec!["--dir".to_owned(), dir.path().display().to_string()];
+        let daemon = Daemon::launch_with(&programs::mewsd(), Arc::clone(&dir), args, Vec::new());
+        let mut office = CliRunner { daemon };
+        let status = office.json(&["status"]);
+        let mut nodes = status["nodes"].as_array().expect("the nodes").iter();
+        assert!(nodes.any(|it| it["hostname"] == "office" && it["addr"] == address), "{status}");
+        office.daemon.kill();
+        join(&["--address", "127.0.0.1:2"]);
+    }
+}
+
+#[test]
 fn failed_join_names_its_cause() {
     let mut home = CliRunner::start(&programs::mewsd());
     let fresh = tempfile::tempdir().expect("a temporary directory");
@@ -163,6 +186,7 @@ fn failed_join_names_its_cause() {
     let token: JoinToken = text.parse().expect("a token");
     expect_refusal(fresh.path(), &[], "missing token");
     expect_refusal(fresh.path(), &[&text[..60]], "incomplete");
+    expect_refusal(fresh.path(), &[&text, "--address", "http://office"], "invalid --address");
     expect_refusal(fresh.path(), &[&text], "already has a node named");
     let pinned = JoinToken { node: NodeId([9; 32]), ..token.clone() };
     expect_refusal(fresh.path(), &[&pinned.encode()], "another node");

@@ -121,6 +121,7 @@ impl CarefulOperator<'_> {
             name: None,
             zone: has_zone.then(|| format!("zone-{}", cluster.net.zone(host))),
             capacity: None,
+            address: None,
             is_gateway: false,
             is_admitted: true,
             predecessor,
