@@ -95,6 +95,7 @@ pub(super) fn show_invitation(created: &api::CreateInvitationResponse) -> Page {
             "They connect to {}. Behind a router, forward that TCP port to this machine.",
             created.address
         ))
+        .lines(created.warning.clone())
         .line(format!(
             "Keep the token secret: each node can read and delete all data. `mews node revoke \
              {id}` ends it."

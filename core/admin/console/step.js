@@ -9,11 +9,12 @@ const paragraphs = (lines) => lines.map((line) => h("p", {}, formatCommands(line
 export const showMessage = (title, lines) => dialog({ title, body: paragraphs(lines), cancel: "Close" });
 
 /** The commands with which a new machine joins. */
-export function describeInvitation({ token, invitation }) {
+export function describeInvitation({ token, invitation, warning }) {
   const commands = { Program: `mewsd join ${token}`, Package: `sudo mews-setup --join ${token}`, Container: `MEWS_JOIN=${token}` };
   return [
     tabs("Installation", Object.fromEntries(Object.entries(commands).map(([name, text]) => [name, copyable(text)]))),
     h("p", {}, `The token lets ${count(invitation.nodes, "node")} join until ${time(invitation.expiration)}. Keep it secret, because any node can read and delete all data.`),
+    ...paragraphs(warning ? [warning] : []),
   ];
 }
 

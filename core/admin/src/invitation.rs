@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use mews_admin_api::api::{self, ErrorCode, InvitationRequest, RevokeInvitationRequest};
 use mews_base::{date, time::Timestamp};
 use mews_cluster::{
+    address::{is_local, is_loopback},
     node::{Contact, TrustCommand, status::Status},
     problem::format_id,
     task::Cx,
@@ -45,14 +46,16 @@ pub(super) async fn choose_address(
     status: &Status,
     address: Option<String>,
 ) -> Result<String, AdminError> {
-    let own = status.find_node(status.node).and_then(|it| it.address.clone());
+    let trust = control_trust(cx, TrustCommand::Read).await?;
+    let listening = status.find_node(status.node).and_then(|it| it.address.clone());
+    let own = trust.configured_address.or(trust.file.public_address).or(listening);
     let own = own.filter(|it| !it.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback()));
     let address = address.or(own).ok_or_else(|| {
         let message = "this node does not know its address; give the name or IP address at which \
                        the new nodes reach it, with --address";
         AdminError::invalid(message).with_refusal(api::Refusal::NoAddress)
     })?;
-    let port = control_trust(cx, TrustCommand::Read).await?.port.unwrap_or_default();
+    let port = trust.port.unwrap_or_default();
     let address = Contact::complete_address(address.trim(), port).ok_or_else(|| {
         AdminError::invalid(format!(
             "invalid address {address:?}; expected HOST or HOST:PORT, such as home.example.org"
@@ -91,12 +94,42 @@ async fn save_invitation(
     let invitation = Invitation { secret, created, expires, nodes_max, guests, predecessor };
     save_change(cx, TrustCommand::Invite(invitation.clone(), address.clone())).await?;
     let token = JoinToken { node: cx.view().node, address: address.clone(), secret }.encode();
+    let trust = control_trust(cx, TrustCommand::Read).await?;
+    let outside = trust.file.outside_address.as_deref();
     Ok(api::CreateInvitationResponse {
         token,
+        warning: warn_of_local_address(&address, trust.configured_address.as_deref(), outside),
         address,
         invitation: describe_invitation(&invitation, created),
         replaces,
     })
+}
+
+/// A joined machine knows two addresses of this node: the one in its token, and the announced one,
+/// which is `configured`, or else `outside`.
+fn warn_of_local_address(
+    address: &str,
+    configured: Option<&str>,
+    outside: Option<&str>,
+) -> Option<String> {
+    if !is_local(address) || is_loopback(address) {
+        return None;
+    }
+    if let Some(announced) = configured.or(outside).filter(|announced| !is_local(announced)) {
+        return Some(format!(
+            "{address} is a local address. A machine that moves elsewhere will connect to \
+             {announced} instead, so check that address before the move."
+        ));
+    }
+    let step = match configured {
+        Some(_) => "set `rpc_public_addr` of this node to HOST:PORT, and restart it",
+        None => "run `mews node invite --address HOST` here; you need not use that token",
+    };
+    Some(format!(
+        "{address} is a local address, so the new machine will not connect from elsewhere, except \
+         through a VPN. Before you move it, {step}. HOST is the public name or fixed IP address \
+         of this site."
+    ))
 }
 
 fn describe_invitation(invitation: &Invitation, now: Timestamp) -> api::InvitationResp {
@@ -127,7 +160,24 @@ pub(super) async fn revoke(
 
 #[cfg(test)]
 mod tests {
-    use super::Contact;
+    use super::*;
+
+    #[test]
+    fn invitation_with_a_local_address_says_how_to_connect_from_elsewhere() {
+        let name = Some("home.example.org:1");
+        for (configured, outside, expected) in [
+            (None, None, "Before you move it, run `mews node invite --address HOST`"),
+            (Some("10.0.0.1:1"), name, "Before you move it, set `rpc_public_addr`"),
+            (None, name, "will connect to home.example.org:1"),
+            (name, None, "will connect to home.example.org:1"),
+        ] {
+            let warning = warn_of_local_address("192.168.1.5:1", configured, outside).unwrap();
+            assert!(warning.contains(expected), "{warning}");
+        }
+        for address in ["home.example.org:1", "203.0.113.1:1", "100.64.0.1:1", "127.0.0.1:1"] {
+            assert_eq!(warn_of_local_address(address, None, None), None);
+        }
+    }
 
     #[test]
     fn address_of_an_invitation_gets_the_port_of_the_node() {
