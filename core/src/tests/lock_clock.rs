@@ -1,4 +1,4 @@
-//! A retention on a single node whose clock has jumped ahead.
+//! A retention on a single node whose clock has jumped ahead, or that is off for most of the time.
 
 use std::time::Duration;
 
@@ -82,5 +82,88 @@ fn retention_that_has_ended_before_a_jump_or_a_start_stays_ended() {
         }
         cluster.hosts[0].crash();
         assert_eq!(cluster.send(0, delete_version(&id)).outcome(), "204", "jumps: {jumps}");
+    }
+}
+
+/// Starts the node after it was off for some days by its clock, and runs it for two hours.
+fn wake_after(cluster: &mut Cluster, days: u32) {
+    cluster.now.wall = cluster.now.wall.after(days * DAY);
+    cluster.hosts[0].crash();
+    for uptime in [Duration::ZERO, DAY / 12] {
+        cluster.elapse(uptime);
+        cluster.run(0, Job::Watch);
+    }
+}
+
+/// A node that is switched on once a week. The retention has ended during its last sleep.
+fn sleep_past_the_retention() -> (Cluster, String) {
+    let (mut cluster, id) = lock_for_a_month("COMPLIANCE");
+    for _ in 0..5 {
+        wake_after(&mut cluster, 7);
+    }
+    let reply = cluster.send(0, delete_version(&id));
+    assert_eq!(reply.outcome(), "403 AccessDenied");
+    assert!(reply.text().contains("mews node confirm clock"), "{}", reply.text());
+    (cluster, id)
+}
+
+#[test]
+fn retention_on_a_sleeping_node_ends_once_the_previous_start_has_passed_it() {
+    let (mut cluster, id) = sleep_past_the_retention();
+    wake_after(&mut cluster, 0);
+    assert_eq!(cluster.send(0, delete_version(&id)).outcome(), "403 AccessDenied", "a reboot");
+    wake_after(&mut cluster, 7);
+    assert_eq!(cluster.send(0, delete_version(&id)).outcome(), "204");
+}
+
+#[test]
+fn retention_on_a_sleeping_node_ends_after_a_confirmation_or_a_day_of_uptime() {
+    for is_confirmed in [false, true] {
+        let (mut cluster, id) = sleep_past_the_retention();
+        if is_confirmed {
+            cluster.run_flow(0, |cx| async move { confirm_clock(&cx).await }).unwrap();
+        } else {
+            cluster.elapse(DAY);
+        }
+        assert_eq!(cluster.send(0, delete_version(&id)).outcome(), "204", "{is_confirmed}");
+    }
+}
+
+#[test]
+fn jump_during_a_run_does_not_end_the_wait_for_the_next_start() {
+    let (mut cluster, id) = sleep_past_the_retention();
+    move_clock_ahead(&mut cluster);
+    cluster.run(0, Job::Watch);
+    assert_eq!(cluster.send(0, delete_version(&id)).outcome(), "403 AccessDenied");
+}
+
+#[test]
+fn lifecycle_rule_on_a_sleeping_node_waits_for_the_lock() {
+    let (mut cluster, id) = lock_for_a_month("COMPLIANCE");
+    let rule = "<Rule><Prefix/><Status>Enabled</Status><NoncurrentVersionExpiration>\
+        <NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule>";
+    assert_eq!(cluster.send(0, Req::put_lifecycle(rule)).outcome(), "200");
+    assert_eq!(cluster.send(0, Req::new("DELETE", "/bucket/k")).outcome(), "204");
+    for week in 1..=6 {
+        wake_after(&mut cluster, 7);
+        cluster.run(0, Job::Lifecycle);
+        let versions = cluster.send(0, Req::get("/bucket?versions"));
+        assert_eq!(versions.text().contains(&id), week < 6, "week {week}");
+    }
+}
+
+#[test]
+fn clock_that_stays_60_days_ahead_through_five_weekly_starts_ends_no_lock() {
+    for earlier_weeks in 0..3 {
+        let (mut cluster, id) = lock_for_a_month("COMPLIANCE");
+        for _ in 0..earlier_weeks {
+            wake_after(&mut cluster, 7);
+        }
+        move_clock_ahead(&mut cluster);
+        for week in 1..=5 {
+            wake_after(&mut cluster, 7);
+            let outcome = cluster.send(0, delete_version(&id)).outcome();
+            assert_eq!(outcome, "403 AccessDenied", "week {earlier_weeks} + {week}");
+        }
     }
 }

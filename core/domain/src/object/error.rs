@@ -29,7 +29,8 @@ pub enum ObjectError {
     /// The version's lock forbids the change.
     #[error("object lock protects the version")]
     Locked,
-    /// The retention has ended by this node's clock, but that clock has jumped, and nobody has confirmed it.
+    /// The retention has ended by this node's clock, but that clock has jumped or the node was off,
+    /// and nobody has confirmed the clock.
     #[error("object lock protects the version until the clock is confirmed")]
     LockedUntilClockIsConfirmed,
     /// Only an owner of the bucket may end a legal hold.

@@ -1,18 +1,20 @@
 //! The time by which a retention ends.
 //!
 //! In a cluster, the replicas check the end against their own clocks. The only storage node has nobody to ask, so after a jump
-//! of its clock, a retention also lasts until the last trusted time has passed it.
+//! of its clock, a retention also lasts until the last trusted time has passed it. On a machine
+//! that sleeps, the time of the previous start must have passed it.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx, view::AgreedTime};
 use mews_store::table::lock::{Lock, Retention, RetentionMode};
 
-use crate::clock::{ClockState, assess_clock};
+use crate::clock::read_lock_time;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LockTime {
     clock: Timestamp,
-    /// The last trusted time, if the clock is far ahead of it and no other node can confirm the clock.
+    /// The last trusted time, if the clock has jumped or slept since and no other node can confirm
+    /// the clock.
     trusted: Option<Timestamp>,
 }
 
@@ -25,10 +27,7 @@ impl LockTime {
         if !seems_ended || cx.view().ring.full_copy().nodes.len() > 1 {
             return Ok(by_clock);
         }
-        Ok(match assess_clock(cx).await? {
-            ClockState::Ahead(trusted) => Self { trusted: Some(trusted), ..by_clock },
-            ClockState::Trusted(_) | ClockState::Behind(_) => by_clock,
-        })
+        Ok(Self { trusted: read_lock_time(cx).await?, ..by_clock })
     }
 
     #[cfg(test)]
@@ -59,7 +58,8 @@ impl LockTime {
     }
 }
 
-/// No agreed time exists while the only storage node doubts its clock.
+/// Only for choosing the candidates of a deletion, which reads its own time. On a machine that
+/// sleeps, a lock outlasts the agreed time.
 impl From<AgreedTime> for LockTime {
     fn from(time: AgreedTime) -> Self {
         Self { clock: time.date(), trusted: None }

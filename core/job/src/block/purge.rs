@@ -297,7 +297,8 @@ async fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> Result<bool, Pe
     } else if is_locked(now) {
         log::warn!(
             "a version with lost data stays, because its retention has ended only by a clock that \
-             has jumped; if the clock is right, run `mews node confirm clock`"
+             has jumped, or while the node was off; if the clock is right, run \
+             `mews node confirm clock`"
         );
     }
     Ok(!is_locked(now))

@@ -9,7 +9,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const STALLED: JobOutcome = JobOutcome::Stalled(NO_AGREED_TIME);
 
 /// A cluster with an object that expires after 30 days, and an open upload.
-fn cluster_with_young_data(nodes: usize) -> Cluster {
+pub(super) fn cluster_with_young_data(nodes: usize) -> Cluster {
     let mut cluster = Cluster::replicated(nodes);
     let rule =
         "<Rule><Prefix/><Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule>";
@@ -21,7 +21,7 @@ fn cluster_with_young_data(nodes: usize) -> Cluster {
 }
 
 /// Runs the jobs on all nodes, and counts the objects and uploads that are left.
-fn count_survivors(cluster: &mut Cluster) -> [usize; 2] {
+pub(super) fn count_survivors(cluster: &mut Cluster) -> [usize; 2] {
     for at in cluster.list_up_nodes() {
         for job in [Job::Lifecycle, Job::Uploads] {
             let verdict = cluster.run(at, job);

@@ -40,6 +40,7 @@ mod returning_node;
 mod scrub;
 mod scrub_lag;
 mod shared_variables;
+mod sleeping_node;
 mod snapshot;
 mod sync;
 mod sync_cost;

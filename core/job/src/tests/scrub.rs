@@ -6,7 +6,7 @@ use mews_store::block::disk::Disk;
 use super::*;
 use crate::block::scrub::{self, DEFAULT_INTERVAL, PROGRESS_ROW, ScrubRow};
 
-fn read_scrub_row(host: &Host) -> ScrubRow {
+pub(super) fn read_scrub_row(host: &Host) -> ScrubRow {
     let value = host.store.get(Table::Meta, PROGRESS_ROW.key()).unwrap().unwrap();
     table::decode(Table::Meta, &value).unwrap()
 }

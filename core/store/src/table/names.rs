@@ -137,6 +137,8 @@ key_table! {
         VariableStamps = "variable-stamps",
         /// The last trusted reading of the clock.
         Clock = "clock",
+        /// The latest start of a single node that found the clock days beyond the previous stop.
+        WakeUp = "wake-up",
         /// The recent errors of the disks.
         DiskErrors = "disk-errors",
     }
