@@ -186,9 +186,9 @@ impl Snapshots {
             search.failure = Some(PeerError::Disk(reason.to_owned()));
         }
         let mut dirs = self.select_dirs(is_daily).to_vec();
-        if dirs.iter().all(|dir| self.find_data_dir(dir).is_some()) {
-            // An earlier start without these disks has put its snapshots beside the database.
-            dirs.push(self.database.with_file_name(plan::SNAPSHOTS_DIR));
+        if is_daily || dirs.iter().all(|dir| self.find_data_dir(dir).is_some()) {
+            // An earlier start may have lacked these disks, or found none of them private.
+            dirs.push(self.locate_fallback_dir());
             dirs.dedup();
         }
         for dir in dirs {
@@ -207,6 +207,11 @@ impl Snapshots {
         }
         search.found.retain(|(id, _)| id.is_daily == is_daily);
         search
+    }
+
+    /// The directory of snapshots beside the database.
+    fn locate_fallback_dir(&self) -> PathBuf {
+        self.database.with_file_name(plan::SNAPSHOTS_DIR)
     }
 
     fn list_mounted_dir(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -271,10 +276,10 @@ impl Snapshots {
             if let Some(error) = failure {
                 return Err(error);
             }
-            // No data disk is private. A snapshot beside the database still allows an undo.
-            let place = self.prepare_place(&self.dir, is_private);
-            let place = place.map_err(|error| disk_error(&self.dir, &error))?;
-            places.push(place.ok_or_else(|| refuse_public_dir(&self.dir))?);
+            // Even if all users can read this directory, it exposes no more than the database does.
+            let dir = self.locate_fallback_dir();
+            let place = self.prepare_place(&dir, |_| Ok(true));
+            places.extend(place.map_err(|error| disk_error(&dir, &error))?);
         }
         let len = fs::metadata(&self.database).map_err(|e| disk_error(&self.database, &e))?.len();
         let place = snapshots::choose_place(&places, len, is_daily).map_err(|reason| {
@@ -342,7 +347,8 @@ impl Snapshots {
     /// All databases that can be restored, by name: the snapshots, and those that a restore has set aside.
     fn list_restorable(&self) -> Vec<PathBuf> {
         let meta = disk::parent_dir(&self.database).to_owned();
-        let dirs = [&[self.dir.clone(), meta][..], &self.daily_dirs, &self.former_dirs].concat();
+        let own_dirs = [self.dir.clone(), self.locate_fallback_dir(), meta];
+        let dirs = [&own_dirs[..], &self.daily_dirs, &self.former_dirs].concat();
         let mut paths = Vec::new();
         for dir in dirs {
             match list_dir(&dir) {
@@ -481,14 +487,6 @@ fn can_keep_private(dir: &Path) -> io::Result<bool> {
     Ok(keeps_mode)
 }
 
-fn refuse_public_dir(dir: &Path) -> PeerError {
-    PeerError::Disk(format!(
-        "all users can read {}, and a snapshot contains the secrets of access keys. Mount its \
-         disk with umask=077, or set metadata_snapshots_dir to another disk",
-        dir.display()
-    ))
-}
-
 /// The entries of a directory, which need not exist.
 fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
     if_found(fs::read_dir(dir))?.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
@@ -507,13 +505,11 @@ pub(crate) fn prepare_restore(
     restored: Option<&RestoredRow>,
 ) -> Result<PathBuf, StartupError> {
     let path = database.with_extension("restored");
-    let made = fs::copy(from, &path).map_err(startup_error(&path)).and_then(|_| {
+    let made = copy_privately(from, &path).map_err(startup_error(&path)).and_then(|()| {
         verify_and_mark_copy(&path, restored).map_err(|reason| {
             let from = from.display().to_string();
             StartupError::Snapshot { from, reason }
         })?;
-        let mode = std::os::unix::fs::PermissionsExt::from_mode(plan::SECRET_MODE);
-        fs::set_permissions(&path, mode).map_err(startup_error(&path))?;
         sync_all(&[&path]).map_err(startup_error(&path))
     });
     if made.is_err()
@@ -522,6 +518,16 @@ pub(crate) fn prepare_restore(
         log::warn!("cannot remove {}: {error}", path.display());
     }
     made.map(|()| path)
+}
+
+/// Unlike `fs::copy`, this sets the mode only by creating the file, because some shares refuse
+/// `chmod`.
+fn copy_privately(from: &Path, to: &Path) -> io::Result<()> {
+    let mut source = File::open(from)?;
+    // The file of an interrupted restore may have another mode.
+    if_found(fs::remove_file(to))?;
+    let mut copy = File::options().write(true).create_new(true).mode(plan::SECRET_MODE).open(to)?;
+    io::copy(&mut source, &mut copy).map(drop)
 }
 
 /// Replaces `database` by a copy. Keeps the old one as `aside`, and returns whether it existed.
@@ -570,7 +576,23 @@ mod tests {
         setup.data_dirs.remove(0);
         assert_eq!(choose(&setup), Ok(home.meta(plan::SNAPSHOTS_DIR)));
         setup.snapshots_dir = Some(locate("ntfs/chosen"));
-        assert_eq!(choose(&setup), Err(refuse_public_dir(&home.0.join("ntfs/chosen"))));
+        assert_eq!(choose(&setup), Ok(home.meta(plan::SNAPSHOTS_DIR)));
+    }
+
+    #[test]
+    fn daily_snapshot_goes_beside_the_database_if_no_folder_is_private() {
+        let home = TestHome::new("public-share");
+        open_node(&home.setup()).unwrap();
+        let id = SnapshotId { at: Timestamp(1), is_daily: true };
+        let name = snapshots::format_name(id);
+        let folder = home.meta(plan::SNAPSHOTS_DIR).join(&name);
+        for snapshots_dir in [None, Some(home.0.join("chosen").display().to_string())] {
+            let snapshots = Snapshots::new(&Setup { snapshots_dir, ..home.setup() });
+            let dir = snapshots.choose_dir(true, |_| Ok(false)).unwrap();
+            fs::create_dir_all(dir.join(&name)).unwrap();
+            assert_eq!(snapshots.find_folders(id), Ok(vec![folder.clone()]));
+            assert_eq!(snapshots.list_names(), [name.as_str()]);
+        }
     }
 
     #[test]

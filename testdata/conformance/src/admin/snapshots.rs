@@ -2,7 +2,9 @@
 
 use std::{
     fs,
+    os::unix::fs::MetadataExt,
     path::Path,
+    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
@@ -32,6 +34,8 @@ test_both_daemons! {
     only_the_newest_snapshots_are_kept,
     #[ignore = "left to .ci/run"]
     a_small_object_is_only_in_snapshots_from_before_its_deletion,
+    #[ignore = "left to .ci/run"]
+    a_snapshot_is_restored_where_chmod_is_refused,
 }
 
 /// Some are stored in rows, most in blocks.
@@ -82,6 +86,37 @@ fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
     }
     assert_eq!(signed::put(&daemon, "after", &object_content(5)).status, 200);
     assert!(signed::get(&daemon, "after").body == object_content(5));
+}
+
+/// Preloaded into a program, this imitates a share with restricted ACLs.
+const REFUSE_CHMOD: &str = "#include <errno.h>
+int chmod() { errno = EPERM; return -1; }
+int fchmod() { errno = EPERM; return -1; }
+int fchmodat() { errno = EPERM; return -1; }";
+
+fn a_snapshot_is_restored_where_chmod_is_refused(binary: &Path) {
+    let mut daemon = Daemon::start(binary);
+    let source = daemon.dir().join("refuse_chmod.c");
+    let library = source.with_extension("so");
+    fs::write(&source, REFUSE_CHMOD).expect("a file");
+    let built =
+        Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).output();
+    assert!(built.as_ref().is_ok_and(|built| built.status.success()), "{built:?}");
+
+    assert_eq!(signed::put(&daemon, "letter", b"text").status, 200);
+    let response = call_ok(&daemon, "POST CreateMetadataSnapshot?node=self", None);
+    let name = single_node_result(&response)["snapshot"].as_str().expect("a name").to_owned();
+    assert_eq!(signed::put(&daemon, "letter", b"replaced").status, 200);
+    daemon.kill();
+    let database = daemon.dir().join("meta/db.redb");
+    fs::write(database.with_extension("restored"), "of an interrupted restore").expect("a file");
+    let mut restore = Command::new(binary);
+    restore.args(["restore", "--from", &name, "--dir"]).arg(daemon.dir());
+    let restored = restore.env("LD_PRELOAD", &library).output().expect("the daemon's binary runs");
+    assert!(restored.status.success(), "{restored:?}");
+    assert_eq!(fs::metadata(&database).expect("it exists").mode() & 0o777, plan::SECRET_MODE);
+    daemon.start_again();
+    assert_eq!(signed::get(&daemon, "letter").body, b"text");
 }
 
 /// The key of the node and its layout are lost, too.
