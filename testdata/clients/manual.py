@@ -99,7 +99,20 @@ def follow_disks(home):
     page = Page("disks.md")
     home.run(page.take("scrub-hours"), expect="Scrub complete")
     page.take("disk add")  # manual_installed.py has disks to mount.
+    follow_move(home, page.take("cp -a"))
     page.assert_all_taken()
+
+
+def follow_move(home, copy):
+    """The objects and the undo survive the move, without the old files. Uses the key of `follow_applications`."""
+    home.run("aws s3 cp cat.jpg s3://app/moved.jpg; aws s3 cp Documents/letter.txt s3://app/moved.txt")
+    home.run("aws s3 rm s3://app/moved.txt; mkdir -p /mnt/disk2")
+    home.stop()
+    home.run(f"{copy}rm -r mews-data.old")
+    home.start("mewsd quickstart")
+    wait_until("the copy is checked", lambda: "Each object has" in home.attempt("mews status").stdout)
+    home.run("aws s3 cp s3://app/moved.jpg -", expect=PHOTO)
+    home.run("mews undo app --since 1h --yes; aws s3 cp s3://app/moved.txt -", expect=LETTER)
 
 
 def follow_undo(home):

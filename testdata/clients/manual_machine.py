@@ -153,7 +153,7 @@ class Machine:
         text = text.replace("--address home.example.org", f"--address {self.ip}")
         text = re.sub(r"(\[::\]|[\w.]+):(390[0-3])\b", replace_address, text)
         text = re.sub(rf"(mews (?:layout|node) [a-z-]+)((?: (?:{'|'.join(machines)})\b)+)", replace_nodes, text)
-        return re.sub(r"(?<![\w/])/(etc/mews|var/lib/mews|mnt/usb)", rf"{self.folder}/\1", text)
+        return re.sub(r"(?<![\w/])/(etc/mews|var/lib/mews|mnt/usb|mnt/disk2)", rf"{self.folder}/\1", text)
 
     def attempt(self, commands):
         script = f". ./.exports\n{self.translate(commands)}\nexport -p > .exports"
