@@ -93,6 +93,7 @@ fn a_removed_node_is_not_given_away_while_it_is_the_only_relay() {
         let mut draft = status.lineage.draft_change(&remove_node(3)).expect("a layout");
         assert_eq!(status.review_draft(&mut draft), None);
         assert!(draft.plan.cautions[0].contains("reach each other only through"), "{open:?}");
+        assert!(draft.plan.cautions[0].contains("needs a host name or a fixed IP address"));
         complete_change(&mut status, &remove_node(3));
         let node = cluster::get_status(&status).nodes.remove(3);
         assert_eq!(

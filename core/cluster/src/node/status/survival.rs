@@ -355,7 +355,8 @@ impl Status {
         if let Some(weakness) = relays.describe_as_relays() {
             draft.plan.cautions.push(format!(
                 "{weakness} Keep it running, or forward the port for other nodes, usually 3901, in \
-                 one more zone."
+                 one more zone. Each home that forwards a port needs a host name or a fixed IP \
+                 address."
             ));
         }
         interruption
