@@ -118,7 +118,7 @@ mod tests {
             total: 0,
             available: 0,
             returns: 0,
-            lacks_room: false,
+            confirmed_refusals: 0,
         };
         let disks = [
             disk("/gone", false, DiskState::Missing),

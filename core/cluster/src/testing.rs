@@ -135,7 +135,7 @@ pub fn create_disk(path: &str) -> DiskStatus {
         errors: DiskErrors::default(),
         verified_at: Some(Now::default().wall),
         returns: 0,
-        lacks_room: false,
+        confirmed_refusals: 0,
         total: 1 << 40,
         available: 1 << 39,
     }

@@ -3,7 +3,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use mews_core::{
@@ -30,6 +33,8 @@ pub enum DirFault {
     /// The host holds back the work that would hang, until the block store skips the directory.
     Hung,
     Full,
+    /// No new file fits, although the file system reports room.
+    Refusing,
     /// Every call is an IO error.
     Dead,
     /// Only its empty mount point is left.
@@ -45,6 +50,8 @@ pub struct SimDisk {
     ban_mark: Mutex<Option<Vec<u8>>>,
     fault: Option<PlantedFault>,
     dir_faults: Mutex<BTreeMap<String, DirFault>>,
+    /// Whether the capacity of `mem` is a quota that the reported space does not show.
+    hides_capacity: AtomicBool,
     /// The files with a bad sector.
     unreadable: Mutex<BTreeSet<String>>,
     /// The blocks of which a sound file was unlinked, until the checker takes them.
@@ -59,6 +66,7 @@ impl SimDisk {
             ban_mark: Mutex::default(),
             fault,
             dir_faults: Mutex::default(),
+            hides_capacity: AtomicBool::new(false),
             unreadable: Mutex::default(),
             unlinked: Mutex::default(),
         }
@@ -116,6 +124,12 @@ impl SimDisk {
         faults.extend(fault.map(|fault| (dir.to_owned(), fault)));
     }
 
+    /// Limits the size of all files, while the disk reports a TiB of free space.
+    pub fn set_hidden_quota(&self, bytes: u64) {
+        self.mem.set_capacity(bytes);
+        self.hides_capacity.store(true, Relaxed);
+    }
+
     pub fn find_dir_fault(&self, path: &str) -> Option<DirFault> {
         self.dir_faults
             .lock()
@@ -139,7 +153,7 @@ impl SimDisk {
 
     fn check_dir(&self, path: &str) -> Result<(), DiskError> {
         match self.find_dir_fault(path) {
-            None | Some(DirFault::Full) => Ok(()),
+            None | Some(DirFault::Full | DirFault::Refusing) => Ok(()),
             Some(DirFault::Hung) => {
                 Err(DiskError::Other("a call has reached a hung disk".to_owned()))
             }
@@ -174,6 +188,9 @@ fn describe_eio() -> DiskError {
 impl Disk for SimDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
         self.check_dir(path)?;
+        if self.find_dir_fault(path) == Some(DirFault::Refusing) {
+            return Err(DiskError::NoSpace);
+        }
         self.lock_unreadable().remove(path);
         self.mem.create(path, bytes)
     }
@@ -266,7 +283,10 @@ impl Disk for SimDisk {
     }
 
     fn space(&self, path: &str) -> Result<Space, DiskError> {
-        let space = self.mem.space(path)?;
+        let mut space = self.mem.space(path)?;
+        if self.hides_capacity.load(Relaxed) {
+            space = Space { total: 1 << 40, available: 1 << 40 };
+        }
         Ok(if self.find_dir_fault(path) == Some(DirFault::Full) {
             Space { available: 0, ..space }
         } else {

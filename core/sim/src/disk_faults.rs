@@ -10,6 +10,8 @@ pub enum DiskFault {
     /// A data disk answers every call with EIO for a while.
     DataFails,
     DataVanishes,
+    /// A data disk refuses new files for a while, although it reports room.
+    DataRefuses,
     MetadataHangs,
     /// The metadata disk answers every call with EIO for a while.
     MetadataFails,
@@ -30,6 +32,8 @@ pub enum DiskFault {
 }
 
 impl DiskFault {
+    /// The faults that a seed draws from. Only a scenario's list can name [`Self::DataRefuses`],
+    /// because a further fault here would change the run of each seed.
     pub const ALL: [Self; 12] = [
         Self::DataHangs,
         Self::DataFails,
@@ -51,6 +55,7 @@ impl DiskFault {
             Self::DataHangs => "data-hangs",
             Self::DataFails => "data-fails",
             Self::DataVanishes => "data-vanishes",
+            Self::DataRefuses => "data-refuses",
             Self::MetadataHangs => "metadata-hangs",
             Self::MetadataFails => "metadata-fails",
             Self::PartialReturn => "partial-return",
@@ -93,7 +98,8 @@ impl DiskFaultChoice {
             return Ok(Self::Random);
         }
         let find = |name| {
-            let found = DiskFault::ALL.into_iter().find(|fault| fault.name() == name);
+            let mut faults = DiskFault::ALL.into_iter().chain([DiskFault::DataRefuses]);
+            let found = faults.find(|fault| fault.name() == name);
             found.ok_or_else(|| format!("no disk fault `{name}`"))
         };
         value.split(',').map(str::trim).map(find).collect::<Result<_, _>>().map(Self::Listed)

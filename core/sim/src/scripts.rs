@@ -11,6 +11,7 @@ mod declarations;
 pub(crate) mod disks;
 pub(crate) mod forks;
 pub(crate) mod growth;
+mod hidden_quota;
 pub(crate) mod holds;
 mod homes;
 pub(crate) mod lines;

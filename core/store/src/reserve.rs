@@ -11,7 +11,10 @@ use mews_base::error::PeerError;
 
 use super::{Batch, Op, Table};
 use crate::{
-    block::disk::{Disk, DiskError, Space},
+    block::{
+        disk::{Disk, DiskError, Space},
+        refusal::RefusalWatch,
+    },
     table::{
         self, object,
         upload::{IntentRow, UploadRow},
@@ -30,13 +33,26 @@ pub struct SpaceReserve {
     free_page_bytes: AtomicU64,
     /// Bytes of the database's file on the disk, as last measured.
     file_bytes: AtomicU64,
+    refusals: Arc<RefusalWatch>,
 }
 
 impl SpaceReserve {
     /// Reserves `reserved_bytes` on the file system of `dir`; by default as much as [`Space::reserved_bytes`] says.
     pub fn new(disk: Arc<dyn Disk>, dir: &str, reserved_bytes: Option<u64>) -> Self {
         let (free_page_bytes, file_bytes) = Default::default();
-        Self { disk, dir: dir.to_owned(), reserved_bytes, free_page_bytes, file_bytes }
+        let refusals = Arc::new(RefusalWatch::new(dir));
+        Self { disk, dir: dir.to_owned(), reserved_bytes, free_page_bytes, file_bytes, refusals }
+    }
+
+    /// While the directory refuses writes, only the reserve counts as free, whatever is measured.
+    #[must_use]
+    pub fn with_refusals(self, refusals: Arc<RefusalWatch>) -> Self {
+        Self { refusals, ..self }
+    }
+
+    fn measure_usable_bytes(&self) -> Result<u64, DiskError> {
+        let space = self.disk.space(&self.dir)?;
+        Ok(if self.refusals.is_refusing() { 0 } else { space.usable_bytes(self.reserved_bytes) })
     }
 
     /// Sets the bytes that the database's file has on the disk, and how many of them are `used`. To be measured
@@ -48,12 +64,12 @@ impl SpaceReserve {
 
     /// Whether the file system has nothing free but the reserve. Ignores free pages inside the database.
     pub fn is_disk_full(&self) -> Result<bool, DiskError> {
-        Ok(self.disk.space(&self.dir)?.usable_bytes(self.reserved_bytes) == 0)
+        Ok(self.measure_usable_bytes()? == 0)
     }
 
     /// Whether the next checkpoint may need the reserve, because the file system does not count its pages yet.
     pub fn is_disk_nearly_full(&self) -> Result<bool, DiskError> {
-        Ok(self.disk.space(&self.dir)?.usable_bytes(self.reserved_bytes) < CHECKPOINT_BYTES)
+        Ok(self.measure_usable_bytes()? < CHECKPOINT_BYTES)
     }
 
     /// The space for metadata: on the file system and inside the database.
@@ -83,9 +99,9 @@ impl SpaceReserve {
         if stores || batch.ops.iter().any(may_add_tombstone) {
             let space = self.metadata_space();
             let space = space.map_err(|error| PeerError::Disk(format!("{}: {error}", self.dir)))?;
-            if space.available < space.reserve_floor(self.reserved_bytes)
-                || (stores && space.usable_bytes(self.reserved_bytes) == 0)
-            {
+            let is_full =
+                space.usable_bytes(self.reserved_bytes) == 0 || self.refusals.is_refusing();
+            if space.available < space.reserve_floor(self.reserved_bytes) || (stores && is_full) {
                 return Err(PeerError::MetadataFull);
             }
         }
@@ -191,6 +207,23 @@ mod tests {
         disk.create("more", &[0; 2]).expect("room");
         assert_eq!(admit(&freeing[..2]), Err(PeerError::MetadataFull), "tombstones take space");
         assert_eq!(admit(&freeing[2..]), Ok(()), "their removal needs the rest");
+    }
+
+    #[test]
+    fn refused_write_stops_new_data_but_no_deletion() {
+        let refusals = Arc::new(RefusalWatch::new("meta"));
+        let reserve = SpaceReserve::new(Arc::new(MemDisk::new()), "meta", None);
+        let reserve = reserve.with_refusals(Arc::clone(&refusals));
+        let admit = |content| {
+            let row = ObjectRow::new(VersionId::default(), content);
+            reserve.admit(&Batch::new(Timestamp(0), vec![merge_op(Table::Object, &row)]))
+        };
+        let space = reserve.metadata_space();
+        refusals.record_refusal();
+        assert_eq!(admit(Content::Inline(Meta::default())), Err(PeerError::MetadataFull));
+        assert_eq!(admit(Content::Deleted), Ok(()));
+        assert_eq!(reserve.metadata_space(), space);
+        assert_eq!(reserve.is_disk_nearly_full(), Ok(true), "so each commit has a checkpoint");
     }
 
     #[test]

@@ -86,9 +86,9 @@ pub fn start_host<R: Runtime>(
     let OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots } =
         store_dir.open_node(setup, bounds, bound)?;
     let commits = Arc::default();
-    let monitor = DiskMonitor::new(setup, &db, &files, &reserve, &commits);
-    let history = HistoryFiles::start(&state.meta, Arc::clone(&reserve)).map_err(system_error)?;
     let ballast = Arc::clone(&store_dir.ballast);
+    let monitor = DiskMonitor::new(setup, &db, &files, &reserve, &commits, &ballast)?;
+    let history = HistoryFiles::start(&state.meta, Arc::clone(&reserve)).map_err(system_error)?;
     let database_path = store_dir.meta.join(mews_core::daemon::plan::DATABASE);
     let (writer, ended) = Writer::start(Arc::clone(&db), database_path, reserve, ballast, commits)
         .map_err(system_error)?;

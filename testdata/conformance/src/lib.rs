@@ -47,6 +47,7 @@ mod daemon;
 mod events;
 mod export;
 mod folders;
+mod hidden_quota;
 mod http_cases;
 mod imports;
 mod kill9;

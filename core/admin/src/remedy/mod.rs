@@ -100,9 +100,9 @@ fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
     let step = problem.fill_text(code.way.step());
     match code.way {
         Way::Wait(_) => Remedy::wait(summary, step),
-        Way::Outside(_) if problem.is(code::DISK_FULL) => {
+        Way::ByFinder(_) if problem.is(code::DISK_FULL) => {
             let choices = question::list_freeing_choices(status);
-            Remedy { choices, ..Remedy::outside(summary, step) }
+            Remedy { choices, ..Remedy::outside(summary, problem.advice.clone()) }
         }
         Way::Outside(_) => Remedy::outside(summary, step),
         Way::Restart(_) => {

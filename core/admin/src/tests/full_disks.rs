@@ -6,7 +6,7 @@ use mews_cluster::{
     testing::create_disk,
 };
 use mews_store::block::{
-    checks::{FileSystemInfo, describe_metadata_dir},
+    checks::{CommitState, FileSystemInfo, describe_metadata_dir},
     disk,
     status::{DiskState, DiskStatus},
 };
@@ -49,6 +49,25 @@ fn disks_that_uploads_have_filled_stop_writes_in_all_views() {
 }
 
 #[test]
+fn advice_names_quotas_and_pools_only_if_nothing_else_explains_a_full_disk() {
+    let roomy = (DiskState::Full, TOTAL / 2);
+    for (disk, lacks_inodes, is_hidden) in
+        [(roomy, false, true), (roomy, true, false), (FILLED, false, false)]
+    {
+        let mut status = three_nodes();
+        set_disks(&mut status.nodes[1], &[disk]);
+        if lacks_inodes {
+            let problem = code::NO_INODES.report(Subject::Disk(String::new()), "Seen.");
+            status.nodes[1].problems = vec![problem];
+        }
+        let problems = cluster::get_status(&status).problems;
+        let advice = &problems.iter().find(|it| it.code == "disk-full").expect("a problem").advice;
+        assert_eq!(advice.contains("quota") && advice.contains("pool"), is_hidden, "{advice}");
+        assert!(advice.contains(" on cellar"), "{advice}");
+    }
+}
+
+#[test]
 fn last_free_pages_of_a_full_database_promise_no_room() {
     for (spare, state, promised) in
         [(60 << 10, DiskState::Full, 0), (3 << 20, DiskState::Ok, 2 << 30)]
@@ -63,7 +82,8 @@ fn last_free_pages_of_a_full_database_promise_no_room() {
             lacks_inodes: false,
             has_few_inodes: false,
         };
-        let metadata = describe_metadata_dir("/m", &Ok(info), Default::default(), false);
+        let metadata =
+            describe_metadata_dir("/m", &Ok(info), Default::default(), CommitState::Flowing, 0);
         assert_eq!(metadata.state, state);
         let (_, mut status) = single_node();
         set_disks(&mut status.nodes[0], &[(DiskState::Ok, TOTAL)]);

@@ -175,7 +175,7 @@ codes! {
     DISK_FULL = "disk-full": Error, Soon, Own, Sound,
         meaning: "A disk has no room for another block of 1 MiB (`block_size`) and is rejecting \
             writes.",
-        way: Outside("Free up space on {node}, or add a disk or a node.");
+        way: ByFinder("Free up space on {node}, or add a disk or a node.");
     DISK_HUNG = "disk-hung": Error, Soon, Own, Sound,
         meaning: "A disk is not responding.",
         way: Outside("Check its cable, power supply and load, and look for disk errors in `dmesg`. \

@@ -1,6 +1,10 @@
 //! The problems of one disk. The status and the log have the same texts.
 
-use mews_store::block::status::{DiskErrors, DiskState, DiskStatus};
+use mews_base::size::BLOCK_MAX;
+use mews_store::block::{
+    disk::Space,
+    status::{DiskErrors, DiskState, DiskStatus},
+};
 
 use super::{Problem, Subject, code};
 
@@ -13,18 +17,43 @@ pub(crate) fn describe_state(node: &str, disk: &DiskStatus) -> Option<Problem> {
     let path = &disk.path;
     let code = match disk.state {
         DiskState::Ok => return None,
-        DiskState::Full => code::DISK_FULL,
+        DiskState::Full => {
+            let seen = format!("The {} is full and rejects writes.", format_disk(node, disk));
+            return Some(report_full_disk(node, path, seen));
+        }
         DiskState::Failing => code::DISK_UNWRITABLE,
         DiskState::Hung => code::DISK_HUNG,
         DiskState::Missing => code::DISK_MISSING,
     };
     let detail = match &disk.seen {
-        _ if disk.state == DiskState::Full => "is full and rejects writes".to_owned(),
         Some(cause) => format!("is {}: {cause}", disk.state.name()),
         None => format!("is {}", disk.state.name()),
     };
     let seen = format!("The {} {detail}.", format_disk(node, disk));
     Some(code.report(Subject::Disk(path.clone()), seen))
+}
+
+pub(crate) fn report_full_disk(node: &str, subject: &str, seen: String) -> Problem {
+    let step = code::DISK_FULL.way.step().replace("{node}", node);
+    code::DISK_FULL.report(Subject::Disk(subject.to_owned()), seen).with_step(step)
+}
+
+/// The problem of a disk that is full although it reports room for any block. Call only for a node
+/// that has free inodes.
+pub(crate) fn describe_hidden_limit(node: &str, disk: &DiskStatus) -> Option<Problem> {
+    let space = Space { total: disk.total, available: disk.available };
+    if disk.state != DiskState::Full || space.usable_bytes(None) < BLOCK_MAX.into() {
+        return None;
+    }
+    let seen = format!(
+        "The {} is full and rejects writes, although `df` shows free space.",
+        format_disk(node, disk)
+    );
+    let step = format!(
+        "Look on {node} for a quota on that folder or on its owner, or for a full disk in a pool \
+         such as mergerfs. Raise the quota, free up space, or add a disk or a node."
+    );
+    Some(code::DISK_FULL.report(Subject::Disk(disk.path.clone()), seen).with_step(step))
 }
 
 pub(crate) fn describe_errors(node: &str, disk: &DiskStatus) -> Option<Problem> {

@@ -90,6 +90,7 @@ impl Host {
         let (dir, dir_fault) = match fault {
             DiskFault::DataHangs => (data, DirFault::Hung),
             DiskFault::DataFails => (data, DirFault::Dead),
+            DiskFault::DataRefuses => (data, DirFault::Refusing),
             DiskFault::DataVanishes | DiskFault::PartialReturn => (data, DirFault::Vanished),
             DiskFault::MetadataHangs => (METADATA_DIR, DirFault::Hung),
             DiskFault::MetadataFails => (METADATA_DIR, DirFault::Dead),

@@ -4,16 +4,18 @@ use std::{sync::Arc, time::Duration};
 
 use mews_core::{
     block::{
-        checks::{FileSystemInfo, describe_metadata_dir},
+        checks::{CommitState, FileSystemInfo, describe_metadata_dir},
         dirs::{MARKER_FILE, MARKER_TEXT},
         disk::{Disk, Space},
         files::DataDir,
+        refusal::Trial,
         status::DiskState,
         watch::{Access, DiskCall},
     },
     daemon::start::dirs::{self, DirContents, DirProblem},
     effect::{Effect, LocalEffect, PeerEffect, PeerError},
     node::gossip::DiskReport,
+    seed::Seed,
     store::{Batch, reserve::SpaceReserve},
     time::Instant,
 };
@@ -25,6 +27,9 @@ use crate::{
     fault::PlantedFault,
     world::World,
 };
+
+/// The size of a trial write: 16 of the simulator's usual blocks, as on a real disk.
+const TRIAL_BYTES: u64 = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct DirMonitor {
@@ -48,6 +53,9 @@ impl Host {
         let disk = self.disk();
         let is_reported = self.options.data_dirs.is_some();
         let hides_full_disk = self.options.fault == Some(PlantedFault::HiddenFullDisk);
+        let bytes = TRIAL_BYTES.max(self.options.config.block_size.into());
+        let trial = Trial { seed: Seed::new([0; 32]), bytes };
+        let dirs = self.list_data_dirs();
         let process = self.process();
         let due = process.dirs.ticked_at.map_or(now.mono, |at| at.after(Duration::from_secs(1)));
         if now.mono < due {
@@ -60,6 +68,12 @@ impl Host {
             && let Err(error) = db.write_stashed_blocks()
         {
             world.trace.record(world.now, format_args!("blocks stay stashed: {error}"));
+        }
+        for (index, dir) in dirs.iter().enumerate() {
+            // A real trial would hang with its disk.
+            if disk.find_dir_fault(&dir.path) != Some(DirFault::Hung) {
+                process.files.run_trial_if_due(index, now.mono, &trial);
+            }
         }
         let mut report = DiskReport::default();
         if is_reported {
@@ -96,7 +110,8 @@ impl Host {
                 has_few_inodes: false,
             };
             let is_hung = fault == Some(DirFault::Hung);
-            let mut status = describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, is_hung);
+            let commits = if is_hung { CommitState::Stalled } else { CommitState::Flowing };
+            let mut status = describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, commits, 0);
             if let Database::Redb(db) = &process.db {
                 db.add_damage_to(&mut status);
             }

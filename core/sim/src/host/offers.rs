@@ -26,8 +26,8 @@ use crate::{database::DatabaseDisk, export, planted::EXPORTS_WHOLE, world::World
 const EXPORTED_TABLES: [Table; 5] =
     [Table::Bucket, Table::Object, Table::Inline, Table::Manifest, Table::BlockList];
 
-/// A disk excuses losses while its host runs for this long after the disk was tight. A node remembers a refused block for
-/// 15 ticks of its monitor, which stands still while the host is suspended.
+/// A disk excuses losses while its host runs for this long after the disk was tight. A node acts on
+/// the last measurement of its monitor, which stands still while the host is suspended.
 const EXCUSE_TIME: Duration = Duration::from_secs(60);
 
 /// A running host must admit a yield within this time. The job `watch` reports every five seconds.
@@ -151,8 +151,10 @@ impl Host {
         // A tiny disk can lack the room for a block although most of it is free.
         let block = u64::from(self.options.config.block_size);
         let lacks_room = |space: Space| is_tight(space) || space.available < block;
+        // The second measurement shows a hidden quota.
+        let measure = |path| [self.disk.space(path), self.disk.mem.space(path)];
         let has_tight_disk =
-            dirs.iter().any(|dir| self.disk.space(&dir.path).is_ok_and(lacks_room));
+            dirs.iter().flat_map(|dir| measure(&dir.path)).flatten().any(lacks_room);
         for offer in self.offers.values_mut() {
             if has_tight_disk {
                 offer.since_tight = Some(RunningTime::begin(world.now));

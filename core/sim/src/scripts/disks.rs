@@ -28,6 +28,7 @@ const FAULTS: [(DirFault, &str); 4] = [
 pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {
         "break-each-disk" => break_each_disk,
+        "fill-a-hidden-quota" => super::hidden_quota::fill_hidden_quota,
         "misdate-an-orphan" => misdate_orphan,
         _ => return None,
     })

@@ -14,6 +14,7 @@ use mews_core::{
         api::{ChoiceKind, GetClusterStatusResponse, StepResp},
         call::Call,
     },
+    block::refusal::TRIAL_INTERVAL,
     daemon::startup::StartupError,
     id::Hash,
     problem::{Code, Problem, code},
@@ -100,7 +101,9 @@ impl SingleNodeRun {
         let cluster = &mut self.sim.cluster;
         if cluster.hosts[0].find_outage().is_some() {
             cluster.hosts[0].end_outage(&mut cluster.world);
-            self.disks.noticed_at = cluster.world.now.after(DISK_CHECK_TIME);
+            let may_refuse = self.disks.faults.contains(&DiskFault::DataRefuses);
+            let trial_wait = if may_refuse { TRIAL_INTERVAL } else { Duration::ZERO };
+            self.disks.noticed_at = cluster.world.now.after(DISK_CHECK_TIME + trial_wait);
         }
     }
 

@@ -67,6 +67,8 @@ test_scenarios! {
     healed_and_left_over,
     held_and_unrestorable,
     held_for_a_month,
+    hidden_quota,
+    hidden_quota_under_faults,
     holds_on_small_disks,
     holds_on_the_only_disk,
     holds_under_faults,

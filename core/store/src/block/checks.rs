@@ -1,13 +1,14 @@
 //! Derives the [state](DiskStatus) of each data directory from its [calls](super::watch) and its file system.
 
-use std::sync::{PoisonError, atomic::Ordering::Relaxed};
+use std::sync::{Arc, PoisonError, atomic::Ordering::Relaxed};
 
-use mews_base::time::Timestamp;
+use mews_base::time::{Instant, Timestamp};
 
 use super::{
     dirs::BlockDir,
     disk::{Disk, DiskError, Space},
     files::BlockStore,
+    refusal::{RefusalWatch, Trial},
     status::{DiskErrors, DiskState, DiskStatus, SyncCounts},
     watch::{Access, DiskCall},
 };
@@ -107,6 +108,52 @@ impl BlockStore {
         }
     }
 
+    /// Whether the data directory with this path takes no new data, because of a refused write.
+    pub fn is_refusing(&self, path: &str) -> bool {
+        let mut dirs = self.dirs.dirs.iter();
+        dirs.any(|dir| dir.path == path && dir.watch.find_refusals().is_refusing())
+    }
+
+    /// Lets the directories on the database's file system share the database's refusals. Otherwise
+    /// blocks would take the room of a freed ballast. Call regularly, because mounts change.
+    pub fn share_refusals(&self, database: &Arc<RefusalWatch>) {
+        for (index, dir) in self.dirs.dirs.iter().enumerate() {
+            let is_shared = !dir.read_only && self.dirs.find_database_disk(index).is_some();
+            dir.watch.lock().shared_refusals = is_shared.then(|| Arc::clone(database));
+        }
+    }
+
+    /// Tries a directory that refuses writes, unless it shares the refusals of the database. Call
+    /// on a thread that may hang with the directory.
+    pub fn run_trial_if_due(&self, index: usize, now: Instant, trial: &Trial) {
+        let dir = &self.dirs.dirs[index];
+        if dir.watch.lock().shared_refusals.is_none() {
+            dir.watch.own_refusals.run_trial_if_due(now, || self.write_trial(dir, trial));
+        }
+    }
+
+    /// Tries the directories that share the refusals of the database. In a pool, they may be on
+    /// other disks than the database.
+    ///
+    /// # Errors
+    /// Only [`DiskError::NoSpace`]. Other faults show in the state of their directory.
+    pub fn write_shared_trials(&self, trial: &Trial) -> Result<(), DiskError> {
+        for dir in &self.dirs.dirs {
+            let is_shared = dir.watch.lock().shared_refusals.is_some();
+            if is_shared && self.write_trial(dir, trial) == Err(DiskError::NoSpace) {
+                return Err(DiskError::NoSpace);
+            }
+        }
+        Ok(())
+    }
+
+    fn write_trial(&self, dir: &BlockDir, trial: &Trial) -> Result<(), DiskError> {
+        let disk = &self.dirs.disk;
+        // One call, because a trial that is skipped halfway would leave its files behind.
+        disk.enter(&dir.path, Access::Write)?;
+        disk.finish(&dir.path, |disk| trial.write(disk, &dir.tmp_path(), self.dirs.reserve))
+    }
+
     /// The data directories in the order of the configuration, with their last measurements. Never waits for a disk.
     pub fn list_disks(&self) -> Vec<(DiskStatus, Option<FileSystemInfo>)> {
         self.dirs.dirs.iter().map(|dir| self.describe_dir(dir)).collect()
@@ -126,6 +173,8 @@ impl BlockStore {
 
     fn describe_dir(&self, dir: &BlockDir) -> (DiskStatus, Option<FileSystemInfo>) {
         let measured = dir.measured.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let confirmations = dir.watch.find_refusals().count_confirmations();
+        let mut confirmed_refusals = 0;
         let seen = dir.watch.lock();
         let (state, cause) = match (seen.describe_absence(), seen.describe_hang(), &measured) {
             (Some(cause), ..) => (DiskState::Missing, Some(cause)),
@@ -137,11 +186,14 @@ impl BlockStore {
             }
             _ if seen.is_failing => (DiskState::Failing, None),
             (.., Some(Ok(info))) if self.refuses_whole_block(info) => (DiskState::Full, None),
+            _ if confirmations > 0 => {
+                confirmed_refusals = confirmations;
+                (DiskState::Full, None)
+            }
             _ => (DiskState::Ok, None),
         };
         // The mount point of a missing disk is on another one.
         let info = measured.and_then(Result::ok).filter(|_| state != DiskState::Missing);
-        let is_refusing = state == DiskState::Full || seen.has_just_refused();
         let status = DiskStatus {
             path: dir.path.clone(),
             is_metadata: false,
@@ -153,10 +205,19 @@ impl BlockStore {
             total: info.map_or(0, |info| info.space.total),
             available: info.map_or(0, |info| info.space.available),
             returns: seen.returns,
-            lacks_room: is_refusing && !dir.read_only && !state.is_faulty(),
+            confirmed_refusals,
         };
         (status, info)
     }
+}
+
+/// Whether the commits of the database end in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitState {
+    Flowing,
+    /// The disk answers, but keeps refusing the writes of a commit.
+    WaitingForSpace,
+    Stalled,
 }
 
 /// The state of the metadata directory, from a measurement at this time.
@@ -164,15 +225,19 @@ pub fn describe_metadata_dir(
     path: &str,
     measured: &Result<FileSystemInfo, String>,
     at: Timestamp,
-    are_commits_stalled: bool,
+    commits: CommitState,
+    confirmed_refusals: u64,
 ) -> DiskStatus {
     let (state, seen) = match measured {
-        _ if are_commits_stalled => {
+        _ if commits == CommitState::Stalled => {
             (DiskState::Hung, Some("commits are too slow, so requests time out"))
         }
         Err(cause) => (DiskState::Failing, Some(cause.as_str())),
         Ok(info) if !info.writable => (DiskState::Failing, Some(READ_ONLY)),
         Ok(info) if info.space.metadata_room() == 0 => (DiskState::Full, None),
+        Ok(_) if commits == CommitState::WaitingForSpace || confirmed_refusals > 0 => {
+            (DiskState::Full, None)
+        }
         Ok(_) => (DiskState::Ok, None),
     };
     let Space { total, available } =
@@ -188,6 +253,6 @@ pub fn describe_metadata_dir(
         total,
         available,
         returns: 0,
-        lacks_room: false,
+        confirmed_refusals,
     }
 }

@@ -331,7 +331,7 @@ impl BlockDirs {
     }
 
     /// The last measurement of a directory, if the directory shares its file system with the database.
-    fn find_database_disk(&self, index: usize) -> Option<FileSystemInfo> {
+    pub(super) fn find_database_disk(&self, index: usize) -> Option<FileSystemInfo> {
         let measured = self.dirs[index].measured.lock().unwrap_or_else(PoisonError::into_inner);
         match *measured {
             Some(Ok(info)) if self.database_device.get() == Some(&info.device) => Some(info),
@@ -419,9 +419,6 @@ impl SpaceBudget<'_> {
             let (bytes, inodes) = self.remaining_in(*index);
             let left = bytes.checked_sub(len).zip(inodes.checked_sub(INODES_PER_BLOCK));
             self.remaining[*index] = left.or(self.remaining[*index]);
-            if left.is_none() && self.failure == PeerError::Full {
-                self.dirs.dirs[*index].watch.lock().record_refusal();
-            }
             left.is_some()
         })
     }
@@ -451,6 +448,9 @@ impl SpaceBudget<'_> {
     }
 
     fn remaining_in(&mut self, index: usize) -> (u64, u64) {
+        if self.dirs.dirs[index].watch.find_refusals().is_refusing() {
+            return (0, 0);
+        }
         if let Some(left) = self.remaining[index] {
             return left;
         }

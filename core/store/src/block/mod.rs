@@ -19,6 +19,7 @@ pub mod pieces;
 mod pins;
 pub mod presence;
 mod rebalance;
+pub mod refusal;
 pub mod status;
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@ mews_base::named_enum! {
         #[serde(rename = "o")]
         Ok = "ok",
         /// A data disk has no room for a whole block above its reserve. The metadata disk has only its reserve left.
+        /// Either is also full if trials [confirm a refused write](super::refusal).
         #[serde(rename = "u")]
         Full = "full",
         /// It rejects writes for another reason, such as an IO error or a read-only mount.
@@ -111,9 +112,10 @@ pub struct DiskStatus {
     /// How often this process has found the directory back after an absence, or replaced by a copy. Only its own node knows.
     #[serde(skip)]
     pub returns: u64,
-    /// It should take data, but is full or has just refused a block. Only its own node knows.
+    /// How many trials have [confirmed](super::refusal::RefusalWatch::count_confirmations) that it
+    /// is full, although its file system reports room. Only its own node knows.
     #[serde(skip)]
-    pub lacks_room: bool,
+    pub confirmed_refusals: u64,
 }
 
 impl DiskStatus {

@@ -15,6 +15,7 @@ use super::{
     dirs::MARKER_FILE,
     disk::{DirEntry, Disk, DiskError, Space},
     files::{DataDir, to_peer_error},
+    refusal::RefusalWatch,
     status::{DiskErrors, SyncCounts},
 };
 
@@ -23,9 +24,6 @@ const SLOW_SECONDS: u64 = 2;
 
 /// Seconds after which a call hangs: twice the longest spin-up.
 pub const HUNG_SECONDS: u64 = 30;
-
-/// Seconds for which a refused block counts: enough for the job `watch` to see it once.
-pub const REFUSAL_SECONDS: u64 = 15;
 
 const NO_MARKER: &str = "its file mews-marker is gone";
 
@@ -57,8 +55,8 @@ pub(super) struct Observations {
     left_out: Option<String>,
     /// A write has failed, and no sync has succeeded since.
     pub(super) is_failing: bool,
-    /// The second in which it last had no room for a block.
-    refused_in: Option<u64>,
+    /// The refusals of the database, while the directory is on its file system.
+    pub(super) shared_refusals: Option<Arc<RefusalWatch>>,
     pub(super) errors: DiskErrors,
     pub(super) syncs: SyncCounts,
     pub(super) last_error: Option<String>,
@@ -76,14 +74,6 @@ impl Observations {
         let kinds = [(Access::Read, "read"), (Access::Write, "write")];
         let (_, name) = kinds.iter().find(|it| self.count_stalled_seconds(it.0) >= HUNG_SECONDS)?;
         Some(format!("a {name} has not returned for over {HUNG_SECONDS} s"))
-    }
-
-    pub(super) fn record_refusal(&mut self) {
-        self.refused_in = Some(self.seconds);
-    }
-
-    pub(super) fn has_just_refused(&self) -> bool {
-        self.refused_in.is_some_and(|second| self.seconds - second < REFUSAL_SECONDS)
     }
 
     fn record_marker(&mut self, marker: Option<u64>) {
@@ -113,6 +103,7 @@ pub(super) struct DirWatch {
     /// Seconds after which a stalled call makes others skip the directory.
     skip_seconds: u64,
     seen: Mutex<Observations>,
+    pub(super) own_refusals: Arc<RefusalWatch>,
 }
 
 impl DirWatch {
@@ -125,7 +116,14 @@ impl DirWatch {
     ) -> Self {
         let skip_seconds = if is_only_dir { HUNG_SECONDS } else { SLOW_SECONDS };
         let seen = Mutex::new(Observations { marker, left_out, ..Observations::default() });
-        Self { path: dir.path.clone(), is_read_only: dir.read_only, skip_seconds, seen }
+        let own_refusals = Arc::new(RefusalWatch::new(&dir.path));
+        let path = dir.path.clone();
+        Self { path, is_read_only: dir.read_only, skip_seconds, seen, own_refusals }
+    }
+
+    /// The refusals that count for this directory: those of the database, or else its own.
+    pub(super) fn find_refusals(&self) -> Arc<RefusalWatch> {
+        Arc::clone(self.lock().shared_refusals.as_ref().unwrap_or(&self.own_refusals))
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Observations> {
@@ -185,8 +183,8 @@ impl DirWatch {
     }
 
     fn record_error(&self, access: Access, error: &DiskError) {
-        if *error == DiskError::NoSpace {
-            self.lock().record_refusal();
+        if *error == DiskError::NoSpace && !self.is_read_only {
+            self.find_refusals().record_refusal();
         }
         let DiskError::Other(text) = error else { return };
         let mut seen = self.lock();

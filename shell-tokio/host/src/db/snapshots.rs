@@ -31,7 +31,7 @@ use redb::backends::FileBackend;
 
 use super::{file::measure_allocated, snapshot_reader::SnapshotReader};
 use crate::{
-    disk::{self, if_found},
+    disk::{self, if_found, monitor::measure_spare},
     start::store_dir::startup_error,
 };
 
@@ -63,6 +63,8 @@ pub struct Snapshots {
     /// The database records its changes for one copy at a time.
     copy_lock: Mutex<()>,
     reader: SnapshotReader,
+    /// The data and metadata directories that take no new data after a refused write.
+    refusing_dirs: Mutex<Vec<PathBuf>>,
 }
 
 /// The folders of one kind of snapshots.
@@ -107,6 +109,7 @@ impl Snapshots {
             request_locks: Default::default(),
             copy_lock: Mutex::new(()),
             reader: SnapshotReader::default(),
+            refusing_dirs: Mutex::default(),
         }
     }
 
@@ -161,6 +164,21 @@ impl Snapshots {
             let folders = self.find_folders(id)?;
             Ok(folders.first().ok_or(PeerError::Missing)?.join(plan::DATABASE))
         })
+    }
+
+    pub(crate) fn set_refusing_dirs(&self, dirs: Vec<PathBuf>) {
+        *self.refusing_dirs.lock().unwrap_or_else(PoisonError::into_inner) = dirs;
+    }
+
+    /// Keeps a snapshot from taking the room that deletions need. The error is not that of a full
+    /// disk, for which the job would purge a share of the whole file system.
+    fn check_not_refusing(&self, dir: &Path) -> io::Result<()> {
+        let owner = self.find_data_dir(dir).map_or(disk::parent_dir(dir), PathBuf::as_path);
+        let refusing = self.refusing_dirs.lock().unwrap_or_else(PoisonError::into_inner);
+        if refusing.iter().any(|it| it == owner) {
+            return Err(io::Error::other("its disk refuses writes for lack of space"));
+        }
+        Ok(())
     }
 
     /// Closes the files of snapshots that nobody has read for a while.
@@ -245,6 +263,7 @@ impl Snapshots {
         self.check_mounted(dir)?;
         disk::create_dirs(dir)?;
         remove_dir_if_exists(&dir.join(plan::SNAPSHOT_PARTIAL))?;
+        self.check_not_refusing(dir)?;
         if !is_private(dir)? {
             return Ok(None);
         }
@@ -267,7 +286,10 @@ impl Snapshots {
                 }
                 Err(error) => {
                     log::warn!("cannot use {} for a snapshot: {error}", dir.display());
-                    let is_full = is_daily && disk::is_full(&error);
+                    // If the file system reports room, only trials may cause a purge.
+                    let is_full = is_daily
+                        && disk::is_full(&error)
+                        && measure_spare(disk::parent_dir(dir)).is_ok_and(|bytes| bytes == 0);
                     failure = Some(if is_full { PeerError::Full } else { disk_error(dir, &error) });
                 }
             }

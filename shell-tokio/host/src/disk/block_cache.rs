@@ -118,7 +118,8 @@ impl BlockCache {
             }
             let (loaded, is_slow) = fetch.await;
             let block = loaded?;
-            if is_slow {
+            let directory = self.ring.directory.as_deref().and_then(Path::to_str);
+            if is_slow && !directory.is_some_and(|dir| files.is_refusing(dir)) {
                 let block = block.clone();
                 self.use_disk(runtime, files, move |ring| ring.write_block(&block)).await;
             }

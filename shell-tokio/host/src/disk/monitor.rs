@@ -11,23 +11,26 @@ use std::{
 
 use mews_core::{
     block::{
-        checks::{FileSystemInfo, describe_metadata_dir},
+        checks::{CommitState, FileSystemInfo, describe_metadata_dir},
         disk,
         files::BlockStore,
+        refusal::{TRIAL_BYTES, Trial},
     },
-    daemon::{plan, setup::Setup},
+    daemon::{plan, setup::Setup, startup::StartupError},
     node::gossip::DiskReport,
+    seed::Seed,
     store::{redb::Db, reserve::SpaceReserve},
-    time::Timestamp,
+    time::{self, Timestamp},
 };
 use rustix::fs::StatVfsMountFlags;
 
 use crate::{
     db::{commit_timer::CommitTimer, file::measure_allocated},
-    disk::{ballast::adjust_ballast, read_space, subtract_inode_reserve, to_change_stamp},
+    disk::{ballast::Ballast, read_space, subtract_inode_reserve, to_change_stamp},
     host::Host,
     mutex::Mutex,
     runtime::Runtime,
+    start::machine::random_bytes,
 };
 
 /// Turns off the warning `nearly-full` for disks, so that tests do not depend on the disk of their machine. Earlier releases
@@ -36,6 +39,9 @@ const NO_WARNING_VARIABLE: &str = "MEWSD_NO_DISK_WARNING";
 
 /// A small disk fills within minutes, and a check costs microseconds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The pause between the checks of a directory that refuses writes, so that its trials are on time.
+const REFUSAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A commit takes milliseconds, and a second on a busy disk. Clients give up soon after this.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
@@ -47,21 +53,35 @@ const SCAN_PAUSE_FACTOR: u32 = 20;
 /// Monitors the free space and the state of a node's directories. Each has a thread of its own, which may hang with it.
 pub struct DiskMonitor {
     meta: String,
+    data_dirs: Vec<String>,
     db: Arc<Db>,
     files: Arc<BlockStore>,
     reserve: Arc<SpaceReserve>,
     commits: Arc<CommitTimer>,
+    ballast: Arc<Ballast>,
+    trial: Trial,
     /// The last measurement of the metadata directory, with the free pages of the database.
     measured: Mutex<Option<(Result<FileSystemInfo, String>, Timestamp)>>,
 }
 
 /// Starts a thread that does some work now, and then after each pause, for ever.
 fn repeat(name: &str, pause: Duration, mut work: impl FnMut() + Send + 'static) -> io::Result<()> {
-    let run = move || loop {
+    repeat_after(name, move || {
         work();
-        thread::sleep(pause);
+        pause
+    })
+}
+
+/// Like [`repeat`], with work that returns the next pause.
+fn repeat_after(name: &str, mut work: impl FnMut() -> Duration + Send + 'static) -> io::Result<()> {
+    let run = move || loop {
+        thread::sleep(work());
     };
     thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
+fn choose_pause(is_refusing: bool) -> Duration {
+    if is_refusing { REFUSAL_CHECK_INTERVAL } else { CHECK_INTERVAL }
 }
 
 impl DiskMonitor {
@@ -71,37 +91,51 @@ impl DiskMonitor {
         files: &Arc<BlockStore>,
         reserve: &Arc<SpaceReserve>,
         commits: &Arc<CommitTimer>,
-    ) -> Arc<Self> {
-        let db = Arc::clone(db);
-        let files = Arc::clone(files);
-        let reserve = Arc::clone(reserve);
-        let meta = setup.metadata_dir.clone();
-        let commits = Arc::clone(commits);
-        Arc::new(Self { meta, db, files, reserve, commits, measured: Mutex::default() })
+        ballast: &Arc<Ballast>,
+    ) -> Result<Arc<Self>, StartupError> {
+        // A trial that is smaller than a block could pass where each block is refused.
+        let bytes = TRIAL_BYTES.max(setup.config.block_size.into());
+        Ok(Arc::new(Self {
+            meta: setup.metadata_dir.clone(),
+            data_dirs: setup.data_dirs.iter().map(|dir| dir.path.clone()).collect(),
+            db: Arc::clone(db),
+            files: Arc::clone(files),
+            reserve: Arc::clone(reserve),
+            commits: Arc::clone(commits),
+            ballast: Arc::clone(ballast),
+            trial: Trial { seed: Seed::new(random_bytes()?), bytes },
+            measured: Mutex::default(),
+        }))
     }
 
     pub fn start<R: Runtime>(self: Arc<Self>, host: Arc<Host<R>>) -> io::Result<()> {
+        let clock = host.clock;
         for dir in 0..self.files.dir_count() {
-            let files = Arc::clone(&self.files);
-            let check = move || {
-                files.check_dir(dir, |path| {
-                    stat_file_system(path).map_err(|error| error.to_string())
-                })
-            };
             // The first report has the space already.
-            check();
-            repeat(&format!("space-{dir}"), CHECK_INTERVAL, check)?;
+            self.measure_data_dir(dir);
+            let monitor = Arc::clone(&self);
+            repeat_after(&format!("space-{dir}"), move || {
+                monitor.measure_data_dir(dir);
+                monitor.files.run_trial_if_due(dir, clock.now().mono, &monitor.trial);
+                choose_pause(monitor.files.is_refusing(&monitor.data_dirs[dir]))
+            })?;
         }
         let monitor = Arc::clone(&self);
-        let clock = host.clock;
         let snapshots = Arc::clone(&host.snapshots);
         let mut next_page_scan = Instant::now();
         self.measure_metadata(clock.now().wall);
         repeat("space", CHECK_INTERVAL, move || {
-            adjust_ballast(Path::new(&monitor.meta));
             monitor.measure_metadata(clock.now().wall);
             monitor.measure_free_pages(&mut next_page_scan);
             snapshots.close_idle();
+        })?;
+        // Before the node serves: the ballast shows whether a refusal has outlasted the restart,
+        // and the attempt may fill the disk for a moment.
+        self.check_ballast(clock.now().mono);
+        let monitor = Arc::clone(&self);
+        repeat_after("ballast", move || {
+            monitor.check_ballast(clock.now().mono);
+            choose_pause(monitor.ballast.refusals.is_refusing())
         })?;
         let db = Arc::clone(&self.db);
         repeat("stashed-blocks", CHECK_INTERVAL, move || {
@@ -110,25 +144,38 @@ impl DiskMonitor {
                 log::debug!("cannot write the stashed blocks: {error}");
             }
         })?;
-        let mut stalled_until = Instant::now();
+        let mut stalls = StallWatch::default();
         repeat("disks", Duration::from_secs(1), move || {
             if self.files.tick(clock.now().wall) {
                 host.blocks.workers.replace();
             }
             let now = Instant::now();
-            if self.commits.take_longest(now) >= STALL_THRESHOLD {
-                stalled_until = now + CHECK_INTERVAL;
-            }
-            let report = self.report_disks(now < stalled_until);
+            let longest = self.commits.take_longest(now);
+            let report = self.report_disks(stalls.judge(now, longest, self.ballast.is_waiting()));
+            let refusing = self.data_dirs.iter().filter(|dir| self.files.is_refusing(dir));
+            let meta = Some(&self.meta).filter(|_| self.ballast.refusals.is_refusing());
+            host.snapshots.set_refusing_dirs(refusing.chain(meta).map(Into::into).collect());
             host.with_node_now(|node, now| node.record_disks(now, report));
         })
     }
 
+    fn measure_data_dir(&self, dir: usize) {
+        self.files.check_dir(dir, |path| stat_file_system(path).map_err(|error| error.to_string()));
+    }
+
+    fn check_ballast(&self, now: time::Instant) {
+        self.ballast.adjust();
+        let try_data_dirs = || self.files.write_shared_trials(&self.trial);
+        self.ballast.run_trial_if_due(now, &self.trial, try_data_dirs);
+    }
+
     /// Waits for no disk.
-    fn report_disks(&self, are_commits_stalled: bool) -> DiskReport {
+    fn report_disks(&self, commits: CommitState) -> DiskReport {
         let mut disks = self.files.list_disks();
         if let Some((measured, at)) = self.measured.lock().clone() {
-            let mut status = describe_metadata_dir(&self.meta, &measured, at, are_commits_stalled);
+            let confirmations = self.ballast.refusals.count_confirmations();
+            let mut status =
+                describe_metadata_dir(&self.meta, &measured, at, commits, confirmations);
             self.db.add_damage_to(&mut status);
             disks.push((status, measured.ok()));
         }
@@ -153,6 +200,7 @@ impl DiskMonitor {
         let measured =
             stat_file_system(&self.meta).map_err(|error| error.to_string()).and_then(|info| {
                 self.files.set_database_device(info.device);
+                self.files.share_refusals(&self.ballast.refusals);
                 let space = self.reserve.metadata_space().map_err(|error| error.to_string())?;
                 Ok(FileSystemInfo { space, ..info })
             });
@@ -161,6 +209,10 @@ impl DiskMonitor {
 
     /// Measures the free space inside the database, if its file system has nothing free but the reserve.
     fn measure_free_pages(&self, next_page_scan: &mut Instant) {
+        // Free pages end no refusal.
+        if self.ballast.refusals.is_refusing() {
+            return;
+        }
         if !self.reserve.is_disk_full().unwrap_or(false) || Instant::now() < *next_page_scan {
             return;
         }
@@ -172,6 +224,30 @@ impl DiskMonitor {
             }
         }
         *next_page_scan = Instant::now() + began.elapsed() * SCAN_PAUSE_FACTOR;
+    }
+}
+
+/// Tells a hung metadata disk from one on which a commit waits for space.
+#[derive(Default)]
+struct StallWatch {
+    stalled_until: Option<Instant>,
+    /// A commit that has waited for space ends a moment later, and its duration is no stall.
+    excused_until: Option<Instant>,
+}
+
+impl StallWatch {
+    /// `longest` is the longest commit since the last call.
+    fn judge(&mut self, now: Instant, longest: Duration, is_waiting: bool) -> CommitState {
+        if is_waiting {
+            self.excused_until = Some(now + CHECK_INTERVAL);
+        }
+        if longest >= STALL_THRESHOLD {
+            if self.excused_until > Some(now) {
+                return CommitState::WaitingForSpace;
+            }
+            self.stalled_until = Some(now + CHECK_INTERVAL);
+        }
+        if self.stalled_until > Some(now) { CommitState::Stalled } else { CommitState::Flowing }
     }
 }
 
@@ -198,4 +274,28 @@ pub(crate) fn stat_file_system(dir: &str) -> io::Result<FileSystemInfo> {
     let device = found.dev();
     let used = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize);
     Ok(FileSystemInfo { device, change_stamp, space, used, writable, lacks_inodes, has_few_inodes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commit_that_waits_for_space_is_no_stall() {
+        let start = Instant::now();
+        let mut stalls = StallWatch::default();
+        for (second, longest, is_waiting, state) in [
+            (1, 1, true, CommitState::Flowing),
+            (60, 60, true, CommitState::WaitingForSpace),
+            (61, 61, false, CommitState::WaitingForSpace),
+            (62, 0, false, CommitState::Flowing),
+            (80, 5, false, CommitState::Stalled),
+            (89, 0, false, CommitState::Stalled),
+            (90, 0, false, CommitState::Flowing),
+        ] {
+            let now = start + Duration::from_secs(second);
+            let judged = stalls.judge(now, Duration::from_secs(longest), is_waiting);
+            assert_eq!(judged, state, "second {second}");
+        }
+    }
 }

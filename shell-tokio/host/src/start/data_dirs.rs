@@ -131,6 +131,11 @@ impl DataDirs {
                 // Nothing can be deleted there, so its owner does not matter.
                 Err(StartupError::PermissionDenied { .. } | StartupError::ReadOnly { .. })
                     if *read_only => {}
+                // A quota may leave no room at all, and only a running node can free some. The
+                // file of an earlier start still names the owner.
+                Err(error @ StartupError::NoSpace { .. }) if is_owned_by(path, owner) => {
+                    log::warn!("{error}")
+                }
                 // The block store reports a failing disk.
                 Err(error @ (StartupError::File { .. } | StartupError::ReadOnly { .. }))
                     if self.policy.has_other_copies =>
@@ -142,6 +147,11 @@ impl DataDirs {
         }
         Ok(())
     }
+}
+
+fn is_owned_by(dir: &str, owner: DataDirOwner) -> bool {
+    let Ok(Some(found)) = read_owner(dir) else { return false };
+    found.node == owner.node && found.database == owner.database
 }
 
 fn refuse(path: &str, error: ClaimError) -> StartupError {

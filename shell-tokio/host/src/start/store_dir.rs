@@ -125,9 +125,7 @@ impl StoreDir {
             StartupError::explained(diagnose(&setup.metadata_dir, &error).explain(name))
         })?;
         let ballast = Arc::new(Ballast::new(&meta));
-        if mews_local::may_exist(meta.join(plan::BALLAST_DIR)) {
-            ballast.adjust();
-        }
+        ballast.make_room_for_start();
         let lock = try_lock_file(&setup.metadata_dir, plan::LOCK_FILE)
             .map_err(|error| error.into_refusal(name))?;
         let data = Mutex::new(DataDirs::open(setup)?);
@@ -204,8 +202,8 @@ impl StoreDir {
         warn_of_fuse(&self.meta);
         let usable = self.restrict_setup(setup);
         usable.data_dirs.iter().for_each(|dir| warn_of_fuse(Path::new(&dir.path)));
-        let reserve =
-            Arc::new(SpaceReserve::new(Arc::new(working_dir_disk()), &setup.metadata_dir, None));
+        let reserve = SpaceReserve::new(Arc::new(working_dir_disk()), &setup.metadata_dir, None);
+        let reserve = Arc::new(reserve.with_refusals(Arc::clone(&self.ballast.refusals)));
         let node = node::Setup {
             id,
             boot: db.boot_count(),

@@ -148,7 +148,8 @@ impl Command for MeasureShortage {
     type Answer = Shortage;
 
     fn execute(self, node: &mut Node, now: Now) -> Shortage {
-        node.health.shortage.measure(now.mono)
+        let deleted_bytes = node.cluster.membership.info.notices.holds.bytes;
+        node.health.shortage.measure(now.mono, deleted_bytes)
     }
 }
 

@@ -10,11 +10,23 @@ use std::{
 
 use mews_base::time::Instant;
 use mews_store::block::{
-    checks::FileSystemInfo, disk::count_missing_bytes, status::DiskStatus, watch::REFUSAL_SECONDS,
+    checks::FileSystemInfo,
+    disk::count_missing_bytes,
+    status::{DiskState, DiskStatus},
 };
 
 /// The least shortage if a write has found no room, in percent of the smallest disk. The bytes alone do not show that.
 const STEP_PERCENT: u64 = 2;
+
+/// The size of a disk says nothing about a limit that its file system does not report. So a node
+/// that has reached such a limit purges this fraction of its deleted data at a time.
+const PURGE_DIVISOR: u64 = 10;
+
+/// The least purge: room for the ballast, a trial and some uploads.
+const PURGE_BYTES_MIN: u64 = 64 << 20;
+
+/// Seconds for which a refused snapshot counts: enough for the job `watch` to see it once.
+const REFUSAL_SECONDS: u64 = 15;
 
 /// How long freed bytes are subtracted. Disks are measured every 10 s, and btrfs and ZFS free space later.
 const FREED_LIFETIME: Duration = Duration::from_secs(30);
@@ -53,12 +65,16 @@ pub struct MeasuredShortage {
     step: u64,
     is_refusing: bool,
     available: Option<u64>,
+    /// The sum of [`DiskStatus::confirmed_refusals`], if only those make the node refuse writes.
+    confirmed_refusals: u64,
 }
 
 /// The data directories on one device.
 struct Device {
     info: FileSystemInfo,
-    lacks_room: bool,
+    /// The measured space explains why a directory is full.
+    is_plainly_full: bool,
+    confirmed_refusals: u64,
 }
 
 pub(super) fn find_shortage(disks: &[(DiskStatus, Option<FileSystemInfo>)]) -> MeasuredShortage {
@@ -69,8 +85,10 @@ pub(super) fn find_shortage(disks: &[(DiskStatus, Option<FileSystemInfo>)]) -> M
         if disk.is_metadata {
             database_device = Some(info.device);
         } else if !disk.is_read_only && !disk.state.is_faulty() && info.space.total > 0 {
-            let device = devices.entry(info.device).or_insert(Device { info, lacks_room: false });
-            device.lacks_room |= disk.lacks_room;
+            let unused = Device { info, is_plainly_full: false, confirmed_refusals: 0 };
+            let device = devices.entry(info.device).or_insert(unused);
+            device.is_plainly_full |= disk.state == DiskState::Full && disk.confirmed_refusals == 0;
+            device.confirmed_refusals += disk.confirmed_refusals;
         }
     }
     let size_of = |device: &Device| device.info.used.saturating_add(device.info.space.available);
@@ -82,17 +100,56 @@ pub(super) fn find_shortage(disks: &[(DiskStatus, Option<FileSystemInfo>)]) -> M
     let mut bytes = count_missing_bytes(used, available);
 
     let database_disk = database_device.and_then(|device| devices.get(&device));
-    let is_refusing = devices.values().all(|device| device.lacks_room)
-        || database_disk.is_some_and(|device| device.lacks_room);
+    let stops_writes = |is_full: fn(&Device) -> bool| {
+        devices.values().all(is_full) || database_disk.is_some_and(is_full)
+    };
+    let is_plainly_full = stops_writes(|device| device.is_plainly_full);
+    let is_refusing = stops_writes(|it| it.is_plainly_full || it.confirmed_refusals > 0);
     let step = take_percent(smallest, STEP_PERCENT).max(1);
-    if is_refusing || devices.values().all(|device| device.info.has_few_inodes) {
+    if is_plainly_full || devices.values().all(|device| device.info.has_few_inodes) {
         bytes = bytes.max(step);
     }
-    MeasuredShortage { bytes, step, is_refusing, available: Some(available) }
+    let mut confirmed_refusals = 0;
+    if is_refusing && !is_plainly_full {
+        confirmed_refusals = devices.values().map(|device| device.confirmed_refusals).sum();
+    }
+    MeasuredShortage { bytes, step, is_refusing, available: Some(available), confirmed_refusals }
 }
 
 fn take_percent(bytes: u64, percent: u64) -> u64 {
     bytes / 100 * percent + bytes % 100 * percent / 100
+}
+
+/// The deleted data that a node gives up for one confirmed refusal.
+#[derive(Clone, Copy, Default)]
+struct Purge {
+    freed_bytes: u64,
+    /// 0 once the purge is complete.
+    missing_bytes: u64,
+    last_freed_at: Option<Instant>,
+}
+
+impl Purge {
+    /// Whether the disk may not show all freed bytes yet.
+    fn is_at_work(self, now: Instant) -> bool {
+        self.last_freed_at.is_some_and(|at| now.since(at) < FREED_LIFETIME)
+    }
+
+    fn record_freed(&mut self, now: Instant, bytes: u64) {
+        if self.missing_bytes > 0 {
+            self.freed_bytes = self.freed_bytes.saturating_add(bytes);
+            self.missing_bytes = self.missing_bytes.saturating_sub(bytes);
+            self.last_freed_at = Some(now);
+        }
+    }
+
+    /// The size is not fixed at the beginning, because owners delete only once a disk is full.
+    fn resize(&mut self, deleted_bytes: u64) {
+        if self.missing_bytes > 0 {
+            let share = deleted_bytes.saturating_add(self.freed_bytes) / PURGE_DIVISOR;
+            self.missing_bytes = share.max(PURGE_BYTES_MIN).saturating_sub(self.freed_bytes);
+        }
+    }
 }
 
 /// The last measurement, and what has happened that it does not show yet.
@@ -103,6 +160,7 @@ pub(in crate::node) struct ShortageWatch {
     /// Each report expires by itself. One sum that each report prolongs would grow under steady writes, and hide the
     /// shortage.
     freed: VecDeque<(Instant, u64)>,
+    purge: Purge,
     /// When the daily snapshot last found no room.
     pub(super) snapshot_refused_at: Option<Instant>,
     /// When an undo last asked for the snapshots.
@@ -111,6 +169,15 @@ pub(in crate::node) struct ShortageWatch {
 
 impl ShortageWatch {
     pub(super) fn record_measurement(&mut self, now: Instant, measured: MeasuredShortage) {
+        // A purge at work goes on after a successful trial, or it would leave room for only a few
+        // uploads. A trial that fails meanwhile begins no second purge.
+        if !self.purge.is_at_work(now) {
+            if measured.confirmed_refusals == 0 {
+                self.purge = Purge::default();
+            } else if measured.confirmed_refusals != self.measured.confirmed_refusals {
+                self.purge = Purge { missing_bytes: PURGE_BYTES_MIN, ..Purge::default() };
+            }
+        }
         self.measured = measured;
         if measured.is_refusing {
             self.refusing_since.get_or_insert(now);
@@ -122,21 +189,24 @@ impl ShortageWatch {
     pub(super) fn record_freed(&mut self, now: Instant, bytes: u64) {
         self.forget_old_reports(now);
         self.freed.push_back((now, bytes));
+        self.purge.record_freed(now, bytes);
     }
 
     fn forget_old_reports(&mut self, now: Instant) {
         self.freed.retain(|(at, _)| now.since(*at) < FREED_LIFETIME);
     }
 
-    pub(super) fn measure(&mut self, now: Instant) -> Shortage {
+    /// `deleted_bytes` is the deleted data that the node still keeps.
+    pub(super) fn measure(&mut self, now: Instant, deleted_bytes: u64) -> Shortage {
         self.forget_old_reports(now);
         let mut bytes = self.measured.bytes;
         if self.snapshot_refused_at.is_some_and(|at| now.since(at).as_secs() < REFUSAL_SECONDS) {
             bytes = bytes.max(self.measured.step);
         }
         let freed = self.freed.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
+        self.purge.resize(deleted_bytes);
         Shortage {
-            bytes: bytes.saturating_sub(freed),
+            bytes: bytes.saturating_sub(freed).max(self.purge.missing_bytes),
             refusing_for: self.refusing_since.map(|since| now.since(since)),
             is_undo_running: self.undo_seen_at.is_some_and(|at| now.since(at) < UNDO_LIFETIME),
             available: self.measured.available.map(|available| available.saturating_add(freed)),
@@ -166,7 +236,17 @@ mod tests {
             lacks_inodes: false,
             has_few_inodes: false,
         };
-        (DiskStatus { lacks_room: available == 0, ..create_disk("/data") }, Some(info))
+        let state = if available == 0 { DiskState::Full } else { DiskState::Ok };
+        (DiskStatus { state, ..create_disk("/data") }, Some(info))
+    }
+
+    /// An empty file system of 100 TiB, whose directory is full if trials have confirmed that.
+    fn measure_pool(confirmed_refusals: u64) -> Measured {
+        let (disk, info) = measure_disk(1, 0);
+        let space = Space { total: 100 << 40, available: 100 << 40 };
+        let state = if confirmed_refusals > 0 { DiskState::Full } else { DiskState::Ok };
+        let disk = DiskStatus { state, confirmed_refusals, ..disk };
+        (disk, info.map(|info| FileSystemInfo { space, ..info }))
     }
 
     fn measure_database(device: u64) -> Measured {
@@ -222,8 +302,45 @@ mod tests {
         watch.record_measurement(at(0), find_shortage(&[measure_disk(1, 950)]));
         watch.record_freed(at(0), 60);
         watch.record_freed(at(20), 10);
-        assert_eq!(watch.measure(at(20)).available, Some(120));
-        assert_eq!([29, 30, 50].map(|second| watch.measure(at(second)).bytes), [30, 90, 100]);
+        assert_eq!(watch.measure(at(20), 0).available, Some(120));
+        assert_eq!([29, 30, 50].map(|second| watch.measure(at(second), 0).bytes), [30, 90, 100]);
+    }
+
+    #[test]
+    fn confirmed_refusal_purges_a_tenth_of_the_deleted_data_for_each_later_trial() {
+        let mut watch = ShortageWatch::default();
+        let mut deleted_mib = 1000;
+        // Each line: the second, the confirmations, the shortage, and the MiB that are then freed.
+        for (second, confirmations, shortage_mib, freed_mib) in [
+            (0, 0, 0, 0),
+            (60, 1, 100, 40),
+            (61, 1, 60, 60),
+            (70, 2, 0, 0),
+            (95, 2, 0, 0),
+            (100, 3, 90, 10),
+            (110, 0, 80, 70),
+            (140, 0, 0, 0),
+        ] {
+            watch.record_measurement(at(second), find_shortage(&[measure_pool(confirmations)]));
+            let shortage = watch.measure(at(second), deleted_mib << 20);
+            assert_eq!(shortage.bytes, shortage_mib << 20, "second {second}");
+            assert_eq!(shortage.refusing_for.is_some(), confirmations > 0);
+            if freed_mib > 0 {
+                watch.record_freed(at(second), freed_mib << 20);
+                deleted_mib -= freed_mib;
+            }
+        }
+    }
+
+    #[test]
+    fn confirmed_refusal_purges_at_least_64_mib_unless_another_disk_has_room() {
+        for (disks, bytes) in
+            [(vec![measure_pool(1)], 64 << 20), (vec![measure_pool(1), measure_disk(2, 10)], 0)]
+        {
+            let mut watch = ShortageWatch::default();
+            watch.record_measurement(at(0), find_shortage(&disks));
+            assert_eq!(watch.measure(at(0), 1 << 20).bytes, bytes);
+        }
     }
 
     #[test]
@@ -232,7 +349,7 @@ mod tests {
         for (second, used) in [(0, 1000), (10, 900), (20, 1000), (30, 1000)] {
             watch.record_measurement(at(second), find_shortage(&[measure_disk(1, used)]));
         }
-        assert_eq!(watch.measure(at(35)).refusing_for, Some(Duration::from_secs(15)));
+        assert_eq!(watch.measure(at(35), 0).refusing_for, Some(Duration::from_secs(15)));
     }
 
     #[test]
@@ -242,7 +359,7 @@ mod tests {
         watch.snapshot_refused_at = Some(at(0));
         watch.undo_seen_at = Some(at(0));
         let measured = [1, REFUSAL_SECONDS, 300].map(|second| {
-            let shortage = watch.measure(at(second));
+            let shortage = watch.measure(at(second), 0);
             (shortage.bytes, shortage.is_undo_running)
         });
         assert_eq!(measured, [(20, true), (0, true), (0, false)]);

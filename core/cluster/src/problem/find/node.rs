@@ -14,7 +14,7 @@ use crate::{
     placement::explain::BinarySize,
     problem::{
         Problem, Subject, code,
-        disk::{describe_errors, describe_state},
+        disk::{describe_errors, describe_hidden_limit, describe_state, report_full_disk},
         format_duration,
     },
 };
@@ -243,9 +243,11 @@ impl CheckedNode<'_> {
 
     fn find_disk_problems(&self) -> impl Iterator<Item = Problem> {
         let Self { node, name, .. } = self;
+        let has_inodes = !node.problems.iter().any(|problem| problem.is(code::NO_INODES));
         node.disks.iter().flat_map(move |disk| {
             let matters = node.up && (self.needs_room() || disk.state.is_faulty());
-            let state = describe_state(name, disk).filter(|_| matters);
+            let hidden_limit = if has_inodes { describe_hidden_limit(name, disk) } else { None };
+            let state = hidden_limit.or_else(|| describe_state(name, disk)).filter(|_| matters);
             state.into_iter().chain(describe_errors(name, disk))
         })
     }
@@ -258,10 +260,8 @@ impl CheckedNode<'_> {
         let is_named = disks.any(|it| it.state == DiskState::Full);
         let is_full = node.has_used_up_space(is_metadata);
         (node.up && self.needs_room() && is_full && !is_named).then(|| {
-            code::DISK_FULL.report(
-                Subject::Disk(disk.to_owned()),
-                format!("The {disk} disk of {name} is full and rejects writes."),
-            )
+            let seen = format!("The {disk} disk of {name} is full and rejects writes.");
+            report_full_disk(name, disk, seen)
         })
     }
 

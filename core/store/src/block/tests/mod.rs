@@ -9,6 +9,7 @@ mod mem_disk;
 mod orphans;
 mod pieces;
 mod rebalance;
+mod refusal;
 mod watch;
 
 use std::sync::{Arc, Mutex};
@@ -314,7 +315,7 @@ fn full_disk_keeps_its_reserve_and_still_deletes_blocks() {
 }
 
 #[test]
-fn disk_full_within_a_group_fails_only_blocks_that_do_not_fit() {
+fn disk_full_within_a_group_fails_only_the_blocks_from_the_refusal_on() {
     let disk = Arc::new(MemDisk::new());
     let files = open_one_dir(&disk);
     let small = encode_block(Bytes::from_static(b"small"), None);
@@ -325,10 +326,9 @@ fn disk_full_within_a_group_fails_only_blocks_that_do_not_fit() {
     drop(files);
     let files = BlockStore::open(lying, vec![data_dir("data", 1)], store_options(DataFsync::Batch))
         .unwrap();
-    let results = files.store(&[test_block(1), test_block(3), small.clone()]);
-    assert_eq!(results, [Ok(()), Err(PeerError::Full), Ok(())]);
+    let results = files.store(&[test_block(1), test_block(3), small]);
+    assert_eq!(results, [Ok(()), Err(PeerError::Full), Err(PeerError::Full)]);
     assert_loads(&files, &test_block(1));
-    assert_loads(&files, &small);
     assert!(
         disk.list_files().iter().all(|file| !file.contains("/tmp/")),
         "{:?}",
