@@ -422,9 +422,9 @@ pub(super) fn try_lock_file(dir: &str, name: &str) -> Result<DirLock, ClaimError
         let by = file.read_to_string(&mut pid).ok().and_then(|_| pid.trim().parse().ok());
         return Err(ClaimError::Locked(by));
     }
-    file.set_len(0).map_err(failed)?;
-    match writeln!(file, "{}", std::process::id()) {
-        // The number is only for messages, and a node with a full disk must start.
+    match file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
+        // The number is only for messages, and a node with a full disk must start. Under a btrfs
+        // quota, even the truncation can be refused.
         Err(error) if !disk::is_full(&error) => Err(failed(error)),
         Ok(()) | Err(_) => Ok(DirLock(file)),
     }
