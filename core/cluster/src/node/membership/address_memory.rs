@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Membership, links::Link};
 use crate::{
-    address::{is_public_ip, parse_ip},
+    address::{is_local, is_public_ip, parse_ip},
     node::gossip::{LINES_MAX, MovedPeer},
 };
 
@@ -73,7 +73,8 @@ impl AddressMemory {
         let is_recent =
             |at: Timestamp| now < at.after(CHANGE_PERIOD) && at < now.after(CHANGE_PERIOD);
         let mut named = self.resolved.values().filter_map(|address| parse_ip(address));
-        let has_lasting_address = self.configured.is_some() || named.any(is_public_ip);
+        let has_lasting_address =
+            self.configured.as_deref().is_some_and(may_work_elsewhere) || named.any(is_public_ip);
         !has_lasting_address && self.changed_at.is_some_and(is_recent)
     }
 
@@ -89,11 +90,17 @@ impl AddressMemory {
     }
 }
 
+/// Whether other homes may find a node at the address that it announces. A node also announces the
+/// local IP address of an invitation, and that must not silence the warning.
+fn may_work_elsewhere(address: &str) -> bool {
+    parse_ip(address).is_none() || !is_local(address)
+}
+
 impl Membership {
     /// Puts the peers whose addresses have changed into this node's gossip.
     pub(super) fn publish_moved_peers(&mut self, now: Now) {
         // Any peer can find a node that has a configured address.
-        if self.info.address.is_some() {
+        if self.info.address.as_deref().is_some_and(may_work_elsewhere) {
             self.info.network.moved_peers.clear();
             return;
         }
@@ -151,6 +158,17 @@ mod tests {
         assert!(!memory.has_moved(NOW.after(30 * DAY)) && !memory.has_moved(NOW.before(30 * DAY)));
         memory.record_dial("office.example.org:1", "203.0.113.2:1".parse().unwrap(), NOW);
         assert!(!memory.has_moved(NOW));
+    }
+
+    #[test]
+    fn configured_address_hides_a_move_unless_it_is_a_local_ip_address() {
+        let mut memory = dial_in_turn(&["203.0.113.1:1", "203.0.113.2:1"]);
+        for (configured, has_moved) in
+            [("office:1", false), ("100.64.0.1:1", false), ("192.168.1.7:1", true)]
+        {
+            memory.configured = Some(configured.to_owned());
+            assert_eq!(memory.has_moved(NOW), has_moved, "{configured}");
+        }
     }
 
     #[test]
