@@ -206,7 +206,10 @@ impl BlockStore {
                 let reason = "earlier moves wait for a disk that does not answer";
                 return Err(PeerError::Disk(reason.to_owned()));
             }
-            Err(_) => self.rebalancing.lock().unwrap_or_else(PoisonError::into_inner),
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => {
+                self.rebalancing.lock().unwrap_or_else(PoisonError::into_inner)
+            }
         };
         let mut group = MoveGroup {
             store: self,

@@ -68,6 +68,19 @@ fn second_attempt_copies_nothing_while_the_first_waits_for_a_disk() {
     assert_eq!(rebalance_all(&files, &blocks), 10);
 }
 
+#[test]
+fn rebalance_continues_after_a_group_has_panicked() {
+    let blocks = test_blocks(0..10);
+    let files = open_for_drain(fill_old_dir(&blocks), &["new"]);
+    let lock = &files.rebalancing;
+    let panicked = std::panic::catch_unwind(|| {
+        let _group = lock.lock().unwrap();
+        panic!("a group fails");
+    });
+    assert!(panicked.is_err() && lock.is_poisoned());
+    assert_eq!(rebalance_all(&files, &blocks), 10);
+}
+
 /// Calls `check` after a rebalance that has failed at one of its steps, for each step.
 fn fail_each_step(is_permanent: bool, check: impl Fn(&Arc<MemDisk>, &[Payload], BlockStore)) {
     let blocks = test_blocks(0..10);
