@@ -1,5 +1,6 @@
 //! Moves rows and blocks to their new holders after a change of the layout.
 
+mod delivery;
 pub(super) mod hand_over;
 mod hidden_writes;
 mod named_data;

@@ -2,7 +2,7 @@
 //! while the third hands everything to others. What the two have written must not be lost when they are back.
 
 use mews_base::id::BucketId;
-use mews_cluster::{node::gossip::DoubtState, placement::layout::Layout};
+use mews_cluster::placement::layout::Layout;
 use mews_store::table::{
     access::{AliasRow, Lww},
     object::{BlockListRef, Content, Meta, ObjectRow},
@@ -15,23 +15,23 @@ use super::{
 };
 use crate::repair::Repair;
 
-const BUCKET: BucketId = BucketId([5; 16]);
+pub(super) const BUCKET: BucketId = BucketId([5; 16]);
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The version that a write makes now.
-fn version_now(cluster: &Cluster, number: u8) -> VersionId {
+pub(super) fn version_now(cluster: &Cluster, number: u8) -> VersionId {
     VersionId::new(Stamp::from_wall(cluster.hosts[0].now.wall), [number; 8])
 }
 
-fn object_op(key: &[u8], version: VersionId, content: Content) -> Op {
+pub(super) fn object_op(key: &[u8], version: VersionId, content: Content) -> Op {
     let inline = matches!(content, Content::Inline(_)).then(|| b"x".to_vec().into());
     let key = key::object(BUCKET, 0, key);
     let value = table::encode(&ObjectRow::new(version, content));
     Op::Merge { table: Table::Object, key, value, inline }
 }
 
-fn inline_content() -> Content {
+pub(super) fn inline_content() -> Content {
     Content::Inline(Meta { size: 1, ..Meta::default() })
 }
 
@@ -234,152 +234,6 @@ fn loss_before_last_full_sync_does_not_block_offload() {
     assert_eq!(cluster.row_counts(Table::Object), [0, 1, 0, 0, 0]);
 }
 
-/// The skipped nodes have an old object of one block, which the others lack.
-fn return_with_an_object_in_doubt() -> (Cluster, Hash) {
-    let mut cluster = Cluster::with_old_layout();
-    let data = version_now(&cluster, 1);
-    let block = test_block(7);
-    let content =
-        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
-    for index in [0, 1] {
-        assert_eq!(cluster.hosts[index].files.store(std::slice::from_ref(&block)), [Ok(())]);
-    }
-    let list = block_list_op(Position::of_shard(BUCKET, 0), data, 0, &block);
-    cluster.write_to_old_quorum(&[ref_row(data, &block), list, object_op(b"key", data, content)]);
-    cluster.elapse(DAY);
-    cluster.apply_forced_layout();
-    cluster.run_jobs_for_hours(3);
-    assert_eq!(cluster.row_counts(Table::Object), [0; 5]);
-    assert_eq!(cluster.count_held(0), 2, "the object, and the reference to its block");
-    let progress = cluster.run_to_end(0, Job::Offload).offloaded;
-    assert_eq!(progress, Some(OffloadProgress::default()), "it is not drained");
-    assert!(cluster.hosts[0].is_block_intact(block.hash()));
-    (cluster, block.hash())
-}
-
-#[test]
-fn publishing_held_rows_hands_them_over_with_their_blocks() {
-    let (mut cluster, block) = return_with_an_object_in_doubt();
-    cluster.publish_held(0);
-    cluster.run_jobs_for_hours(3);
-    assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([0, 0, 1, 1, 1], 0));
-    assert_eq!(cluster.row_counts(Table::BlockList), [0, 1, 1, 1, 1]);
-    assert!((2..5).all(|index| cluster.hosts[index].is_block_intact(block)));
-}
-
-#[test]
-fn a_held_object_whose_data_was_dropped_is_reported_as_unrestorable() {
-    let data = version_now(&Cluster::with_old_layout(), 1);
-    let (mut cluster, block) = return_with_an_object_in_doubt();
-    let read_doubt = |cluster: &mut Cluster| {
-        cluster.run(0, Job::Watch);
-        cluster.hosts[0].watch_report.as_ref().map(|report| report.notices.doubt)
-    };
-    assert_eq!(read_doubt(&mut cluster), Some(DoubtState::Open));
-    for index in [2, 3, 4] {
-        let dropped = intent_op(Position::of_shard(BUCKET, 0), data, IntentRow::Dropped);
-        cluster.hosts[index].apply_ops(vec![dropped]);
-    }
-    let requested =
-        cluster.run_flow(0, |cx| async move { doubtful_rows::request_publication(&cx).await });
-    assert_eq!(requested, Ok(true));
-    cluster.run_to_end(0, Job::Offload);
-    assert_eq!(cluster.count_held(0), 1, "the object is held again");
-    assert_eq!(read_doubt(&mut cluster), Some(DoubtState::Unrestorable));
-    assert!(cluster.hosts[0].is_block_intact(block));
-}
-
-#[test]
-fn discarding_held_rows_lets_a_removed_node_drain() {
-    let (mut cluster, block) = return_with_an_object_in_doubt();
-    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
-    assert_eq!(discarded, Ok(2));
-    cluster.run_jobs_for_hours(3);
-    let progress = cluster.run_to_end(0, Job::Offload).offloaded;
-    assert_eq!(progress, Some(OffloadProgress { handed_over: 2, completed: 2 }));
-    assert_eq!(cluster.row_counts(Table::BlockList), [0, 1, 0, 0, 0]);
-    assert!(!cluster.hosts[0].is_block_intact(block));
-}
-
-#[test]
-fn an_object_that_is_deleted_while_rows_are_held_raises_no_second_question() {
-    let mut cluster = Cluster::with_old_layout();
-    let version = version_now(&cluster, 1);
-    cluster.write_to_old_quorum(&[object_op(b"in doubt", version, inline_content())]);
-    let version = version_now(&cluster, 2);
-    for host in &mut cluster.hosts {
-        host.apply_ops(vec![object_op(b"deleted later", version, inline_content())]);
-    }
-    cluster.elapse(DAY);
-    cluster.apply_forced_layout();
-    cluster.sync_all();
-    cluster.run_jobs_for_hours(3);
-    assert_eq!(cluster.count_held(0), 1);
-    // The holders have deleted the object, and collected its tombstone.
-    for index in [2, 3, 4] {
-        let key = key::object(BUCKET, 0, b"deleted later");
-        cluster.hosts[index].apply_ops(vec![Op::Forget { table: Table::Object, key }]);
-    }
-    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
-    assert_eq!(discarded, Ok(1));
-    cluster.run_jobs_for_hours(3);
-    assert_eq!((cluster.count_held(0), cluster.hosts[0].count(Table::Object)), (0, 0));
-}
-
-#[test]
-fn a_restoration_revives_no_object_that_was_deleted_while_rows_were_held() {
-    let mut cluster = Cluster::with_old_layout();
-    let version = version_now(&cluster, 1);
-    cluster.write_to_old_quorum(&[object_op(b"in doubt", version, inline_content())]);
-    for host in &mut cluster.hosts {
-        host.apply_ops(vec![object_op(b"deleted later", version, inline_content())]);
-    }
-    cluster.elapse(DAY);
-    cluster.apply_forced_layout();
-    cluster.sync_all();
-    cluster.run_jobs_for_hours(3);
-    assert_eq!(cluster.count_held(0), 1);
-    // The holders have deleted the object, and collected its tombstone.
-    for index in [2, 3, 4] {
-        let key = key::object(BUCKET, 0, b"deleted later");
-        cluster.hosts[index].apply_ops(vec![Op::Forget { table: Table::Object, key }]);
-    }
-    let requested =
-        cluster.run_flow(0, |cx| async move { doubtful_rows::request_publication(&cx).await });
-    assert_eq!(requested, Ok(true));
-    cluster.run_to_end(0, Job::Offload);
-    assert_eq!(cluster.row_counts(Table::Object)[2..], [1, 1, 1]);
-    assert_eq!(cluster.count_held(0), 1, "the deleted object gets a question of its own");
-    cluster.run(0, Job::Watch);
-    let doubt = cluster.hosts[0].watch_report.as_ref().map(|report| report.notices.doubt);
-    assert_eq!(doubt, Some(DoubtState::Open));
-    let (from, until) = key::published_range();
-    let marks = from..until.unwrap();
-    assert!(
-        !cluster.hosts[0].store.rows(Table::Meta).any(|(key, _)| marks.contains(&key.to_vec()))
-    );
-}
-
-/// A write that began under the old layout has reached only the skipped node, after its pass over all rows.
-#[test]
-fn a_row_that_arrives_while_rows_are_held_is_not_discarded_with_them() {
-    let mut cluster = Cluster::with_old_layout();
-    let version = version_now(&cluster, 1);
-    cluster.write_to_old_quorum(&[object_op(b"in doubt", version, inline_content())]);
-    cluster.elapse(DAY);
-    cluster.apply_forced_layout();
-    cluster.sync_all();
-    cluster.run_jobs_for_hours(3);
-    assert_eq!(cluster.count_held(0), 1);
-    let version = version_now(&cluster, 2);
-    cluster.hosts[0].apply_ops(vec![object_op(b"late", version, inline_content())]);
-    cluster.elapse(DAY);
-    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
-    assert_eq!(discarded, Ok(1));
-    cluster.run_jobs_for_hours(3);
-    assert_eq!(cluster.count_held(0), 1, "the late row gets a question of its own");
-}
-
 /// The holders have the object, but all copies of its block were on the skipped nodes.
 #[test]
 fn an_old_reference_of_a_listed_object_is_handed_over() {
@@ -401,15 +255,6 @@ fn an_old_reference_of_a_listed_object_is_handed_over() {
     cluster.run_jobs_for_hours(3);
     assert_eq!((has_unjudged(&mut cluster), cluster.count_held(0)), (Ok(false), 0));
     assert!((2..5).all(|index| cluster.hosts[index].is_block_intact(block.hash())));
-}
-
-#[test]
-fn held_rows_do_not_delay_the_hand_over_of_young_ones() {
-    let (mut cluster, _) = return_with_an_object_in_doubt();
-    cluster.write_to_old_quorum(&[object_op(b"new", version_now(&cluster, 2), inline_content())]);
-    cluster.set_layouts(&[&build_layout(3, 5, |_| vec![2, 3, 4])], 3);
-    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
-    assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([1; 5], 2));
 }
 
 /// It has acknowledged the object alone.

@@ -10,6 +10,7 @@ mod damaged_rows;
 mod earlier_snapshots;
 mod fetch;
 mod hand_over;
+mod held_rows;
 mod held_search;
 mod hidden_writes;
 mod keep;
