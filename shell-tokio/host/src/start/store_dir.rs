@@ -125,9 +125,13 @@ impl StoreDir {
             StartupError::explained(diagnose(&setup.metadata_dir, &error).explain(name))
         })?;
         let ballast = Arc::new(Ballast::new(&meta));
-        ballast.make_room_for_start();
+        // Without a lock file, no daemon uses the ballast, and the new file needs room.
+        if !mews_local::may_exist(meta.join(plan::LOCK_FILE)) {
+            ballast.make_room_for_start();
+        }
         let lock = try_lock_file(&setup.metadata_dir, plan::LOCK_FILE)
             .map_err(|error| error.into_refusal(name))?;
+        ballast.make_room_for_start();
         let data = Mutex::new(DataDirs::open(setup)?);
         Ok(Self {
             home,

@@ -236,6 +236,20 @@ fn missing_journal_starts_recovery() {
 }
 
 #[test]
+fn second_daemon_leaves_the_ballast_of_the_first_alone() {
+    let home = TestHome::new("second-ballast");
+    let first = StoreDir::open(&home.setup()).expect("it opens");
+    let trial_file = home.meta(plan::BALLAST_DIR).join("room.0");
+    fs::create_dir(home.meta(plan::BALLAST_DIR)).expect("a folder");
+    fs::write(&trial_file, "trial").expect("a file");
+    assert!(StoreDir::open(&home.setup()).is_err());
+    assert!(trial_file.exists());
+    drop(first);
+    StoreDir::open(&home.setup()).expect("it opens");
+    assert!(!trial_file.exists(), "the owner of the lock cleans up");
+}
+
+#[test]
 fn admin_url_file_tracks_the_bound_address() {
     let home = TestHome::new("admin-url");
     let store_dir = StoreDir::open(&home.setup()).expect("it opens");
