@@ -68,6 +68,19 @@ fn advice_names_quotas_and_pools_only_if_nothing_else_explains_a_full_disk() {
 }
 
 #[test]
+fn advice_for_a_hidden_limit_of_the_metadata_disk_promises_no_room_from_deletions() {
+    for is_metadata in [false, true] {
+        let mut status = three_nodes();
+        set_disks(&mut status.nodes[1], &[(DiskState::Full, TOTAL / 2)]);
+        status.nodes[1].disks[0].is_metadata = is_metadata;
+        let problems = cluster::get_status(&status).problems;
+        let advice = &problems.iter().find(|it| it.advice.contains("pool")).expect("advice").advice;
+        assert_eq!(advice.contains("free up space"), !is_metadata, "{advice}");
+        assert_eq!(advice.contains("files of other programs"), is_metadata, "{advice}");
+    }
+}
+
+#[test]
 fn last_free_pages_of_a_full_database_promise_no_room() {
     for (spare, state, promised) in
         [(60 << 10, DiskState::Full, 0), (3 << 20, DiskState::Ok, 2 << 30)]

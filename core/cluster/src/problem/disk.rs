@@ -49,9 +49,16 @@ pub(crate) fn describe_hidden_limit(node: &str, disk: &DiskStatus) -> Option<Pro
         "The {} is full and rejects writes, although `df` shows free space.",
         format_disk(node, disk)
     );
+    // The database keeps its size, and nothing is purged for its sake.
+    let remedy = if disk.is_metadata {
+        "Raise the quota, or delete files of other programs there. Deleting objects helps only if \
+         their data is on that disk too."
+    } else {
+        "Raise the quota, free up space, or add a disk or a node."
+    };
     let step = format!(
         "Look on {node} for a quota on that folder or on its owner, or for a full disk in a pool \
-         such as mergerfs. Raise the quota, free up space, or add a disk or a node."
+         such as mergerfs. {remedy}"
     );
     Some(code::DISK_FULL.report(Subject::Disk(disk.path.clone()), seen).with_step(step))
 }
