@@ -101,7 +101,9 @@ impl SpaceReserve {
             let space = space.map_err(|error| PeerError::Disk(format!("{}: {error}", self.dir)))?;
             let is_full =
                 space.usable_bytes(self.reserved_bytes) == 0 || self.refusals.is_refusing();
-            if space.available < space.reserve_floor(self.reserved_bytes) || (stores && is_full) {
+            let is_below_floor = space.available < space.reserve_floor(self.reserved_bytes)
+                || self.refusals.is_below_floor();
+            if is_below_floor || (stores && is_full) {
                 return Err(PeerError::MetadataFull);
             }
         }
@@ -224,6 +226,21 @@ mod tests {
         assert_eq!(admit(Content::Deleted), Ok(()));
         assert_eq!(reserve.metadata_space(), space);
         assert_eq!(reserve.is_disk_nearly_full(), Ok(true), "so each commit has a checkpoint");
+    }
+
+    #[test]
+    fn hidden_floor_stops_tombstones_but_not_the_cleanup() {
+        let refusals = Arc::new(RefusalWatch::new("meta"));
+        let reserve = SpaceReserve::new(Arc::new(MemDisk::new()), "meta", None);
+        let reserve = reserve.with_refusals(Arc::clone(&refusals));
+        let admit = |op| reserve.admit(&Batch::new(Timestamp(0), vec![op]));
+        let row = ObjectRow::new(VersionId::default(), Content::Deleted);
+        refusals.record_refusal();
+        refusals.set_below_floor(true);
+        assert_eq!(admit(merge_op(Table::Object, &row)), Err(PeerError::MetadataFull));
+        assert_eq!(admit(Op::Reap { block: mews_base::id::Hash::default() }), Ok(()));
+        refusals.set_below_floor(false);
+        assert_eq!(admit(merge_op(Table::Object, &row)), Ok(()));
     }
 
     #[test]

@@ -6,7 +6,10 @@
 //! its data.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -89,6 +92,7 @@ pub fn remove_trial_files(disk: &dyn Disk, folder: &str) -> Result<(), DiskError
 pub struct RefusalWatch {
     dir: String,
     refusal: Mutex<Option<Refusal>>,
+    is_below_floor: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -100,7 +104,7 @@ struct Refusal {
 
 impl RefusalWatch {
     pub fn new(dir: &str) -> Self {
-        Self { dir: dir.to_owned(), refusal: Mutex::default() }
+        Self { dir: dir.to_owned(), refusal: Mutex::default(), is_below_floor: false.into() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Refusal>> {
@@ -123,6 +127,16 @@ impl RefusalWatch {
 
     pub fn is_refusing(&self) -> bool {
         self.lock().is_some()
+    }
+
+    /// Set while only the room for the cleanup after deletions is left, although the file system
+    /// reports more than the [floor](super::disk::Space::reserve_floor) of the reserve.
+    pub fn set_below_floor(&self, is_below: bool) {
+        self.is_below_floor.store(is_below, Relaxed);
+    }
+
+    pub fn is_below_floor(&self) -> bool {
+        self.is_below_floor.load(Relaxed)
     }
 
     /// The failed trials of the present refusal, apart from those in its [`CONFIRMATION_TIME`].

@@ -4,6 +4,7 @@
 use std::{
     fs::{self, File},
     io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -29,6 +30,13 @@ use crate::{
 
 /// More than the files that a start creates.
 const BALLAST_FILES: u64 = 16;
+
+/// The files that a refused write frees first. Deletions may use their room.
+const DELETION_HALF: Range<u64> = BALLAST_FILES / 2..BALLAST_FILES;
+
+/// The files whose room is for the cleanup after deletions. Only the cleanup frees blocks, so
+/// deletions must not take its room.
+const CLEANUP_HALF: Range<u64> = 0..BALLAST_FILES / 2;
 
 /// The pause between the attempts of a write that waits for space.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -78,7 +86,7 @@ impl Ballast {
     }
 
     /// Frees the ballast if the files of a start may not fit. Only a write shows a quota that the
-    /// file system does not report.
+    /// file system does not report. Call only if no other daemon uses the directory.
     pub(crate) fn make_room_for_start(&self) {
         if !mews_local::may_exist(self.folder()) {
             return;
@@ -91,8 +99,10 @@ impl Ballast {
             let created = self.create_file(&probe, space.reserve_floor(None));
             created.and(fs::remove_file(&probe))
         });
-        if probed.as_ref().is_err_and(disk::is_full) {
-            self.free_after_refusal();
+        if is_refused(&probed) {
+            let _changing = self.lock();
+            self.refusals.record_refusal();
+            self.free();
         }
         self.free_if_disk_is_full();
     }
@@ -119,19 +129,26 @@ impl Ballast {
         trial: &Trial,
         try_others: impl FnOnce() -> Result<(), DiskError>,
     ) {
-        // A write of the database that the trial crowds out waits here, and is then repeated.
-        let _changing = self.lock();
         self.refusals.run_trial_if_due(now, || {
+            // A write of the database that the trial crowds out waits here, and is then repeated.
+            let changing = self.lock();
             // A trial would compete with the waiting write, which has just been refused anyway.
             if self.is_waiting() {
                 return Err(DiskError::NoSpace);
             }
             self.restore().map_err(disk::to_disk_error)?;
             // Without a ballast, the reported space is short already, and decides by itself.
-            if self.is_whole().map_err(disk::to_disk_error)? {
+            let was_whole = self.has_half(DELETION_HALF);
+            if was_whole {
                 trial.write(&StdDisk::new(&self.meta), plan::BALLAST_DIR, None)?;
             }
-            try_others()
+            // A data directory may hang, and the writes of the database must not hang with it.
+            drop(changing);
+            try_others()?;
+            if was_whole && !self.has_half(DELETION_HALF) {
+                return Err(DiskError::NoSpace);
+            }
+            Ok(())
         });
     }
 
@@ -149,11 +166,9 @@ impl Ballast {
         &self,
         mut write: impl FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
-        let is_refused = |written: &io::Result<()>| written.as_ref().is_err_and(disk::is_full);
         let mut written = write();
         while is_refused(&written) {
-            self.free_after_refusal();
-            written = write();
+            written = self.retry_with_freed_room(&mut write);
             if !is_refused(&written) || !self.may_wait.load(Relaxed) {
                 break;
             }
@@ -180,15 +195,43 @@ impl Ballast {
         self.meta.join(plan::BALLAST_DIR)
     }
 
-    fn is_whole(&self) -> io::Result<bool> {
-        self.folder().join((BALLAST_FILES - 1).to_string()).try_exists()
+    /// The last file of a half is created last, and removed first.
+    fn has_half(&self, half: Range<u64>) -> bool {
+        self.folder().join((half.end - 1).to_string()).is_file()
     }
 
-    fn free_after_refusal(&self) {
+    /// Frees only as much of the ballast as a refused write needs.
+    fn retry_with_freed_room(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         let _changing = self.lock();
         // First, so that no new data takes the freed room.
         self.refusals.record_refusal();
-        self.free();
+        // A trial may have ended meanwhile, or another write may have freed a half.
+        let mut written = write();
+        if is_refused(&written) && self.has_half(DELETION_HALF) {
+            log::warn!(
+                "the disk of {} is full; freeing half of this folder, so that deletions work",
+                self.folder().display()
+            );
+            if let Err(error) = self.remove_half(DELETION_HALF) {
+                log::warn!("cannot free the ballast in {}: {error}", self.meta.display());
+            }
+            written = write();
+        }
+        if is_refused(&written) && mews_local::may_exist(self.folder()) {
+            // If the file system reports the shortage, the reserve stops deletions by itself.
+            let is_hidden = (self.read_room)(&self.meta).is_ok_and(has_plenty_of_room);
+            if is_hidden && self.has_half(CLEANUP_HALF) {
+                log::error!(
+                    "the disk of {} has no room for more deletions, until earlier ones free space. \
+                     Raise its quota, or delete files of other programs there",
+                    self.meta.display()
+                );
+                self.refusals.set_below_floor(true);
+            }
+            self.free();
+            written = write();
+        }
+        written
     }
 
     /// Takes the lock only on a full disk, because each refused upload calls this during a trial.
@@ -210,7 +253,7 @@ impl Ballast {
         match disk::if_found(fs::remove_dir_all(&folder)) {
             Ok(None) => {}
             Ok(Some(())) => log::warn!(
-                "the disk of {} is full; freeing this folder, so that deletions work",
+                "the disk of {} is full; freeing the spare space in this folder",
                 folder.display()
             ),
             Err(error) => log::warn!("cannot free the ballast in {}: {error}", self.meta.display()),
@@ -220,26 +263,55 @@ impl Ballast {
     /// Completes the ballast, if the file system reports plenty of room. Call with the lock.
     fn restore(&self) -> io::Result<()> {
         let (space, inodes) = (self.read_room)(&self.meta)?;
-        // Deletions then have as much room as they must leave.
-        let size = 2 * space.reserve_floor(None);
-        if self.is_whole()? || space.usable_bytes(None) <= size || inodes <= 4 * BALLAST_FILES {
+        if !has_plenty_of_room((space, inodes)) {
+            // The reported space decides about deletions.
+            self.refusals.set_below_floor(false);
+            return Ok(());
+        }
+        self.restore_half(CLEANUP_HALF, space)?;
+        self.refusals.set_below_floor(false);
+        self.restore_half(DELETION_HALF, space)
+    }
+
+    fn restore_half(&self, half: Range<u64>, space: Space) -> io::Result<()> {
+        if self.has_half(half.clone()) {
             return Ok(());
         }
         let folder = self.folder();
         disk::create_dirs(&folder)?;
-        let created = (0..BALLAST_FILES).try_for_each(|number| {
-            self.create_file(&folder.join(number.to_string()), size / BALLAST_FILES)
-        });
+        let len = count_ballast_bytes(space) / BALLAST_FILES;
+        let create = |number: u64| self.create_file(&folder.join(number.to_string()), len);
+        let created = half.clone().try_for_each(create);
         if created.is_err() {
-            // A part of the ballast would keep the last room of the disk from the deletions.
-            fs::remove_dir_all(&folder)?;
+            // A part of a half would keep the last room of the disk from the database.
+            self.remove_half(half)?;
         }
         created
+    }
+
+    fn remove_half(&self, half: Range<u64>) -> io::Result<()> {
+        half.rev().try_for_each(|number| {
+            disk::if_found(fs::remove_file(self.folder().join(number.to_string()))).map(drop)
+        })
     }
 
     fn create_file(&self, path: &Path, len: u64) -> io::Result<()> {
         (self.preallocate)(&File::create(path)?, len.max(1))
     }
+}
+
+fn is_refused(written: &io::Result<()>) -> bool {
+    written.as_ref().is_err_and(disk::is_full)
+}
+
+/// Deletions then have as much room as they must leave.
+fn count_ballast_bytes(space: Space) -> u64 {
+    2 * space.reserve_floor(None)
+}
+
+/// Whether the file system reports enough space and inodes for a ballast.
+fn has_plenty_of_room((space, inodes): (Space, u64)) -> bool {
+    space.usable_bytes(None) > count_ballast_bytes(space) && inodes > 4 * BALLAST_FILES
 }
 
 fn read_room(meta: &Path) -> io::Result<(Space, u64)> {
@@ -283,13 +355,13 @@ mod tests {
     fn refusal_lasts_until_the_ballast_is_whole_and_the_trials_pass() {
         let meta = tempfile::tempdir().unwrap();
         let ballast = create_ballast(meta.path());
-        GRANTED.set(7 << 20);
+        GRANTED.set(3 << 20);
         ballast.adjust();
         assert_eq!((count_files(&ballast), ballast.refusals.is_refusing()), (0, true));
         let trial = Trial { seed: Seed::new([1; 32]), bytes: 4096 };
         for (second, granted, others, files, is_refusing) in [
-            (0, 7 << 20, Ok(()), 0, true),
-            (10, 8 << 20, Err(DiskError::NoSpace), BALLAST_FILES, true),
+            (0, 7 << 20, Ok(()), BALLAST_FILES / 2, true),
+            (10, 4 << 20, Err(DiskError::NoSpace), BALLAST_FILES, true),
             (20, 0, Ok(()), BALLAST_FILES, false),
         ] {
             GRANTED.set(granted);
@@ -298,6 +370,76 @@ mod tests {
             let found = (count_files(&ballast), ballast.refusals.is_refusing());
             assert_eq!(found, (files, is_refusing), "second {second}");
         }
+    }
+
+    /// Makes a write that fits only beside at most `files` files of the ballast.
+    fn write_beside(ballast: &Ballast, files: u64) {
+        let write = || -> io::Result<()> {
+            let fits = count_files(ballast) <= files;
+            if fits { Ok(()) } else { Err(io::ErrorKind::QuotaExceeded.into()) }
+        };
+        ballast.retry_while_full(write).unwrap();
+    }
+
+    #[test]
+    fn deletions_stop_from_the_loss_of_the_second_half_until_its_return() {
+        let meta = tempfile::tempdir().unwrap();
+        let ballast = create_ballast(meta.path());
+        let read_state = || (count_files(&ballast), ballast.refusals.is_below_floor());
+        ballast.adjust();
+        write_beside(&ballast, BALLAST_FILES - 1);
+        assert_eq!(read_state(), (BALLAST_FILES / 2, false));
+        write_beside(&ballast, 0);
+        assert_eq!(read_state(), (0, true));
+        let trial = Trial { seed: Seed::new([1; 32]), bytes: 4096 };
+        for (second, granted, expected) in
+            [(0, 3 << 20, (0, true)), (10, 5 << 20, (BALLAST_FILES / 2, false))]
+        {
+            GRANTED.set(granted);
+            ballast
+                .run_trial_if_due(Instant(0).after(Duration::from_secs(second)), &trial, || Ok(()));
+            assert_eq!(read_state(), expected, "second {second}");
+            assert!(ballast.refusals.is_refusing());
+        }
+    }
+
+    #[test]
+    fn reported_space_alone_stops_deletions_on_a_plainly_full_disk() {
+        let meta = tempfile::tempdir().unwrap();
+        let ballast = create_ballast(meta.path());
+        ballast.adjust();
+        REPORTED.set((0, 1000));
+        write_beside(&ballast, 0);
+        assert!(!ballast.refusals.is_below_floor());
+        ballast.refusals.set_below_floor(true);
+        let trial = Trial { seed: Seed::new([1; 32]), bytes: 4096 };
+        ballast.run_trial_if_due(Instant(0), &trial, || Ok(()));
+        assert!(!ballast.refusals.is_below_floor(), "no half would ever return");
+    }
+
+    #[test]
+    fn write_refused_only_for_a_moment_frees_nothing() {
+        let meta = tempfile::tempdir().unwrap();
+        let ballast = create_ballast(meta.path());
+        ballast.adjust();
+        let mut refusal = Some(io::Error::from(io::ErrorKind::QuotaExceeded));
+        ballast.retry_while_full(|| refusal.take().map_or(Ok(()), Err)).unwrap();
+        assert_eq!(count_files(&ballast), BALLAST_FILES);
+    }
+
+    #[test]
+    fn write_frees_the_ballast_during_the_trial_of_a_data_directory_and_fails_the_trial() {
+        let meta = tempfile::tempdir().unwrap();
+        let ballast = create_ballast(meta.path());
+        ballast.refusals.record_refusal();
+        let trial = Trial { seed: Seed::new([1; 32]), bytes: 4096 };
+        ballast.run_trial_if_due(Instant(0), &trial, || {
+            assert!(ballast.changing.try_lock().is_ok(), "the write would wait for this trial");
+            write_beside(&ballast, BALLAST_FILES - 1);
+            Ok(())
+        });
+        let found = (count_files(&ballast), ballast.refusals.is_refusing());
+        assert_eq!(found, (BALLAST_FILES / 2, true));
     }
 
     #[test]
