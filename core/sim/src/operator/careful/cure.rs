@@ -390,6 +390,18 @@ impl CarefulOperator<'_> {
         Some((status.lineage.version(), running))
     }
 
+    /// Whether this host has admitted a running node that has yet to admit the host. That node
+    /// answers "busy" until the host's gossip arrives, as when a fork has just ended by itself.
+    fn awaits_admission(&self, host: usize) -> bool {
+        let Some((_, admitted)) = self.read_situation(host) else { return false };
+        let node = self.node_of(host);
+        let running = self.operator.list_running().into_iter();
+        running
+            .filter(|peer| *peer != host && admitted.contains(&self.node_of(*peer)))
+            .filter_map(|peer| self.read_situation(peer))
+            .any(|(_, admitted_there)| !admitted_there.contains(&node))
+    }
+
     /// Reads the plan, and acts on it, unless the operator is called away.
     fn follow_choice(
         &mut self,
@@ -402,6 +414,7 @@ impl CarefulOperator<'_> {
         let node = self.node_of(host);
         let is_free = FREE_CHOICES.contains(&choice.kind);
         let failed_blocks = self.list_failed_blocks(choice)?;
+        let mut was_early = self.awaits_admission(host);
         let outcome = match self.operator.plan_choice(host, remedy, choice) {
             Ok(mut plan) => {
                 if !self.operator.read_full_list(&mut plan, choice) {
@@ -415,6 +428,7 @@ impl CarefulOperator<'_> {
                 let layout = self.read_layout(host);
                 let is_stale = before == planned && planned != self.read_situation(host);
                 self.operator.expect_choice(choice, &plan)?;
+                was_early = self.awaits_admission(host);
                 let outcome = if plan.shown.loses_data {
                     let is_named = |key: &str| plan.names_key(key);
                     self.operator.destroy_named(is_named, |operator| operator.take_step(&plan))?
@@ -454,6 +468,9 @@ impl CarefulOperator<'_> {
             Err(_) if !self.operator.list_running().contains(&host) => return Ok(()),
             // A node that has just started is busy for a moment. The step must work once the cluster is quiet.
             Err(_) if !self.is_quiet() => return self.operator.wait(NOTICE_TIME),
+            Err(_) if was_early || self.awaits_admission(host) => {
+                return self.operator.wait(NOTICE_TIME);
+            }
             Err(refused) => Some(refused.message),
         };
         let problem = remedy.problem.clone();
