@@ -11,6 +11,10 @@ use crate::{consistency, convergence, copies, host::Host, planted::CONVERGES_AFT
 /// Some rounds of anti-entropy, and an hourly retry.
 const CONVERGE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 
+/// After this much of that time, connections no longer break at random. A break can fail any
+/// attempt of a job, so one hourly retry must be free of breaks.
+const CONVERGE_TIME_WITH_RESETS: Duration = Duration::from_secs(30 * 60);
+
 /// Whether the hosts must also finish their queued work. That takes the life of a tombstone after
 /// the last deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +39,9 @@ impl Operator<'_> {
                 return Ok(Convergence::AwaitsOperator);
             }
             let waited = self.stress.cluster.world.now.since(began);
+            if waited >= CONVERGE_TIME_WITH_RESETS {
+                self.stress.cluster.net.conditions.reset_every = 0;
+            }
             if waited < CONVERGE_TIME_MAX {
                 self.wait((waited / 4).max(MINUTE))?;
             } else if waited < DAY && self.are_only_obsolete_retries_left()? {

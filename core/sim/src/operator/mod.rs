@@ -243,6 +243,9 @@ impl<'a> Operator<'a> {
             }
             self.stress.free_unclaimed_data()?;
         }
+        // The queues must empty next. After the skipped days, one broken connection would postpone
+        // the collection of a tombstone by a day.
+        self.stress.cluster.net.conditions.reset_every = 0;
         // Longer than a quarantine, and than the holds on the blocks of dropped data.
         self.wait(8 * DAY)?;
         self.check_objects().map_err(|error| format!("a month later, {error}"))
