@@ -42,7 +42,7 @@ use crate::{
     facts::offload_progress::{HandOverProgress, ResumePoint},
     gc::own_drops::forget_drops,
     pacing::{TimeSlice, rest_after_page},
-    sync::judge::Judge,
+    sync::{judge::Judge, old_drops::remove_dropped_lists},
 };
 
 /// Partitions whose fingerprints are compared at a time: a question of 1 KiB, an answer of 2 KiB.
@@ -190,6 +190,9 @@ impl HandOver<'_> {
         let mut pager = Pager::local(self.cx, table, (page_start.clone(), until.clone()));
         while let Some(mut rows) = pager.next_page().await? {
             if self.cx.view().is_left_out {
+                if table == Table::Intent {
+                    Box::pin(remove_dropped_lists(self.cx, &rows)).await?;
+                }
                 rows = forget_drops(self.cx, table, rows).await?;
             }
             self.hand_over_page(table, &sets, rows, progress).await?;

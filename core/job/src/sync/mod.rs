@@ -18,7 +18,7 @@ mod deleted;
 pub mod doubtful_rows;
 pub(super) mod judge;
 mod objects;
-mod old_drops;
+pub(super) mod old_drops;
 mod origin;
 mod pending_markers;
 mod positions;

@@ -18,7 +18,7 @@ use mews_domain::pager::{Pager, page_limit};
 use mews_store::{
     Rows, Table,
     filter::list_named_ids,
-    table::{self, key, queue::QueueItem},
+    table::{self, key, queue::QueueItem, upload::IntentRow},
 };
 
 use super::judge::Testimony;
@@ -79,6 +79,22 @@ async fn forget_queued_drops(cx: &Cx) -> Result<usize, PeerError> {
         rest_after_page(&pager, WorkKind::Recovery).await;
     }
     Ok(count)
+}
+
+/// For a left-out node that is about to forget the dropped ones among these intents. Removes the
+/// lists that their cleanup has not reached, and that no holder has. A hand-over would send such a
+/// list without its intent, and the holders would report the blocks of a failed write as lost.
+pub(crate) async fn remove_dropped_lists(cx: &Cx, intents: &Rows) -> Result<(), PeerError> {
+    let mut checks = Vec::new();
+    for (row_key, value) in intents {
+        if matches!(table::decode(Table::Intent, value), Ok(IntentRow::Dropped))
+            && let Some((position, id)) = key::parse_intent(row_key)
+        {
+            checks.push(ForgottenDrop { cx, position, id }.remove_erased_list());
+        }
+    }
+    run_concurrently(CONCURRENT_CHECKS, checks).await?;
+    Ok(())
 }
 
 /// Data or an upload whose cleanup was queued.
@@ -144,7 +160,9 @@ impl ForgottenDrop<'_> {
                 Err(error) => log::debug!("sync: node {node} does not answer about {id}: {error}"),
             }
         }
-        if has_other_holders && answers.is_empty() {
+        // A left-out node would send the rows later, and its queued cleanup asks no holder either.
+        let is_handing_over = !view.ring.holds(view.node, position);
+        if has_other_holders && answers.is_empty() && !is_handing_over {
             return Ok(());
         }
         let mut ops = Vec::new();

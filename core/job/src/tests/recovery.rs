@@ -181,6 +181,25 @@ fn data_that_a_lost_node_has_dropped_stays_on_the_present_holders() {
     );
 }
 
+/// A write has failed during the cut, and its cleanup could not reach the holders of the blocks.
+#[test]
+fn a_lost_node_hands_over_no_list_of_data_that_it_has_dropped() {
+    let mut cluster = cluster_after_return();
+    let stamp = Stamp::from_wall(cluster.now.wall);
+    let [failed, written] = [1, 2].map(|number| VersionId::new(stamp, [number; 8]));
+    let position = Position(7);
+    let block = test_block(7);
+    for data in [failed, written] {
+        cluster.hosts[0].apply_ops(vec![block_list_op(position, data, 0, &block)]);
+    }
+    cluster.hosts[0].apply_ops(vec![intent_op(position, failed, IntentRow::Dropped)]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    for host in &cluster.hosts[..2] {
+        let lists = host.store.rows(Table::BlockList).map(|(row_key, _)| key::data_of(row_key));
+        assert_eq!(Vec::from_iter(lists), [Some(written)]);
+    }
+}
+
 #[test]
 fn the_last_of_three_nodes_serves_alone() {
     let (cluster, lineage) = cluster_without(&[0, 2]);
