@@ -1,4 +1,4 @@
-"""Starts background jobs on the nodes of `loopback.py`, and waits for their end, for `housekeeping` and `large`."""
+"""Starts background jobs on the nodes of `loopback.py`, and waits for their end, for `housekeeping`, `large` and `terabytes`."""
 
 import re
 import time

@@ -1,4 +1,4 @@
-"""Counts the flushes, writes and reads that a store causes on a fresh ext4 on a loop device, for `run` and `ranges`."""
+"""Counts the flushes, writes and reads that a store causes on a fresh ext4 on a loop device, for `run`, `ranges` and `terabytes`."""
 
 import ctypes
 import os
@@ -41,6 +41,10 @@ def enter_mount_namespace() -> None:
 def create_image(image: Path) -> None:
     with image.open("wb") as file:
         file.truncate(IMAGE_SIZE)
+    format_image(image)
+
+
+def format_image(image: Path) -> None:
     # Otherwise the kernel would write the inode tables during the measurement.
     output(["mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", image])
 

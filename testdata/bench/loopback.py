@@ -1,4 +1,4 @@
-"""Runs nodes of Mews on loopback, and reads what the kernel has counted for them, for `cost`, `housekeeping`, `large` and `trash`."""
+"""Runs nodes of Mews on loopback, and reads what the kernel has counted for them, for `cost`, `housekeeping`, `large`, `terabytes` and `trash`."""
 
 import base64
 import hashlib
@@ -82,6 +82,10 @@ class Node:
         self.daemon = daemon
         self.s3, self.rpc, self.admin = (take_address() for _ in range(3))
         self.id = ""
+        # The value of `data_dir` in TOML.
+        self.data_dir = f'"{folder}/data"'
+        # A command that runs the daemon, and leaves it its own process ID.
+        self.wrapper: list[str] = []
         self.process: subprocess.Popen[bytes] | None = None
         folder.mkdir(exist_ok=True)
 
@@ -91,15 +95,16 @@ class Node:
         config.touch(0o600)
         config.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()) + f"""
             metadata_dir = "{self.folder}/meta"
-            data_dir = "{self.folder}/data"
+            data_dir = {self.data_dir}
             rpc_bind_addr = "{self.rpc}"
             rpc_public_addr = "{self.rpc}"
             rpc_secret = "{SECRET}"
             s3_api = {{ api_bind_addr = "{self.s3}", s3_region = "us-east-1" }}
             admin = {{ api_bind_addr = "{self.admin}", admin_token = "{SECRET}" }}
         """)
+        arguments = ["-c", str(config), "server"] if self.daemon == "garage" else ["serve", "--config", str(config)]
         with (self.folder / "log").open("a") as log:
-            self.process = subprocess.Popen([program(self.daemon), "serve", "--config", config], env={**ENV, **environment},
+            self.process = subprocess.Popen([*self.wrapper, program(self.daemon), *arguments], env={**ENV, **environment},
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
         until = time.monotonic() + STEP_SECONDS_MAX
         while not self.answers():
@@ -311,7 +316,8 @@ class Clocks:
         return time.strftime(pattern, time.gmtime(time.time() + self.date + self.uptime))
 
 
-def send_s3(cluster: Cluster, clocks: Clocks, method: str, key: str, query: str, body: bytes = b"") -> str:
+@contextmanager
+def open_s3(cluster: Cluster, clocks: Clocks, method: str, key: str, query: str, body: bytes = b"") -> Iterator[http.client.HTTPResponse]:
     """The query must be in its canonical form."""
     now, path = clocks.format_now("%Y%m%dT%H%M%SZ"), f"/{BUCKET}/{key}".rstrip("/")
     headers = {"content-md5": base64.b64encode(hashlib.md5(body).digest()).decode(), "host": cluster.first.s3,
@@ -324,10 +330,14 @@ def send_s3(cluster: Cluster, clocks: Clocks, method: str, key: str, query: str,
     headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY}/{scope},SignedHeaders={names},Signature={signature.hex()}"
     with closing(http.client.HTTPConnection(cluster.first.s3, timeout=60)) as connection:
         connection.request(method, f"{path}?{query}", body, headers)
-        response = connection.getresponse()
+        yield connection.getresponse()
+
+
+def send_s3(cluster: Cluster, clocks: Clocks, method: str, key: str, query: str, body: bytes = b"") -> str:
+    with open_s3(cluster, clocks, method, key, query, body) as response:
         text = response.read().decode(errors="surrogateescape")
     if response.status not in (200, 204) or "<Error>" in text:
-        raise RuntimeError(f"{method} {path}?{query} failed: {response.status} {text}")
+        raise RuntimeError(f"{method} /{BUCKET}/{key}?{query} failed: {response.status} {text}")
     return text
 
 

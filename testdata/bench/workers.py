@@ -1,4 +1,4 @@
-"""Runs each measurement of `lines`, `busy`, `crowd` and `ranges` in namespaces of its own, so that many can share a machine.
+"""Runs each measurement of `lines`, `busy`, `crowd`, `ranges` and `terabytes` in namespaces of its own, so that many can share a machine.
 
 A worker is the calling script with `--worker TASK`. It is the first process of a PID namespace, so its exit ends all that it has started.
 """
