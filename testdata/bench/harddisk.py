@@ -19,7 +19,7 @@ from dataclasses import astuple, dataclass
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-from device import IMAGE_SIZE, format_image, mount_image  # noqa: E402
+from device import IMAGE_SIZE, enter_mount_namespace, format_image, mount_image  # noqa: E402
 
 # The drive sorts the writes in its cache, so their seeks are shorter.
 READ_SEEK_SECONDS, WRITE_SEEK_SECONDS, FLUSH_SECONDS = 0.008, 0.002, 0.008
@@ -44,7 +44,7 @@ GETATTR, OPEN, READ, WRITE, STATFS, RELEASE, FSYNC, FLUSH, INIT, INTERRUPT = 3, 
 REQUEST_HEADER, WRITE_HEADER, REQUEST_BYTES_MAX = 40, 40, 1 << 20
 BIG_WRITES, MAX_PAGES, DIRECT_IO = 1 << 5, 1 << 22, 1
 
-SYS_PROCESS_MADVISE, MADV_PAGEOUT = 440, 21
+SYS_PROCESS_MADVISE, MADV_PAGEOUT, MNT_DETACH = 440, 21, 2
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -263,5 +263,13 @@ class HardDisk:
         return Work(*self.shared[:IS_SLOW])
 
 
+def release_mounts() -> None:
+    """The last process with a mount flushes it at its exit. A killed server would then wait for its own answer, and block every `sync`."""
+    enter_mount_namespace()
+    if LIBC.umount2(b"/", MNT_DETACH):
+        raise OSError(ctypes.get_errno(), "cannot release the mounts")
+
+
 if __name__ == "__main__":
+    release_mounts()
     Drive(memoryview(mmap.mmap(int(sys.argv[2]), SHARED_BYTES)).cast("q")).serve_requests(int(sys.argv[1]))
