@@ -303,14 +303,14 @@ impl Operator<'_> {
         }
         self.watch_debts()?;
         let write = self.ledger.edit_write(key, index);
-        let size = write.size();
         let request =
             ClientRequest::DeleteVersion(key.to_owned(), write.version.clone().unwrap_or_default());
         let is_acknowledged = self.try_request(host, &request).is_some();
         self.record(&format!("sends {request:?} to host {host}; acknowledged: {is_acknowledged}"));
         if is_acknowledged {
-            let is_version = |it: &StoredObject| key::is_version(&it.row_key) && it.size() == size;
-            let deletion = self.find_deletion(host, key, is_version, before);
+            let write = &self.ledger.list_writes(key)[index];
+            let view = self.stress.cluster.hosts[host].view();
+            let deletion = view.and_then(|it| Deletion::of_version(key, write, before, &it.ring));
             self.ledger.edit_write(key, index).deletion = deletion;
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use mews_core::{
     admin_api::api::{ChoiceKind, ChoiceResp},
-    id::{NodeId, Position},
+    id::{NodeId, Position, VersionId},
     table::key,
     view::Ring,
 };
@@ -26,6 +26,9 @@ pub(super) struct Deletion {
     keepers: BTreeSet<(Vec<NodeId>, usize)>,
     /// The nodes that were lost, restored or forked off since.
     struck: BTreeSet<NodeId>,
+    /// The other versions that already had the deleted version's contents. A restoration of kept
+    /// data writes such copies, and the deletion of one ID leaves the others.
+    copies: BTreeSet<VersionId>,
 }
 
 impl Deletion {
@@ -44,8 +47,30 @@ impl Deletion {
         if !ring.replicas(position).has_write_quorum(&nodes) {
             return None;
         }
-        let mut deletion = Self { position, keepers: BTreeSet::new(), struck: BTreeSet::new() };
+        let mut deletion = Self {
+            position,
+            keepers: BTreeSet::new(),
+            struck: BTreeSet::new(),
+            copies: BTreeSet::new(),
+        };
         deletion.add_keepers(ring);
+        Some(deletion)
+    }
+
+    /// The deletion of this write by its ID. `None` unless a write quorum had that version.
+    pub(super) fn of_version(
+        name: &str,
+        write: &Write,
+        before: &Remains,
+        ring: &Ring,
+    ) -> Option<Self> {
+        let has_id = |it: &StoredObject| write.version == Some(it.row.version.to_string());
+        let has_contents = |it: &StoredObject| it.size() == write.size();
+        let is_target =
+            |it: &StoredObject| key::is_version(&it.row_key) && has_id(it) && has_contents(it);
+        let mut deletion = Self::of_object(name, is_target, before, ring)?;
+        let copies = before.list_rows(name).filter(|(_, it)| has_contents(it) && !has_id(it));
+        deletion.copies = copies.map(|(_, it)| it.row.version).collect();
         Some(deletion)
     }
 
@@ -73,7 +98,9 @@ fn is_revived(object: &StoredObject, writes: &[Write]) -> bool {
     let Some(index) = writes.iter().position(|it| it.size() == Some(size)) else { return false };
     let deletes_key = |write: &Write| write.body.is_none() && write.deletion.is_some();
     let is_current = !key::is_version(&object.row_key);
-    writes[index].deletion.is_some() || (is_current && writes[index..].iter().any(deletes_key))
+    let deletion = writes[index].deletion.as_ref();
+    let is_deleted = deletion.is_some_and(|it| !it.copies.contains(&object.row.version));
+    is_deleted || (is_current && writes[index..].iter().any(deletes_key))
 }
 
 impl Operator<'_> {
