@@ -4,7 +4,8 @@
 //! * After a commit that drops data, no write quorum may have a row that refers to that data.
 //! * After the unlink of a block's last sound file, the same holds for all data that lists the
 //!   block and is not dropped. Data that the simulator has dropped wrongly on purpose counts as not
-//!   dropped for as long as expiry must pause (`wrong_drops`).
+//!   dropped for as long as expiry must pause (`wrong_drops`). Data no longer lists a block once a
+//!   loss has taken that line of its list from all hosts.
 
 mod wrong_drops;
 
@@ -60,6 +61,8 @@ pub enum Removal {
 pub struct DropCheck {
     /// The data that has ever listed each block. With it, most unlinks need no read of a database.
     listers: BTreeMap<Hash, BTreeSet<DataKey>>,
+    listed_before_loss: BTreeSet<DataKey>,
+    listed_since_loss: BTreeSet<DataKey>,
     dropped_before_loss: BTreeSet<DataKey>,
     dropped_since_loss: BTreeSet<DataKey>,
     /// The victims of wrong drops whose files must still be kept.
@@ -69,6 +72,7 @@ pub struct DropCheck {
 impl DropCheck {
     /// The cluster has reported a loss of data, or is forked.
     pub fn note_loss(&mut self) {
+        self.listed_before_loss.append(&mut self.listed_since_loss);
         self.dropped_before_loss.append(&mut self.dropped_since_loss);
     }
 
@@ -87,6 +91,7 @@ impl DropCheck {
         for op in applied.flat_map(|(batch, _)| &batch.ops) {
             if let Some((block, data)) = find_listed_block(op) {
                 self.listers.entry(block).or_default().insert(data);
+                self.listed_since_loss.insert(data);
             }
             dropped.extend(find_dropped(op).map(Removal::Data));
         }
@@ -130,13 +135,23 @@ impl DropCheck {
             return Ok(());
         }
         let find_need = |data| Some((data, find_quorum_referrer(hosts, at, data)?));
-        let Some((data, referrer)) = live.into_iter().find_map(find_need) else { return Ok(()) };
+        let mut listed = live.into_iter().filter(|data| !self.is_line_lost(hosts, *data, block));
+        let Some((data, referrer)) = listed.find_map(find_need) else { return Ok(()) };
         let error =
             format!("host {at} deletes the last file of block {block:?}, and {referrer} needs it");
         if self.wrongly_dropped.contains(&data) {
             return Err(format!("{KEEPS_FILES_IN_DOUBT}: {error}"));
         }
         Err(error)
+    }
+
+    /// Whether no host can tell any more, after a loss, that the block belongs to the data. A
+    /// snapshot from the middle of a write can have the object without the last line of its list.
+    fn is_line_lost(&self, hosts: &[Host], data: DataKey, block: Hash) -> bool {
+        let has_line = |host: &Host| host.peek(|rows| lists_block(rows, data, block)) == Some(true);
+        self.listed_before_loss.contains(&data)
+            && !self.wrongly_dropped.contains(&data)
+            && !hosts.iter().any(has_line)
     }
 
     fn is_dropped(&self, data: DataKey) -> bool {
@@ -215,6 +230,12 @@ fn find_referrer(rows: &dyn Snapshot, data: DataKey) -> Result<Option<String>, S
         }
     }
     Ok(None)
+}
+
+fn lists_block(rows: &dyn Snapshot, data: DataKey, block: Hash) -> Result<bool, StoreError> {
+    let prefix = key::intent(data.position, data.id);
+    let lines = read_sound_rows::<BlockListRow>(rows, Table::BlockList, &prefix)?;
+    Ok(lines.iter().any(|(_, line)| line.block == block))
 }
 
 fn has_part(rows: &dyn Snapshot, data: DataKey, upload: VersionId) -> Result<bool, StoreError> {

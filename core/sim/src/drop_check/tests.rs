@@ -94,6 +94,32 @@ fn unlink_is_reported_only_for_the_last_file_of_a_needed_block() {
     }
 }
 
+/// Takes the lists from one host behind the checker's back, as an old snapshot would.
+fn remove_lists(stress: &Stress, host: usize) {
+    let host = &stress.cluster.hosts[host];
+    let keys = host.read_rows(Table::BlockList).unwrap().into_keys();
+    let ops = keys.map(|key| Op::Remove { table: Table::BlockList, key }).collect();
+    let batch = Batch::new(stress.cluster.world.true_time(), ops);
+    let (db, _) = host.stores().unwrap();
+    for outcome in db.commit(&[batch]).unwrap() {
+        outcome.unwrap();
+    }
+}
+
+#[test]
+fn unlink_is_excused_only_if_a_loss_has_taken_the_line_from_all_hosts() {
+    for (is_loss, stripped, is_excused) in [(true, 3, true), (true, 2, false), (false, 3, false)] {
+        let mut stress = store_object(Engine::Map);
+        if is_loss {
+            stress.cluster.world.drop_check.note_loss();
+        }
+        (0..stripped).for_each(|host| remove_lists(&stress, host));
+        (0..3).for_each(|host| unlink_block(&stress, host));
+        let errors = take_errors(&mut stress);
+        assert_eq!(!errors.contains("deletes the last file"), is_excused, "{errors}");
+    }
+}
+
 /// Drops the data of all objects wrongly, and unlinks one block on all hosts but the last.
 fn drop_wrongly_and_unlink_two_files() -> Stress {
     let mut stress = store_object(Engine::Map);
