@@ -138,14 +138,15 @@ impl Ballast {
             }
             self.restore().map_err(disk::to_disk_error)?;
             // Without a ballast, the reported space is short already, and decides by itself.
-            let was_whole = self.has_half(DELETION_HALF);
+            let is_whole = || self.has_half(DELETION_HALF).map_err(disk::to_disk_error);
+            let was_whole = is_whole()?;
             if was_whole {
                 trial.write(&StdDisk::new(&self.meta), plan::BALLAST_DIR, None)?;
             }
             // A data directory may hang, and the writes of the database must not hang with it.
             drop(changing);
             try_others()?;
-            if was_whole && !self.has_half(DELETION_HALF) {
+            if was_whole && !is_whole()? {
                 return Err(DiskError::NoSpace);
             }
             Ok(())
@@ -196,8 +197,8 @@ impl Ballast {
     }
 
     /// The last file of a half is created last, and removed first.
-    fn has_half(&self, half: Range<u64>) -> bool {
-        self.folder().join((half.end - 1).to_string()).is_file()
+    fn has_half(&self, half: Range<u64>) -> io::Result<bool> {
+        self.folder().join((half.end - 1).to_string()).try_exists()
     }
 
     /// Frees only as much of the ballast as a refused write needs.
@@ -207,7 +208,7 @@ impl Ballast {
         self.refusals.record_refusal();
         // A trial may have ended meanwhile, or another write may have freed a half.
         let mut written = write();
-        if is_refused(&written) && self.has_half(DELETION_HALF) {
+        if is_refused(&written) && self.has_half(DELETION_HALF)? {
             log::warn!(
                 "the disk of {} is full; freeing half of this folder, so that deletions work",
                 self.folder().display()
@@ -220,7 +221,7 @@ impl Ballast {
         if is_refused(&written) && mews_local::may_exist(self.folder()) {
             // If the file system reports the shortage, the reserve stops deletions by itself.
             let is_hidden = (self.read_room)(&self.meta).is_ok_and(has_plenty_of_room);
-            if is_hidden && self.has_half(CLEANUP_HALF) {
+            if is_hidden && self.has_half(CLEANUP_HALF)? {
                 log::error!(
                     "the disk of {} has no room for more deletions, until earlier ones free space. \
                      Raise its quota, or delete files of other programs there",
@@ -274,7 +275,7 @@ impl Ballast {
     }
 
     fn restore_half(&self, half: Range<u64>, space: Space) -> io::Result<()> {
-        if self.has_half(half.clone()) {
+        if self.has_half(half.clone())? {
             return Ok(());
         }
         let folder = self.folder();

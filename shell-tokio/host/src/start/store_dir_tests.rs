@@ -243,10 +243,10 @@ fn second_daemon_leaves_the_ballast_of_the_first_alone() {
     fs::create_dir(home.meta(plan::BALLAST_DIR)).expect("a folder");
     fs::write(&trial_file, "trial").expect("a file");
     assert!(StoreDir::open(&home.setup()).is_err());
-    assert!(trial_file.exists());
+    assert!(trial_file.try_exists().unwrap());
     drop(first);
     StoreDir::open(&home.setup()).expect("it opens");
-    assert!(!trial_file.exists(), "the owner of the lock cleans up");
+    assert!(!trial_file.try_exists().unwrap(), "the owner of the lock cleans up");
 }
 
 #[test]
