@@ -42,6 +42,12 @@ def format_ratio(ours: list[Round], theirs: list[Round], field: str) -> str:
     return f"{median(ratios):.2f}" if ratios else "-"
 
 
+def format_quotient(ours: list[Round], theirs: list[Round], field: str) -> str:
+    """The ratio of the medians, so that the documentation's ratios agree with its other tables."""
+    divisor = median(turn[field] for turn in theirs) if theirs else 0
+    return f"{median(turn[field] for turn in ours) / divisor:.2f}" if ours and divisor else "-"
+
+
 def name_row(group: str, turn: Round) -> str:
     return f"{turn['name']}, three nodes" if group == CLUSTER else str(turn["name"])
 
@@ -57,11 +63,11 @@ def format_headlines(results: Results) -> str:
         theirs = find_turns(results.get(each.peer_group, {}).get(each.peer, []), each.row)
         if ours and theirs:
             peer = f"{each.peer}, not synced" if theirs[0]["kind"] == "put" and not theirs[0]["synced"] else each.peer
-            others = (format_ratio(find_turns(stores.get(name, []), each.row), theirs, CPU) for name in builds)
-            lines.append([name_row(each.group, ours[0]), peer, format_ratio(ours, theirs, CPU), format_ratio(ours, theirs, RATE), *others])
+            others = (format_quotient(find_turns(stores.get(name, []), each.row), theirs, CPU) for name in builds)
+            lines.append([name_row(each.group, ours[0]), peer, format_quotient(ours, theirs, CPU), format_quotient(ours, theirs, RATE), *others])
     if not lines:
         return ""
-    peaks = [f"{format_ratio(stores['Mews'], stores['Garage'], PEAK)} {where}"
+    peaks = [f"{format_quotient(stores['Mews'], stores['Garage'], PEAK)} {where}"
              for group, where in ((SYNCED, "on one node"), (LARGE, "with the large bucket"), (CLUSTER, "on three nodes"))
              if {"Mews", "Garage"} <= (stores := results.get(group, {})).keys()]
     memory = f"\n\nMaximum memory of Mews, divided by that of Garage: {', '.join(peaks)}." if peaks else ""
