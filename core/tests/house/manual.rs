@@ -68,8 +68,9 @@ fn link_exists(page: &Path, link: &str) -> bool {
 
 #[test]
 fn links_lead_to_existing_pages_and_sections() {
+    let folders = ["..", "../.github", "../testdata", ".", "docs", "architecture"];
     let mut broken = Vec::new();
-    for page in ["..", "../.github", ".", "docs", "architecture"].map(list_pages).concat() {
+    for page in folders.map(list_pages).concat() {
         let prose = read_prose(&page);
         let links = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         let links = links.filter(|link| !link.contains("://") && !link_exists(&page, link));
@@ -124,6 +125,8 @@ fn mentions_other_release(line: &str) -> bool {
 #[test]
 fn only_the_upgrade_page_mentions_other_releases() {
     assert!(mentions_other_release("It needs 0.3.0."));
+    assert!(mentions_other_release("docker load -i mews-0.9.0-x86_64.image.tar"));
+    assert!(!mentions_other_release(Level::CURRENT.release()));
     assert!(!mentions_other_release("Listen on 0.0.0.0:3900, with restic 0.14.0."));
 
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -132,11 +135,34 @@ fn only_the_upgrade_page_mentions_other_releases() {
     pages.extend(["../README.md", "CONFIGURATION.md", "METRICS.md"].map(|name| core.join(name)));
     let mut remarks = Vec::new();
     for page in pages {
-        let prose = read_prose(&page);
-        let lines = prose.lines().filter(|line| mentions_other_release(line));
+        // Includes the code blocks, whose commands name packages and images by their release.
+        let text = fs::read_to_string(&page).expect("a readable page");
+        let lines = text.lines().filter(|line| mentions_other_release(line));
         remarks.extend(lines.map(|line| format!("{}: {line}", page.display())));
     }
     assert!(remarks.is_empty(), "move these to docs/upgrades.md: {remarks:#?}");
+}
+
+#[test]
+fn installation_page_names_the_current_release() {
+    let page = include_str!("../../docs/install.md");
+    let release = Level::CURRENT.release();
+    for prefix in ["./mews-", "image: mews:", "CHART --version "] {
+        assert!(page.contains(&format!("{prefix}{release}")), "no {prefix}{release}");
+    }
+}
+
+#[test]
+fn readme_of_testdata_describes_each_folder() {
+    let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata");
+    let readme = fs::read_to_string(testdata.join("README.md")).expect("the README");
+    for entry in fs::read_dir(&testdata).expect("the folder") {
+        let path = entry.expect("a readable folder").path();
+        let name = path.file_name().expect("a name").to_string_lossy();
+        let row = if name.starts_with("backup-0.") { "backup-VERSION" } else { &name };
+        let is_described = readme.contains(&format!("| `{row}` |"));
+        assert!(is_described || !path.is_dir(), "testdata/README.md lacks {name}");
+    }
 }
 
 /// A reworded message must also change on the page on which users search for it.
