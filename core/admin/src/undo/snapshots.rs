@@ -98,7 +98,9 @@ fn parse_snapshot(node: NodeId, snapshot: &HeldSnapshotResp) -> Option<SnapshotS
     })
 }
 
-/// Returns the baseline of each node that makes a snapshot, by its ID.
+/// Asks all nodes for a daily snapshot, and returns their *baselines* by node ID. A baseline is the
+/// node's snapshot counter at the request, so a snapshot with a greater `number` was taken after
+/// the request. A node that does not answer, or takes no such snapshots, has no baseline.
 pub(super) async fn request_from_all(cx: &Cx) -> Result<BTreeMap<String, u64>, AdminError> {
     let call = NodeCall::RequestSnapshot(call::RequestSnapshot);
     let (answers, _) = ask_all::<LocalRequestSnapshotResponse>(cx, call).await?;

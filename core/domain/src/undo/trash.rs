@@ -140,8 +140,9 @@ impl Rule<'_> {
         at >= self.horizon && !record.sightings.iter().any(is_replaced_tombstone)
     }
 
-    /// Whether the bucket had its present access settings while this version was current. A change after the time may be a
-    /// thief's, so it counts only for versions that were written later still.
+    /// Whether the bucket had its present access settings while this version was current, so that
+    /// the version's return exposes nothing new. A thief may have opened the bucket after `since`.
+    /// Settings from after `since` therefore count only for versions that were written under them.
     pub(super) fn had_present_readers(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
         let Some(successor) = self.find_successor(record, row) else { return false };
         let changed_at = date_last_change(self.bucket);

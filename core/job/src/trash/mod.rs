@@ -201,7 +201,8 @@ async fn maintain_rows(
     Ok(JobOutcome::Done)
 }
 
-/// The switch for the present free space and the newest snapshot.
+/// Updates the job's instructions to the hooks. The budget follows the free space of the metadata
+/// disk, and the hooks may skip the rows that the newest daily snapshot already has.
 async fn adapt_switch(cx: &Cx, before: TrashSwitch) -> Result<TrashSwitch, PeerError> {
     let room = cx.ask(control::MeasureMetadataRoom).await;
     let budget = room.map_or(before.budget, choose_budget).min(cx.view().config.trash_budget);
@@ -220,6 +221,8 @@ async fn create_switch(
     let unmeasured = TrashSwitch { budget: BASE_BUDGET, ..TrashSwitch::default() };
     let mut switch = adapt_switch(cx, unmeasured).await?;
     let times = Times::read(cx, lifetime).await?;
+    // Without a sound switch, the weight that the hooks have added is unknown (`None`). This sweep
+    // only has to count the entries, so it evicts none for room (`false`).
     let sweep = paused.unwrap_or_else(|| Sweep::new(None, false, times));
     let Some(remains) = sweep.advance(cx, switch.budget, times).await? else { return Ok(None) };
     switch.counted = remains.weight;

@@ -58,6 +58,8 @@ mod tests {
 
     #[test]
     fn socket_buffer_does_not_make_a_slow_client_look_fast() {
+        // The socket buffer takes two sends at once, which is faster than their loads of 50 ms. The
+        // third send waits nine seconds for the client, so the limit stays at the share of 80 KiB.
         assert_eq!(find_limit(50, &[0, 0, 9000, 0, 0, 9000]), 80);
     }
 }
