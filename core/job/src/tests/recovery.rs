@@ -193,7 +193,8 @@ fn a_lost_node_hands_over_no_list_of_data_that_it_has_dropped() {
         cluster.hosts[0].apply_ops(vec![block_list_op(position, data, 0, &block)]);
     }
     cluster.hosts[0].apply_ops(vec![intent_op(position, failed, IntentRow::Dropped)]);
-    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    let outcome = cluster.run(0, Job::Offload);
+    assert_eq!(outcome, JobOutcome::Waiting, "the holder restores the references of the sent list");
     for host in &cluster.hosts[..2] {
         let lists = host.store.rows(Table::BlockList).map(|(row_key, _)| key::data_of(row_key));
         assert_eq!(Vec::from_iter(lists), [Some(written)]);
