@@ -523,6 +523,11 @@ impl CarefulOperator<'_> {
             let keys = self.operator.ledger.list_current_debts().into_iter().map(|it| it.key);
             self.given_up.extend(keys.filter(|key| plan.names_key(key)));
         }
+        // Restored objects may need lost blocks that an earlier deletion has cleared. That deletion
+        // could not name the objects, because they were not in the store then.
+        if choice.kind == ChoiceKind::Restore {
+            self.attempts.retain(|attempt| !attempt.has_deleted_objects);
+        }
         // Its node restarts.
         if choice.kind == ChoiceKind::NewDisk {
             self.disturbed_at = self.now();
