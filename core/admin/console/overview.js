@@ -147,6 +147,7 @@ function describePause(pause) {
 }
 
 function describeUndo(undo, nameOf) {
+  if (undo?.isOff) return h("p", { class: "hint" }, formatCommands("The undo is off. Turn it on with `mews settings undo 4d`."));
   const full = (undo?.nearlyFullNodes ?? []).map((id) => nameOf(id)).join(", ");
   const since = undo?.trashSince ?? undo?.since;
   if (!since) return full !== "" && h("p", { class: "hint" }, `Deletions cannot be undone: a disk on ${full} is nearly full.`);

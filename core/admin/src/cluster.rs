@@ -22,6 +22,7 @@ use mews_cluster::{
     view::Consistency,
 };
 use mews_domain::policy::denials;
+use mews_job::snapshot::wants_daily_holds;
 
 use crate::{backup, disk, error::AdminError, layout::describe_wait, remedy, replaced, zones};
 
@@ -72,6 +73,10 @@ pub(super) async fn get_status_with_policies(
     let (status, reports) = backup::read_status_with_backups(cx).await?;
     let backups = backup::describe_backups(&reports, status.now.wall);
     let mut answer = api::GetClusterStatusResponse { backups, ..get_status(&status) };
+    if let Some(undo) = &mut answer.undo {
+        let has_reach = undo.since.is_some() || undo.trash_since.is_some();
+        undo.is_off = !has_reach && !wants_daily_holds(cx.view().config.tuning);
+    }
     remedy::offer_restores(&mut answer);
     Ok(answer)
 }

@@ -195,7 +195,7 @@ fn single_node_status_has_the_expected_json() {
         "jobs": [],
         "backups": [],
         "undo": {
-            "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true,
+            "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true, "isOff": false,
             "trashSince": null, "trashBytes": 0, "hasDroppedEarly": false,
             "pause": null, "recoveringNodes": [],
         },

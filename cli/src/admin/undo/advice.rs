@@ -25,9 +25,12 @@ pub struct Accident<'a> {
     pub prefix: Option<&'a str>,
 }
 
-/// The line of `mews status`. There is none if neither a daily snapshot nor the trash keeps deleted data.
+/// The line of `mews status`. There is none until a daily snapshot or the trash keeps deleted data.
 pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
     let undo = status.undo.as_ref()?;
+    if undo.is_off {
+        return Some("The undo is off. Turn it on with: mews settings undo 4d".to_owned());
+    }
     let names = NodeNames::from_answer(status);
     let full: Vec<String> = undo.nearly_full_nodes.iter().map(|id| names.get(id)).collect();
     let full = full.join(", ");

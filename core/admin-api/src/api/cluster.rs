@@ -66,6 +66,9 @@ pub struct UndoResp {
     /// All nodes support `UndoDeletions`. Otherwise, only `mewsd export --at` brings objects back.
     #[serde(default)]
     pub is_available: bool,
+    /// The settings of this node turn the undo off, and the other nodes cannot make up for that.
+    #[serde(default)]
+    pub is_off: bool,
     /// From this time on, the trash also has the objects that are too young for a snapshot. Null if it keeps none.
     #[serde(default)]
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]

@@ -172,7 +172,7 @@ fn describe_sources(
             page.missing_nodes.entry(node.to_string()).or_insert_with(|| reason.to_owned());
         }
     } else if !page.has_trash && (source.row.deleted || !page.has_versions) {
-        return Err(describe_lack_of_snapshots(page.missing_nodes.len()));
+        return Err(describe_lack_of_snapshots(cx, page.missing_nodes.len()));
     }
     Ok(page)
 }
@@ -190,11 +190,8 @@ fn find_oldest_time(snapshots: &[SnapshotSource]) -> Option<Timestamp> {
     with_bucket.map(|snapshot| snapshot.id.at).min()
 }
 
-fn describe_lack_of_snapshots(missing_nodes: usize) -> AdminError {
-    let mut message =
-        "no snapshot contains this bucket, and no node keeps a trash, which requires 0.7.0 on all \
-         nodes, free space, and daily snapshots that keep deleted data; see `mews status`"
-            .to_owned();
+fn describe_lack_of_snapshots(cx: &Cx, missing_nodes: usize) -> AdminError {
+    let mut message = reach::explain_lack_of_sources(cx.view()).to_owned();
     if missing_nodes > 0 {
         message.push_str(". The bucket may be in snapshots that could not be read on some nodes");
     }

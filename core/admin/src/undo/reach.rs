@@ -2,7 +2,11 @@
 
 use mews_admin_api::api;
 use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
-use mews_cluster::node::{gossip::HoldSummary, status::Status};
+use mews_cluster::{
+    node::{gossip::HoldSummary, status::Status},
+    view::View,
+};
+use mews_job::snapshot::wants_daily_holds;
 
 pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
     let since = find_reach(status, |holds| holds.since);
@@ -23,11 +27,27 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         nodes: list_nodes(&|holds| holds.since.is_some() && holds.since <= since),
         nearly_full_nodes: list_nodes(&|holds| holds.is_yielding),
         is_available: status.lineage.level() >= Feature::Undo.level(),
+        // The status lacks the settings, so the caller decides.
+        is_off: false,
         trash_since: trash_since.map(date::to_iso8601),
         trash_bytes: trash_sizes.fold(0, u64::saturating_add),
         has_dropped_early: !dropping.is_empty(),
         pause: describe_pause(status),
         recovering_nodes: list_awaited_nodes(status),
+    }
+}
+
+/// The reason why neither a snapshot nor a trash has the deleted objects of a bucket.
+pub(super) fn explain_lack_of_sources(view: &View) -> &'static str {
+    if !wants_daily_holds(view.config.tuning) {
+        "the undo is off, so the deleted objects of this bucket are not kept. To be able to undo \
+         later deletions, run `mews settings undo 4d`"
+    } else if view.supports(Feature::Trash) {
+        "no snapshot contains this bucket, and no node keeps a trash, which requires free space \
+         and daily snapshots that keep deleted data; see `mews status` and `mews settings undo`"
+    } else {
+        "no snapshot contains this bucket, and no node keeps a trash, which requires 0.7.0 on all \
+         nodes; see `mews status`"
     }
 }
 

@@ -89,8 +89,8 @@ impl SnapshotKind {
     }
 }
 
-/// Whether the settings ask for daily snapshots that hold their blocks.
-pub(crate) fn wants_daily_holds(tuning: Tuning) -> bool {
+/// Whether the settings ask for daily snapshots that hold their blocks. Otherwise the undo is off.
+pub fn wants_daily_holds(tuning: Tuning) -> bool {
     SnapshotKind::Daily.count_kept(tuning) > 0 && !tuning.snapshot_hold.is_zero()
 }
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{CliRunner, trust::wait_until};
-use crate::signed;
+use crate::{daemon::BUCKET, signed};
 
 test_both_daemons! {
     status_and_health_report_a_healthy_node,
@@ -154,7 +154,11 @@ fn deleted_data_has_one_figure_and_one_setting(binary: &Path) {
     cli.expect(&hold, "8d");
     cli.expect(&["settings", "undo", "off", "--yes"], "Set undo to off");
     cli.expect(&hold, "0s");
-    cli.run_ok(&["settings", "undo", "1d"]);
+    let off = "The undo is off. Turn it on with: mews settings undo 4d";
+    wait_until("the line in the status", || cli.run_ok(&["status"]).contains(off));
+    cli.expect_err(&["undo", BUCKET, "--since", "1h", "--yes"], 1, "the undo is off");
+    cli.run_ok(&["settings", "undo", "4d"]);
+    assert!(!cli.run_ok(&["status"]).contains(off));
     cli.run_ok(&["worker", "set", "metadata-daily-snapshot", "off", "--yes"]);
     assert_eq!(cli.json(&["settings"])["undo"][node_id(cli)], "off");
     cli.expect_err(&["settings", "undo", "7d"], 1, "metadata-daily-snapshot on");
