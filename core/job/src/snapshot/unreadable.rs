@@ -28,8 +28,8 @@ use crate::{
 /// Longer than a disk takes to spin up.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// After losing this many snapshots of the last day, the node replaces no further one. Otherwise each restart would
-/// write another copy to a disk that keeps nothing.
+/// After this many losses among the snapshots of the last day, the node takes no further
+/// replacement. Otherwise each restart would write another copy to a disk that keeps nothing.
 const RECENT_LOSSES_MAX: usize = 3;
 
 /// The files are checked after a start, and when any of this changes. A regular check would wake sleeping disks.
@@ -176,11 +176,16 @@ pub(super) async fn replace_if_unreadable(cx: &Cx, newest: Timestamp) -> Result<
     }
 }
 
+/// Snapshots that are lost together count once.
+///
+/// No row says which those are. But the schedule takes one snapshot each day, and each loss adds
+/// one replacement. Only undos take further ones, so their snapshots do not count.
 async fn count_recent_losses(cx: &Cx, unreadable: &[Timestamp]) -> Result<usize, PeerError> {
     let now = cx.own_time().date();
     let holds = hold::list_daily_holds(cx).await?;
     let recent = holds.iter().filter(|hold| hold.at.after(DAY).is_pending(now, DAY));
-    Ok(recent.filter(|hold| find_gap_end(hold, unreadable, now).is_some()).count())
+    let lost = recent.filter(|hold| find_gap_end(hold, unreadable, now).is_some());
+    Ok(lost.filter(|hold| !hold.is_for_undo()).count())
 }
 
 /// The time up to which an undo may miss deletions, because the snapshot of this hold is gone or unreadable.

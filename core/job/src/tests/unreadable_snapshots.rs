@@ -7,7 +7,7 @@ use super::{
     daily_holds::{host_after_days, run_jobs},
     *,
 };
-use crate::snapshot::offer::read_removed_until;
+use crate::snapshot::offer::{read_removed_until, request};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -34,6 +34,16 @@ fn change_disk(host: &mut Host) -> HoldSummary {
 /// Flows see nothing that jobs remember, because the host's jobs are from another build of this crate.
 fn read_stored_gap(host: &mut Host) -> Option<Timestamp> {
     host.run_flow(|cx| async move { read_removed_until(&cx).await.unwrap() })
+}
+
+/// Takes the snapshots of three undos that overwrite objects.
+fn prepare_three_undos(host: &mut Host) {
+    let before = host.snapshots.len();
+    for _ in 0..3 {
+        host.run_flow(|cx| async move { request(&cx).await.unwrap() });
+        pass_minute(host);
+    }
+    assert_eq!(host.snapshots.len(), before + 3);
 }
 
 #[test]
@@ -92,6 +102,37 @@ fn disk_that_damages_each_snapshot_gets_only_two_replacements() {
     assert_eq!(host.snapshots.len(), before + 2);
     let summary = pass_minute(&mut host);
     assert_eq!([summary.since, summary.trash_since], [None; 2]);
+}
+
+#[test]
+fn snapshots_that_are_lost_together_count_as_one_loss() {
+    let mut host = create_host();
+    for loss in 1..=2 {
+        prepare_three_undos(&mut host);
+        host.snapshots.clear();
+        change_disk(&mut host);
+        let replaced_at = Some(host.now.wall);
+        let summary = pass_minute(&mut host);
+        assert_eq!(host.snapshots.len(), 1, "loss {loss}");
+        assert_eq!([summary.since, summary.trash_since], [replaced_at; 2]);
+        assert_eq!(read_stored_gap(&mut host), replaced_at, "earlier deletions have a gap");
+    }
+    prepare_three_undos(&mut host);
+    host.snapshots.clear();
+    change_disk(&mut host);
+    assert_eq!(host.snapshots, [], "the third loss of a day gets no replacement");
+}
+
+#[test]
+fn losses_are_limited_although_a_missing_disk_leaves_them_unproven() {
+    let mut host = create_host();
+    prepare_three_undos(&mut host);
+    let before = host.snapshots.len();
+    for _ in 0..10 {
+        host.faults.hidden_snapshots = host.snapshots.clone();
+        change_disk(&mut host);
+    }
+    assert_eq!(host.snapshots.len(), before + 2);
 }
 
 #[test]

@@ -60,6 +60,12 @@ impl StoredHold {
         self.daily().ended_at.is_some()
     }
 
+    /// Whether the hold has the [reach](Reach::NextSnapshot) of a snapshot that an undo has
+    /// requested. The answer can be wrong if an operator's snapshot has overlapped with the copy.
+    pub(crate) fn is_for_undo(&self) -> bool {
+        self.row.last_epoch.checked_sub(self.row.first_epoch) == Some(1)
+    }
+
     /// Whether the row still has state of release 0.5.0, which the module `earlier` converts.
     pub(crate) fn needs_adoption(&self) -> bool {
         self.has_ended() || self.daily().due != Timestamp(0)
