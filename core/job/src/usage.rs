@@ -1,4 +1,8 @@
-//! Measures the used space that the counters of buckets do not explain. It reads only rows, so no data disk wakes up.
+//! Measures the used space that the counters of buckets do not explain.
+//!
+//! It reads rows, and only for new deletions a few files, so idle data disks stay asleep.
+
+mod sample;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,6 +25,7 @@ use mews_store::{
     },
 };
 
+use self::sample::UnreferencedBlocks;
 use crate::{
     gc::blocks::gate::BlockGate,
     rows::{get_row, malformed_key},
@@ -37,8 +42,8 @@ const VERSIONS_SAMPLED: u64 = 10_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub old_versions: u64,
-    /// Deleted data that is kept for the undo. No row has the length of a block without references, so it counts with the full block size.
-    /// Only daily snapshots and the trash know the size of their files.
+    /// Deleted data that is kept for the undo. Blocks without references count with the estimated
+    /// size of their files.
     pub held_by_snapshots: u64,
     pub free_soon: u64,
     /// Old versions are extrapolated.
@@ -129,6 +134,7 @@ impl Measurement<'_> {
         // A block or a piece of data may be queued several times.
         let mut seen_blocks = BTreeSet::new();
         let mut seen_data = BTreeSet::new();
+        let mut unreferenced = UnreferencedBlocks::default();
         for range in ranges {
             let mut pager = Pager::local(cx, Table::Queue, range);
             while self.take_page()
@@ -164,9 +170,12 @@ impl Measurement<'_> {
                         self.usage.free_soon += bytes;
                     }
                 }
-                self.add_unreferenced(&gate, blocks).await?;
+                collect_unreferenced(cx, &gate, blocks, &mut unreferenced).await?;
             }
         }
+        let bytes = unreferenced.estimate_bytes(cx).await;
+        self.usage.held_by_snapshots += bytes.held;
+        self.usage.free_soon += bytes.free;
         Ok(())
     }
 
@@ -197,24 +206,26 @@ impl Measurement<'_> {
         }
         Ok(bytes)
     }
+}
 
-    async fn add_unreferenced(
-        &mut self,
-        gate: &BlockGate,
-        blocks: Vec<Hash>,
-    ) -> Result<(), PeerError> {
-        let keys = blocks.into_iter().map(|it| (Table::BlockCount, key::block_count(it))).collect();
-        let size = u64::from(self.cx.view().config.block_size);
-        for value in quorum::get_local(self.cx, keys).await?.into_iter().flatten() {
-            let count: BlockCountRow = table::decode(Table::BlockCount, &value)?;
-            if gate.is_holding(&count) {
-                self.usage.held_by_snapshots += size;
-            } else if count.refs == 0 {
-                self.usage.free_soon += size;
-            }
+async fn collect_unreferenced(
+    cx: &Cx,
+    gate: &BlockGate,
+    blocks: Vec<Hash>,
+    found: &mut UnreferencedBlocks,
+) -> Result<(), PeerError> {
+    let keys = blocks.iter().map(|it| (Table::BlockCount, key::block_count(*it))).collect();
+    let values = quorum::get_local(cx, keys).await?;
+    for (block, value) in blocks.into_iter().zip(values) {
+        let Some(value) = value else { continue };
+        let count: BlockCountRow = table::decode(Table::BlockCount, &value)?;
+        if gate.is_holding(&count) {
+            found.held.add(block);
+        } else if count.refs == 0 {
+            found.free.add(block);
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// The bytes that a row of a block list, a part or a page of a manifest stands for.

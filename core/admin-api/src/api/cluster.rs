@@ -439,9 +439,9 @@ pub struct SpaceUsage {
     pub current_objects: u64,
     pub old_versions: u64,
     pub open_uploads: u64,
-    /// Deleted data that is kept for the undo, by snapshots or the trash. An estimate, which errs on the high side.
+    /// Deleted data that is kept for the undo, by snapshots or the trash. An estimate.
     pub held_by_snapshots: u64,
-    /// Data that was deleted in the last minutes, and is not kept for the undo. A block without references counts with the full block size.
+    /// Data that was deleted in the last minutes, and is not kept for the undo. An estimate.
     pub free_soon: u64,
     /// The files in quarantine, or too many to be put there, as of their daily search. Unlike the other sizes, it is the sum over all disks.
     #[serde(default)]

@@ -337,7 +337,7 @@ pub(super) async fn measure_or_assume(cx: &Cx, blocks: Vec<Hash>) -> u64 {
 }
 
 /// The size of the files of these blocks. `None` if their disk fails.
-async fn measure_files(cx: &Cx, blocks: Vec<Hash>) -> Option<u64> {
+pub(crate) async fn measure_files(cx: &Cx, blocks: Vec<Hash>) -> Option<u64> {
     match cx.run_chore(BlockChore::Measure(blocks)).await {
         Ok(ChoreReport::Bytes(bytes)) => Some(bytes),
         other => {
