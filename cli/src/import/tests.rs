@@ -49,7 +49,7 @@ fn empty_cluster_gets_all_garage_keys_and_buckets() {
         "+ bucket data3",
         "~ bucket data3: allow GK-app to read, write, own",
         "+ bucket data4",
-        "~ bucket data4: at most 1.0 GiB and 5000 objects",
+        "~ bucket data4: at most 1 GiB and 5000 objects",
         "~ bucket data4: allow GK-app to read, write, own",
         "+ bucket only-local for key GK-web",
         "~ bucket GK-web:only-local: allow GK-web to own",

@@ -15,6 +15,7 @@ use mews_cluster::{
         control,
         turnover::{Allowance, QuotaHolder},
     },
+    placement::explain::RoundSize,
     quorum::{self, BucketUsage},
     task::Cx,
 };
@@ -412,10 +413,11 @@ fn find_room(
     if added.size() <= room {
         return Ok(room);
     }
-    let after = kept.saturating_add(added.size());
+    let excess = kept.saturating_add(added.size()).saturating_sub(max);
     Err(format!(
-        "it has {used} bytes ({parts} of them in incomplete uploads), would have {after}, and the \
-         quota is {max}"
+        "it has {used} bytes ({parts} of them in incomplete uploads), and would exceed the quota \
+         of {} by {excess} bytes",
+        RoundSize(max)
     ))
 }
 
@@ -427,7 +429,8 @@ fn check_metadata(max_size: u64, usage: BucketUsage) -> Result<(), String> {
     }
     Err(format!(
         "its {objects} objects, {versions} versions and delete markers, and {uploads} incomplete \
-         uploads have {metadata} bytes of metadata, and the quota allows {max}"
+         uploads have {metadata} bytes of metadata, and the quota allows {}",
+        RoundSize(max)
     ))
 }
 

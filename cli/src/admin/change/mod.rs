@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 pub use applier::{ChangeApplier, read_secret};
 use mews_admin_api::api::ZoneRedundancy;
-use mews_cluster::placement::explain::{BinarySize, RoundSize};
+use mews_cluster::placement::explain::RoundSize;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -187,10 +187,7 @@ impl Change {
             Self::Quotas { bucket: name, max_size, max_objects }
             | Self::KeyQuotas { key: name, max_size, max_objects } => {
                 let kind = if matches!(self, Self::Quotas { .. }) { "bucket" } else { "key" };
-                let size = max_size.map(|size| match dialect {
-                    Dialect::Apply => RoundSize(size).to_string(),
-                    Dialect::Import => BinarySize(size).to_string(),
-                });
+                let size = max_size.map(|size| RoundSize(size).to_string());
                 match join_pair(size, " and ", max_objects.map(|it| format!("{it} objects"))) {
                     Some(bounds) => format!("~ {kind} {name}: at most {bounds}"),
                     None => format!("~ {kind} {name}: no quotas"),

@@ -61,6 +61,17 @@ fn a_quota_warns_at_85_percent_and_after_an_acceptance_at_95() {
 }
 
 #[test]
+fn a_quota_appears_in_the_unit_that_was_given() {
+    let (mut cluster, _) = build_cluster(&json!({ "maxSize": 20_000 }));
+    let refusal = cluster.send(1, Req::put("/bucket/large", vec![7; 20_500]));
+    assert!(refusal.text().contains("the quota of 20 kB by 500 bytes"), "{}", refusal.text());
+    assert_eq!(list_problems(&mut cluster), ["quota-full:bucket"]);
+    let status = cluster.admin(0, "GetClusterStatus", &Value::Null).ok();
+    let seen = "The quota of the bucket bucket (20 kB) refuses uploads.";
+    assert_eq!(status["problems"][0]["seen"], seen);
+}
+
+#[test]
 fn a_quota_that_refuses_uploads_is_a_problem_until_they_fit() {
     let (mut cluster, update) = build_cluster(&json!({ "maxSize": 10_000 }));
     assert_eq!([put(&mut cluster, 0, 6000), put(&mut cluster, 1, 6000)], [200, 403]);

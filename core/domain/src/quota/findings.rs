@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_base::{id::BucketId, time::Timestamp};
 use mews_cluster::{
     node::turnover::QuotaHolder,
-    placement::explain::BinarySize,
+    placement::explain::RoundSize,
     problem::{Problem, Subject, code, fill},
     quorum::BucketUsage,
 };
@@ -125,7 +125,7 @@ impl QuotaFinding {
             QuotaHolder::Key(id) => (Subject::Key(id.clone()), format!("the key {name}")),
         };
         let Quotas { max_size, max_objects } = self.limits;
-        let size = max_size.map(|max| BinarySize(max).to_string());
+        let size = max_size.map(|max| RoundSize(max).to_string());
         let objects = max_objects.map(|max| format!("{max} objects"));
         let limits = Vec::from_iter(size.into_iter().chain(objects)).join(", ");
         let extent = format!("{max_size:?} {max_objects:?}");
