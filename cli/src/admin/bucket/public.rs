@@ -61,14 +61,25 @@ fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure>
     let before = fetch_bucket(client, &id)?;
     let change = UpdateBucketRequest { close_public_access: Some(true), ..Default::default() };
     let json = update_bucket(client, &id, &change)?;
-    let closed = list_openings(&before).into_iter().map(|opening| format!("Closed: {opening}."));
-    let page = Page::new().lines(closed);
+    let openings = before.public_access.iter().flat_map(|access| &access.openings);
+    let page = Page::new().lines(openings.map(|it| describe_closing(&before, &it.setting)));
     let name = show::display_name(&json.parse()?);
     let page = page.line(format!("Bucket {name} is private.")).line(
         "Public ACLs are ignored from now on. To undo that, delete the public access block of the \
          bucket with an S3 client.",
     );
     Ok(Output::with_page(json, page))
+}
+
+/// The change of one public setting. The node's text for the setting describes the open state.
+fn describe_closing(before: &GetBucketInfoResponse, setting: &str) -> String {
+    match setting {
+        "prefixes" => format!("Removed public read access to {}.", describe_prefixes(before)),
+        "policy" => "Removed the public statements of the policy.".to_owned(),
+        "acl" => "Made the ACL of the bucket private.".to_owned(),
+        "website" => "Disabled the website.".to_owned(),
+        later => format!("Removed the public setting {later}."),
+    }
 }
 
 /// Warns of the public access that remains after one setting was disabled.

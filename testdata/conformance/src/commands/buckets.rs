@@ -170,7 +170,14 @@ fn bucket_is_shown_as_public_while_a_policy_or_website_exposes_it(binary: &Path)
     cli.expect(&["bucket", "list"], "yes (policy, website)");
     assert_eq!(anonymous_status(cli, "GET", &format!("/{BUCKET}/cat")), 200);
 
-    cli.expect(&["bucket", "public", BUCKET, "--off", "--all"], "is private.");
+    cli.run_ok(&["bucket", "public", BUCKET, "--read", "--prefix", "img/"]);
+    let changes = format!(
+        "Removed public read access to objects with the prefix img/.\n\
+         Removed the public statements of the policy.\n\
+         Disabled the website.\n\
+         Bucket {BUCKET} is private."
+    );
+    cli.expect(&["bucket", "public", BUCKET, "--off", "--all"], &changes);
     cli.expect(&["bucket", "info", BUCKET], "public      no\n");
     assert_eq!(anonymous_status(cli, "GET", &format!("/{BUCKET}/cat")), 403);
     assert_eq!(signed::send(&cli.daemon, "DELETE", "cat", b"").status, 403);
