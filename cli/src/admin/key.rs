@@ -223,10 +223,11 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             let secret = if args.show_secret { "true" } else { "false" };
             let query = [("id", &*id), ("showSecretKey", secret)];
             let json = client.call(call::GetKeyInfo, &query)?;
+            let key = json.parse()?;
             // After a rotation with an unknown outcome, or at another node.
-            saved_key::update_secret(client, &json.parse()?);
-            let (traffic, traffic_rows) = trace::fetch_key_traffic(client, &id);
-            let page = show_key(json.parse()?, traffic_rows);
+            saved_key::update_secret(client, &key);
+            let (traffic, traffic_rows) = trace::fetch_key_traffic(client, &key);
+            let page = show_key(key, traffic_rows);
             let mut fields = object_fields(json.raw());
             fields.insert("traffic".to_owned(), traffic);
             Ok(Output::with_page(fields, page))

@@ -4,9 +4,12 @@ use std::{collections::BTreeSet, io, thread, time::Duration};
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{ListKeyTrafficResponse, ListRequestsRequest, Refusal, TracedRequest},
+    api::{
+        GetKeyInfoResponse, ListKeyTrafficResponse, ListRequestsRequest, Refusal, TracedRequest,
+    },
     call,
 };
+use mews_base::date;
 use mews_cluster::placement::explain::BinarySize;
 use serde_json::{Value, json};
 
@@ -176,15 +179,18 @@ fn format_bytes(received: u64, sent: u64) -> String {
 }
 
 /// The traffic of an access key, for `--json` and as rows. A failure only makes it unknown.
-pub(super) fn fetch_key_traffic(client: &Client, id: &str) -> (Value, Vec<Vec<String>>) {
+pub(super) fn fetch_key_traffic(
+    client: &Client,
+    key: &GetKeyInfoResponse,
+) -> (Value, Vec<Vec<String>>) {
     let reason = match client.fetch(call::ListKeyTraffic, &[]) {
         Ok(all) => {
             let json = json!({
-                "counts": all.keys.get(id),
+                "counts": all.keys.get(&key.access_key_id),
                 "since": all.since,
                 "missingNodes": all.missing_nodes,
             });
-            return (json, show_key_traffic(&all, id));
+            return (json, show_key_traffic(&all, key));
         }
         Err(failure) if failure.is_refusal(Refusal::OutOfScope) => {
             "this needs a token with the scope *".to_owned()
@@ -194,14 +200,24 @@ pub(super) fn fetch_key_traffic(client: &Client, id: &str) -> (Value, Vec<Vec<St
     (Value::Null, vec![labelled_row("requests", format!("unknown: {reason}"))])
 }
 
-fn show_key_traffic(all: &ListKeyTrafficResponse, id: &str) -> Vec<Vec<String>> {
+/// Whether the counters have run for the whole life of the key.
+fn is_counted_since_creation(all: &ListKeyTrafficResponse, key: &GetKeyInfoResponse) -> bool {
+    let parse = |time: &str| date::parse_iso8601(time.as_bytes());
+    parse(&all.since).zip(parse(&key.created)).is_some_and(|(since, created)| since <= created)
+}
+
+fn show_key_traffic(all: &ListKeyTrafficResponse, key: &GetKeyInfoResponse) -> Vec<Vec<String>> {
     let complete_since = format_time(&all.since);
-    let mut rows = match all.keys.get(id) {
+    let mut rows = match all.keys.get(&key.access_key_id) {
         Some(key) => vec![
             labelled_row("requests", format!("{} since {}", key.requests, format_time(&key.since))),
             labelled_row("traffic", format_bytes(key.bytes_received, key.bytes_sent)),
             labelled_row("last known use", format_time(&key.last_used)),
         ],
+        None if all.missing_nodes.is_empty() && is_counted_since_creation(all, key) => {
+            let text = "none since its creation with a valid signature";
+            return vec![labelled_row("requests", text)];
+        }
         None if all.missing_nodes.is_empty() => {
             let text = format!(
                 "none since {complete_since} with a valid signature; earlier use is unknown"
@@ -240,8 +256,22 @@ mod tests {
     #[test]
     fn a_key_is_not_called_unused_while_a_node_is_missing() {
         let mut all: ListKeyTrafficResponse = sample(&json!({ "since": "2026-01-31T09:00:00Z" }));
-        assert!(show_key_traffic(&all, "GK1")[0][1].starts_with("none since 2026-01-31T09:00"));
         all.missing_nodes.insert("ab".to_owned(), "it is down".to_owned());
-        assert_eq!(show_key_traffic(&all, "GK1"), [["requests", "unknown"]]);
+        let key = sample(&json!({ "created": "2026-01-31T10:00:00.000Z" }));
+        assert_eq!(show_key_traffic(&all, &key), [["requests", "unknown"]]);
+    }
+
+    #[test]
+    fn earlier_use_is_unknown_only_for_a_key_that_is_older_than_the_counters() {
+        let all = sample(&json!({ "since": "2026-01-31T09:00:00.000Z" }));
+        let older =
+            "none since 2026-01-31T09:00:00Z with a valid signature; earlier use is unknown";
+        for (created, text) in [
+            ("2026-01-31T08:59:59.000Z", older),
+            ("2026-01-31T09:00:01.000Z", "none since its creation with a valid signature"),
+        ] {
+            let key = sample(&json!({ "created": created }));
+            assert_eq!(show_key_traffic(&all, &key), [["requests", text]]);
+        }
     }
 }
