@@ -275,6 +275,13 @@ impl Client {
             Err(_) if status == 503 => Err(self.request_error(
                 "it has too many connections, or a proxy cannot reach it (503); try again",
             )),
+            Err(_) if status == 502 => Err(self.request_error(
+                "a proxy got no valid response from the node (502). Check that the node is running",
+            )),
+            Err(_) if status == 413 => Err(self.request_error(
+                "a proxy has refused the request as too large (413). Raise its limit, such as \
+                 client_max_body_size in nginx",
+            )),
             Err(_) if matches!(status, 301 | 302 | 307 | 308 | 401 | 504) => Err(self
                 .request_error(format!(
                     "a proxy has answered with {status}. Check the URL and its https, and that the \

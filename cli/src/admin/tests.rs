@@ -373,3 +373,16 @@ fn console_link_asks_for_the_admin_token_without_a_quorum() {
         format!("http://{address}/console/\nSign in with the admin token: without a quorum");
     assert!(text.starts_with(&start) && failure.is_none(), "{text}");
 }
+
+#[test]
+fn error_page_of_a_proxy_is_attributed_to_the_proxy() {
+    for (status, reason) in [(413, "a proxy has refused"), (502, "a proxy got no valid response")] {
+        let page = format!("HTTP/1.1 {status} Error\r\ncontent-length: 6\r\n\r\n<html>").leak();
+        let (address, _server) = start_server(vec![vec![&*page]]);
+        let url = Some(address.to_string());
+        let token = Some("t0ken".to_owned());
+        let client = Client::new(AdminOptions { url, token, ..AdminOptions::default() }).unwrap();
+        let failure = find::fetch_status(&client).unwrap_err().to_string();
+        assert!(failure.contains(reason), "{failure}");
+    }
+}
