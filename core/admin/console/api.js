@@ -25,6 +25,16 @@ const DOUBT = " The change may have taken effect. Reload the page or check Histo
 
 const INCOMPLETE = "The response from the node was incomplete.";
 
+/** The node explains its own errors in a document, so these statuses without one come from a proxy. */
+const PROXY_MESSAGES = {
+  413: "A reverse proxy has refused the request as too large (HTTP status 413). Raise its limit, such as client_max_body_size in nginx.",
+  502: "A reverse proxy got no valid response from the node (HTTP status 502). Check that the node is running.",
+  504: "A reverse proxy has stopped waiting for the node (HTTP status 504).",
+};
+
+/** Any other status may come from the node or from a proxy. */
+const describeStatus = (status) => PROXY_MESSAGES[status] ?? `The request failed with HTTP status ${status}.`;
+
 export class ApiError extends Error {
   constructor(status, code, message) {
     super(message);
@@ -89,7 +99,7 @@ async function call(method, name, parameters, body, { signal, as, keepalive } = 
   const answer = await response.json().catch(() => undefined);
   if (response.ok && answer === undefined && doubt) throw new ApiError(0, "Unreachable", INCOMPLETE + doubt);
   if (response.ok) return answer ?? null;
-  const message = answer?.message ?? `The node returned HTTP status ${response.status}.${[500, 502, 504].includes(response.status) ? doubt : ""}`;
+  const message = answer?.message ?? describeStatus(response.status) + ([500, 502, 504].includes(response.status) ? doubt : "");
   const error = new ApiError(response.status, answer?.code ?? "", message);
   throw Object.assign(error, { refusal: response.headers.get("x-mews-refusal") });
 }
@@ -219,7 +229,7 @@ const STATUS_MESSAGES = { 200: INCOMPLETE, 403: "Access is denied." };
 
 function s3Error(request, status) {
   const document = hasXml(request) ? request.responseXML : null;
-  const message = text(document, "Message") ?? STATUS_MESSAGES[request.status] ?? `The node returned HTTP status ${request.status}.`;
+  const message = text(document, "Message") ?? STATUS_MESSAGES[request.status] ?? describeStatus(request.status);
   const error = new ApiError(status, text(document, "Code") ?? "", message);
   error.revision = request.getResponseHeader("x-mews-revision");
   return Object.assign(error, { region: text(document, "Region"), serverTime: text(document, "ServerTime"), argumentValue: text(document, "ArgumentValue") });

@@ -184,6 +184,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, acceptedP
         tiles(["Storage nodes", `${health.storageNodesUp} of ${health.storageNodes} up`], ["Copies", describeCopies(copies)], ["Missing copies", missing], ["Free for new data", [bytes(space.dataAvail), space.limitedBy && hint(`limited by ${space.limitedBy.text}`)]]),
         stored),
       (boxes.length > 1 || hasTrouble) && drawMap(boxes, { lines, relayed, problems: withSteps, nameOf })),
+    !backups.some(({ lastSuccess }) => lastSuccess) && h("p", { class: "hint" }, formatCommands("No backup yet. Create one with `mews backup DIR`.")),
     describeUndo(undo, nameOf),
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "No zone" : `Zone ${name}`,
       h("div", { class: "cards" }, nodes.map((each) => nodeCard(each, node, nameOf)))))),

@@ -123,6 +123,12 @@ fn the_console_finds_shares_and_traces_a_file() {
 
 #[test]
 #[ignore = "needs Node and Chromium"]
+fn the_console_names_missing_protection_and_errors_of_proxies() {
+    ClientScript::Browser("console_messages.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
 fn the_console_manages_and_serves_a_key_on_a_phone() {
     ClientScript::Browser("console_keys.mjs").run(&Daemon::start(programs::mewsd()));
 }
