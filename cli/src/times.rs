@@ -22,7 +22,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// The beginning of a time that lacks its last parts.
+///
+/// A time in the future causes only a warning, because the node's clock decides.
 pub fn parse_since(text: &str) -> Result<Timestamp, String> {
+    let now = wall_clock();
+    if moment::lacks_zone(text) && moment::parse_moment(text)?.to_first(now) > now {
+        terminal::print_warning(&advise_zone(text, now));
+    }
     parse_time(text, Moment::to_first)
 }
 
@@ -42,12 +48,16 @@ fn check_zone(text: &str, now: Timestamp) -> Result<(), String> {
     if !moment::lacks_zone(text) || !time.is_ahead_of(now) {
         return Ok(());
     }
-    Err(format!(
+    Err(advise_zone(text, now))
+}
+
+fn advise_zone(text: &str, now: Timestamp) -> String {
+    format!(
         "a time without a zone is in UTC, and this one is still to come: it is {} now. Add your \
          offset, as in '{} +0100', or give an age such as 1h",
         spell_time(now),
         text.trim()
-    ))
+    )
 }
 
 /// Such as `2 h 5 min ago`, or `in 40 s`.

@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, path::Path};
 
 use mews_backup::{BucketState, Folder, RunRecord};
 use mews_base::time::Timestamp;
+use mews_daemon::moment::TIME_EXAMPLES;
 
 use crate::{
     admin::value::{format_count, format_time},
@@ -45,11 +46,8 @@ pub fn select_run(
     at: Option<&str>,
     notes: &mut Notes,
 ) -> Result<SelectedRun, Failure> {
-    let invalid = || {
-        Failure::usage(
-            "--at: invalid run or time; examples: 12, 2026-12-24, 2026-12-24T18:00:00Z, 2d",
-        )
-    };
+    let invalid =
+        || Failure::Usage(format!("--at: invalid run or time; examples: 12, {TIME_EXAMPLES}"));
     let choice = at.map(|text| parse_choice(text).ok_or_else(invalid)).transpose()?;
     let mut numbers = folder.list_runs().map_err(Failure::failed)?;
     if numbers.is_empty() {

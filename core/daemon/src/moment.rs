@@ -6,6 +6,10 @@ use mews_base::{date, span, time::Timestamp};
 
 use crate::plan;
 
+/// One example of each form that [`parse_moment`] accepts, as typed in a shell.
+pub const TIME_EXAMPLES: &str =
+    "90min, 2d, 2026-01-31, 2026-01-31T12:00:00Z, '2026-01-31 13:00 +0100'";
+
 /// A time as the operator has given it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
@@ -28,9 +32,7 @@ pub fn parse_moment(text: &str) -> Result<Moment, String> {
     }
     let age = || span::parse(text.trim_end_matches("ago")).map(Moment::Ago);
     let period = parse_period(text).map(|(first, last)| Moment::Period { first, last });
-    period.or_else(age).ok_or_else(|| {
-        "invalid time; examples: 90min, 2d, 2026-01-31, 2026-01-31T12:00:00Z".to_owned()
-    })
+    period.or_else(age).ok_or_else(|| format!("invalid time; examples: {TIME_EXAMPLES}"))
 }
 
 /// Parses a day, or a time with its zone. For files, where no note tells the author how the time is understood.
@@ -170,6 +172,19 @@ mod tests {
             "2026-12-24 18:00+0é",
         ] {
             assert!(parse_moment(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn mistyped_zone_gets_valid_examples_with_an_offset() {
+        for text in
+            ["2026-01-31 13:00 UTC+1", "2026-01-31 13:00 +1", "2026-01-31 13:00 CET", "9:05"]
+        {
+            let reason = parse_moment(text).expect_err(text);
+            assert!(reason.contains("'2026-01-31 13:00 +0100'"), "{reason}");
+        }
+        for example in TIME_EXAMPLES.split(", ") {
+            assert!(parse_moment(example.trim_matches('\'')).is_ok(), "{example}");
         }
     }
 

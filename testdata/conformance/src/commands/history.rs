@@ -47,6 +47,8 @@ fn the_log_and_the_history_name_who_did_what(binary: &Path) {
     cli.expect(&["history", "--by", "config", "--limit", "1"], "For older entries");
     cli.expect(&["history", "--until", "1d"], "No entries match.");
     cli.expect_err(&["history", "--since", "monday"], 2, "invalid time");
+    let local_time = ["undo", "taxes", "--since", "2099-01-31 13:00", "--dry-run"];
+    cli.expect_err(&local_time, 1, "Add your offset, as in '2099-01-31 13:00 +0100'");
     cli.expect_err(&["history", "--kind", "fast"], 1, "unknown kind");
 
     cli.daemon.terminate();
