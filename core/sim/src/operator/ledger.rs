@@ -76,6 +76,9 @@ pub(super) struct Ledger {
     pub is_versioned: bool,
     /// Whether two groups of nodes may be taking writes separately.
     pub is_forked: bool,
+    /// From the start of a fork until the group that yields has handed over its writes. That group
+    /// counts as destroyed, so no status misses it if it is cut off again meanwhile.
+    pub awaits_hand_over: bool,
 }
 
 /// The index of the last acknowledged write, if the key must still have its contents or those of a
@@ -232,20 +235,20 @@ impl Ledger {
         lost.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Whether a fork lasts, of which only one side may have the owed contents of this key.
+    /// Whether only one side of a fork may have the owed contents of this key so far.
     pub(super) fn may_differ_by_side(&self, key: &str) -> bool {
         let debt = find_current_debt(key, self.list_writes(key));
-        self.is_forked && debt.is_some_and(|debt| debt.is_apart)
+        self.awaits_hand_over && debt.is_some_and(|debt| debt.is_apart)
     }
 
-    /// A debt of which the disks have fewer copies. During a fork, one that only the other side has
-    /// is left out.
+    /// A debt of which the disks have fewer copies. One that only the other side of a fork has is
+    /// left out until the hand-over.
     pub(super) fn find_short_of(&self, copies: usize, remains: &Remains) -> Option<Debt> {
         let is_short = |debt: &Debt| {
             let sizes = debt.bodies.iter().map(Body::size);
             match sizes.filter_map(|size| remains.count_copies(&debt.key, size)).max() {
                 // This side may have the row, while only the other side has the data.
-                None | Some(0) => !(self.is_forked && debt.is_apart),
+                None | Some(0) => !(self.awaits_hand_over && debt.is_apart),
                 Some(found) => found < copies,
             }
         };

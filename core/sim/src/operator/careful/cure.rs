@@ -196,9 +196,7 @@ impl CarefulOperator<'_> {
             status.problems.retain(|problem| problem.code != code::MISSING_COPIES.name);
         }
         self.note_growth(&status);
-        if self.operator.ledger.is_forked && self.is_whole() && self.find_common_layout().is_ok() {
-            self.operator.ledger.is_forked = false;
-        }
+        self.note_end_of_fork();
         let losses = [code::DATA_LOSS, code::RECENT_WRITES_LOST, code::UNREADABLE_OBJECTS];
         for problem in &status.problems {
             let world = &mut self.operator.stress.cluster.world;

@@ -342,6 +342,7 @@ impl CarefulOperator<'_> {
         if self.stolen.is_empty() && self.operator.recover_layout(host) {
             self.may_have_forked = true;
             self.operator.ledger.is_forked = true;
+            self.operator.ledger.awaits_hand_over = true;
         }
         Ok(())
     }

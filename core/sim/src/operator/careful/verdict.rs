@@ -72,6 +72,33 @@ impl CarefulOperator<'_> {
         Ok(layout)
     }
 
+    /// A fork ends in two steps: all nodes adopt one layout, and those that yield hand over.
+    pub(super) fn note_end_of_fork(&mut self) {
+        if !self.operator.ledger.awaits_hand_over || !self.is_whole() {
+            return;
+        }
+        if self.find_common_layout().is_err() {
+            return;
+        }
+        let running = self.list_machines(Machine::Running);
+        let awaits_hand_over = running.into_iter().any(|host| self.owes_hand_over(host));
+        self.operator.ledger.is_forked = false;
+        self.operator.ledger.awaits_hand_over = awaits_hand_over;
+    }
+
+    /// Whether a host that was called lost may still have writes that the others lack.
+    fn owes_hand_over(&self, host: usize) -> bool {
+        let cluster = &self.operator.stress.cluster;
+        let id = self.node_of(host);
+        let Some(status) = cluster.hosts[host].status(&cluster.world) else { return true };
+        if !status.lineage.is_left_out(id) || !status.former_holders().contains(&id) {
+            return false;
+        }
+        let Some(node) = status.find_node(id) else { return true };
+        let has_only_spare_copies = status.keeps_spare_copies(node) && node.unconfirmed_rows == 0;
+        !status.is_drained(node) && !has_only_spare_copies
+    }
+
     fn list_holders(&self, layout: &Layout) -> Vec<&Host> {
         let hosts = self.operator.stress.cluster.hosts.iter();
         hosts.filter(|host| layout.storage.contains(&host.node)).collect()
