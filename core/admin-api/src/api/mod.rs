@@ -22,6 +22,7 @@ mod trust;
 mod undo;
 mod undo_menu;
 mod undo_offers;
+mod undo_overwrites;
 mod words;
 
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     alert::*, backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*,
     key::*, layout::*, lenient::read_answer, node::*, record::*, remedy::*, request::*, trace::*,
-    trust::*, undo::*, undo_menu::*, undo_offers::*, words::*,
+    trust::*, undo::*, undo_menu::*, undo_offers::*, undo_overwrites::*, words::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BucketRecord, DeletionSpan, OmissionReason, UndoGapKind, UndoTargetState};
+use super::{
+    BucketRecord, DeletionSpan, OmissionReason, OverwriteHour, UndoGapKind, UndoTargetState,
+};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -127,6 +129,8 @@ pub struct UndoPage {
     /// Such a `since`: the earliest of their last overwrites. Take the minimum of all pages.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub first_rewrite: Option<String>,
+    /// The objects whose contents after this undo replaced other contents, at any time that an undo can still reach. One entry for each hour, oldest first. Over all pages, add the `objects` of each hour, and keep its earliest `first`. Nodes before 0.10.0 omit this field, and the sum is then unknown.
+    pub kept_overwrites: Option<Vec<OverwriteHour>>,
     /// What the returning objects add to the usage of the target.
     #[serde(default)]
     pub growth: ObjectCount,

@@ -1,0 +1,173 @@
+//! The overwrites that an undo leaves in place, by the hour. A nightly sync looks just like an
+//! attack, so a plan only shows their times, and the operator decides.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use mews_base::{date, sort, time::Timestamp};
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::{UndoPage, UndoRequest, UndoTarget, UndoTargetState};
+
+const HOUR_SECONDS: u64 = 3600;
+
+/// The number of busiest hours that a plan lists, unless it is a dry run.
+const BUSIEST_HOURS: usize = 5;
+
+const BUCKET_NAME_MAX: usize = 63;
+
+/// The objects whose contents after the undo replaced other contents within one hour of UTC.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct OverwriteHour {
+    pub objects: u64,
+    /// The earliest of these overwrites. An undo with this `since` and with `overwrite` reverts all of them.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub first: String,
+    /// One of these objects.
+    pub key: String,
+}
+
+/// The write that gave a key the contents that it has after the undo.
+#[derive(Clone, Debug)]
+pub struct Overwrite {
+    pub time: Timestamp,
+    pub key: String,
+}
+
+fn find_hour(time: Timestamp) -> u64 {
+    time.seconds() / HOUR_SECONDS
+}
+
+impl OverwriteHour {
+    /// Groups the overwrites of one page, oldest first.
+    ///
+    /// An hour gets the key of its median overwrite. The first one is often an edit before the
+    /// attack, and the last one a log, and either would make the hour look harmless.
+    pub fn group_overwrites(mut overwrites: Vec<Overwrite>) -> Vec<Self> {
+        sort::by_key(&mut overwrites, |overwrite| overwrite.time);
+        let hours = overwrites.chunk_by(|one, next| find_hour(one.time) == find_hour(next.time));
+        let summarize = |hour: &[Overwrite]| Self {
+            objects: hour.len() as u64,
+            first: date::to_iso8601(hour[0].time),
+            key: hour[hour.len() / 2].key.clone(),
+        };
+        hours.map(summarize).collect()
+    }
+
+    /// The undo that reverts this hour and all later changes. `shown` is the request whose pages
+    /// had this hour, and `target` is from the last of these pages.
+    ///
+    /// The time has no margin, because an object may have been created just before its overwrite.
+    pub fn build_undo(&self, shown: &UndoRequest, target: &UndoTarget) -> UndoRequest {
+        // An undo replaces no object in another bucket, or in one that it has created again.
+        let may_be_occupied = target.state != UndoTargetState::Same && target.id.is_some();
+        let to = if may_be_occupied {
+            Some(self.name_new_bucket(shown.bucket.as_deref().unwrap_or(&target.name)))
+        } else {
+            shown.to.clone()
+        };
+        UndoRequest {
+            bucket: shown.bucket.clone(),
+            bucket_id: shown.bucket_id.clone(),
+            since: self.first.clone(),
+            prefix: shown.prefix.clone(),
+            to,
+            overwrite: true,
+            dry_run: true,
+            ..UndoRequest::default()
+        }
+    }
+
+    /// Such as `photos-20260131-120000`.
+    fn name_new_bucket(&self, source: &str) -> String {
+        let (day, time) = self.first.split_once('T').unwrap_or_default();
+        let list_digits = |text: &str, length: usize| -> String {
+            text.chars().filter(char::is_ascii_digit).take(length).collect()
+        };
+        let suffix = format!("-{}-{}", list_digits(day, 8), list_digits(time, 6));
+        let stem: String = source.chars().take(BUCKET_NAME_MAX - suffix.len()).collect();
+        format!("{}{suffix}", stem.trim_end_matches(['.', '-']))
+    }
+}
+
+/// The sum of [`UndoPage::kept_overwrites`] over all pages. Serialized like that field.
+#[derive(Clone, Debug, Default)]
+pub struct KeptOverwrites {
+    hours: BTreeMap<u64, HourSum>,
+    /// A page came from a node before 0.10.0, so any count or time could be wrong.
+    is_unknown: bool,
+}
+
+#[derive(Clone, Debug)]
+struct HourSum {
+    hour: OverwriteHour,
+    /// The objects that the page with the key had in this hour. The busiest page gives the key.
+    key_weight: u64,
+}
+
+impl KeptOverwrites {
+    pub fn add_page(&mut self, page: &UndoPage) {
+        match &page.kept_overwrites {
+            Some(hours) => hours.iter().for_each(|hour| self.add_hour(hour)),
+            None => self.is_unknown = true,
+        }
+    }
+
+    fn add_hour(&mut self, added: &OverwriteHour) {
+        let Some(first) = date::parse_iso8601(added.first.as_bytes()) else {
+            self.is_unknown = true;
+            return;
+        };
+        let sum = self.hours.entry(find_hour(first)).or_insert_with(|| HourSum {
+            hour: OverwriteHour { objects: 0, ..added.clone() },
+            key_weight: 0,
+        });
+        sum.hour.objects += added.objects;
+        // The times have one format, so their texts sort like them.
+        if added.first < sum.hour.first {
+            sum.hour.first.clone_from(&added.first);
+        }
+        if added.objects > sum.key_weight {
+            sum.hour.key.clone_from(&added.key);
+            sum.key_weight = added.objects;
+        }
+    }
+
+    /// `None` if a page had no count.
+    pub fn count_objects(&self) -> Option<u64> {
+        if self.is_unknown {
+            return None;
+        }
+        Some(self.hours.values().map(|sum| sum.hour.objects).sum())
+    }
+
+    /// The lines of a dry run: all hours, oldest first. Empty if the count is unknown.
+    pub fn list_hours(&self) -> Vec<&OverwriteHour> {
+        if self.is_unknown {
+            return Vec::new();
+        }
+        self.hours.values().map(|sum| &sum.hour).collect()
+    }
+
+    /// The lines of any other plan, oldest first: the busiest hours, and the last one that begins
+    /// before `since`, because an attack may have begun with a few objects in that hour.
+    pub fn select_hours(&self, since: &str) -> Vec<&OverwriteHour> {
+        let mut hours = self.list_hours();
+        let mut busiest = hours.clone();
+        sort::by_key(&mut busiest, |hour| (Reverse(hour.objects), hour.first.clone()));
+        busiest.truncate(BUSIEST_HOURS);
+        let parse = |text: &str| date::parse_iso8601(text.as_bytes());
+        let last_earlier = hours.iter().copied().rfind(|hour| parse(&hour.first) < parse(since));
+        hours.retain(|hour| busiest.contains(hour) || last_earlier == Some(*hour));
+        hours
+    }
+}
+
+impl Serialize for KeptOverwrites {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.is_unknown {
+            return serializer.serialize_none();
+        }
+        self.list_hours().serialize(serializer)
+    }
+}
