@@ -36,6 +36,7 @@ mod trace;
 mod undo;
 mod undo_buckets;
 mod undo_lost;
+mod undo_overwrites;
 mod undo_trash;
 mod undo_until;
 mod unfinished_restores;

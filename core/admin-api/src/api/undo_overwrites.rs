@@ -4,6 +4,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use mews_base::{date, sort, time::Timestamp};
+use mews_domain::bucket::name::append_suffix;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{UndoPage, UndoRequest, UndoTarget, UndoTargetState};
@@ -12,8 +13,6 @@ const HOUR_SECONDS: u64 = 3600;
 
 /// The number of busiest hours that a plan lists, unless it is a dry run.
 const BUSIEST_HOURS: usize = 5;
-
-const BUCKET_NAME_MAX: usize = 63;
 
 /// The objects whose contents after the undo replaced other contents within one hour of UTC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,9 +83,7 @@ impl OverwriteHour {
         let list_digits = |text: &str, length: usize| -> String {
             text.chars().filter(char::is_ascii_digit).take(length).collect()
         };
-        let suffix = format!("-{}-{}", list_digits(day, 8), list_digits(time, 6));
-        let stem: String = source.chars().take(BUCKET_NAME_MAX - suffix.len()).collect();
-        format!("{}{suffix}", stem.trim_end_matches(['.', '-']))
+        append_suffix(source, &format!("-{}-{}", list_digits(day, 8), list_digits(time, 6)))
     }
 }
 
@@ -169,5 +166,65 @@ impl Serialize for KeptOverwrites {
             return serializer.serialize_none();
         }
         self.list_hours().serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn to_time(minute: u64) -> Timestamp {
+        Timestamp(minute * 60_000 + 250)
+    }
+
+    /// Each key is the minute of its overwrite.
+    fn build_page(minutes: &[u64]) -> UndoPage {
+        let to_overwrite = |&minute| Overwrite { time: to_time(minute), key: format!("{minute}") };
+        let hours = OverwriteHour::group_overwrites(minutes.iter().map(to_overwrite).collect());
+        UndoPage { kept_overwrites: Some(hours), ..UndoPage::default() }
+    }
+
+    fn build_hour(objects: u64, first_minute: u64, key: &str) -> OverwriteHour {
+        let first = date::to_iso8601(to_time(first_minute));
+        OverwriteHour { objects, first, key: key.to_owned() }
+    }
+
+    #[test]
+    fn hours_have_the_earliest_time_of_all_pages_and_a_typical_key() {
+        let mut kept = KeptOverwrites::default();
+        for minutes in [&[59, 61][..], &[32, 30, 31], &[], &[5]] {
+            kept.add_page(&build_page(minutes));
+        }
+        assert_eq!(kept.count_objects(), Some(6));
+        assert_eq!(kept.list_hours(), [&build_hour(5, 5, "31"), &build_hour(1, 61, "61")]);
+    }
+
+    #[test]
+    fn plan_lists_the_five_busiest_hours_and_the_last_before_its_period() {
+        let mut kept = KeptOverwrites::default();
+        for (hour, objects) in (0..).zip([1, 3, 1, 1, 9, 2, 2, 1, 2, 2]) {
+            kept.add_page(&build_page(&vec![hour * 60; objects]));
+        }
+        let selected = kept.select_hours(&date::to_iso8601(to_time(200)));
+        let keys: Vec<&str> = selected.iter().map(|hour| hour.key.as_str()).collect();
+        assert_eq!(keys, ["60", "180", "240", "300", "360", "480"]);
+    }
+
+    #[test]
+    fn command_names_a_new_bucket_only_if_the_target_may_be_occupied() {
+        let long_name = "a".repeat(46) + ".photos";
+        let shortened = "a".repeat(46) + "-19700101-010500";
+        for (bucket, state, id, expected) in [
+            ("docs", UndoTargetState::Same, Some("ab"), "rescue"),
+            ("docs", UndoTargetState::New, None, "rescue"),
+            ("docs", UndoTargetState::New, Some("ab"), "docs-19700101-010500"),
+            (long_name.as_str(), UndoTargetState::Existing, Some("ab"), shortened.as_str()),
+        ] {
+            let [bucket, to] = [bucket, "rescue"].map(|name| Some(name.to_owned()));
+            let shown = UndoRequest { bucket, to, ..UndoRequest::default() };
+            let target = UndoTarget { name: "rescue".to_owned(), id: id.map(str::to_owned), state };
+            let undo = build_hour(1, 65, "key").build_undo(&shown, &target);
+            assert_eq!(undo.to.as_deref(), Some(expected));
+        }
     }
 }

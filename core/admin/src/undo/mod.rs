@@ -161,6 +161,8 @@ fn describe_sources(
         has_trash: trashes.iter().any(|trash| trash.complete_since.is_some()),
         gaps: gaps::list_gaps(ring, trashes, &source.row, since),
         supports_until: true,
+        // Also for a page that only waits, because a client takes a missing count for an old node.
+        kept_overwrites: Some(Vec::new()),
         ..UndoPage::default()
     };
     if page.oldest_snapshot.is_some() {

@@ -78,6 +78,8 @@ impl WantedObject<'_> {
 pub(super) enum ObjectOutcome {
     /// Another target has it already.
     AlreadyBack,
+    /// Another target has these other contents under its key.
+    Occupied(Box<Meta>),
     /// It was created after `since`, and the request leaves such objects out.
     Skipped,
     /// The judgement is against it.
@@ -192,15 +194,13 @@ impl ObjectUndo<'_> {
         bucket: &BucketRow,
         state: &TargetState,
     ) -> Plan {
-        if let Some(current) = &state.current
+        if let Some(current) = state.current.as_ref().and_then(|row| row.content.meta())
             && !self.target.is_source()
         {
-            if current.content.meta() == Some(wanted.candidate.meta()) {
+            if current == wanted.candidate.meta() {
                 return Plan::Skip(ObjectOutcome::AlreadyBack);
             }
-            let message = "a different object with this key exists in the destination bucket";
-            let omission = Omission::new(OmissionKind::Occupied, message);
-            return Plan::Skip(ObjectOutcome::Rejected(Judgement::Omitted(omission)));
+            return Plan::Skip(ObjectOutcome::Occupied(Box::new(current.clone())));
         }
         if wanted.is_short_lived && self.request.skip_short_lived {
             return Plan::Skip(ObjectOutcome::Skipped);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mews_admin_api::api::{
-    EarlierDeletions, OmissionReason, ReturningObject, UndoOmission, UndoPage,
+    EarlierDeletions, OmissionReason, Overwrite, OverwriteHour, ReturningObject, UndoOmission,
+    UndoPage,
 };
 use mews_base::{date, sort, time::Timestamp};
 use mews_cluster::{
@@ -25,7 +26,10 @@ use mews_domain::{
     },
 };
 use mews_s3::undo::count_freed_bytes;
-use mews_store::table::{object::Content, public::Acl};
+use mews_store::table::{
+    object::{Content, Meta},
+    public::Acl,
+};
 
 use super::{
     cursor::{Cursor, UnfinishedUpload},
@@ -62,6 +66,7 @@ pub(super) async fn undo_keys(
         undo,
         page,
         first_rewrite: None,
+        overwrites: Vec::new(),
         earlier: EarlierDeletions::default(),
         unfinished: None,
     };
@@ -174,10 +179,32 @@ fn is_large(undo: &ObjectUndo<'_>, candidate: &Candidate) -> bool {
     matches!(&candidate.sighting.row.content, Content::Parts(meta, _) if meta.size > size_min)
 }
 
+/// The contents that a key has after this outcome. `None` if the key stays deleted, or if a later
+/// page finishes the object.
+fn find_final_contents<'a>(
+    wanted: &'a WantedObject<'_>,
+    outcome: &'a ObjectOutcome,
+) -> Option<&'a Meta> {
+    match outcome {
+        ObjectOutcome::AlreadyBack
+        | ObjectOutcome::Accepted { progress: Progress::Planned | Progress::Restored, .. } => {
+            Some(wanted.candidate.meta())
+        }
+        ObjectOutcome::Occupied(contents) => Some(contents),
+        ObjectOutcome::Accepted { progress: Progress::Unfinished(_), .. } => None,
+        ObjectOutcome::Skipped
+        | ObjectOutcome::Rejected(_)
+        | ObjectOutcome::Accepted { progress: Progress::Failed(_), .. } => {
+            wanted.present.as_ref()?.content.meta()
+        }
+    }
+}
+
 struct Tally<'a> {
     undo: &'a ObjectUndo<'a>,
     page: &'a mut UndoPage,
     first_rewrite: Option<Timestamp>,
+    overwrites: Vec<Overwrite>,
     earlier: EarlierDeletions,
     unfinished: Option<UnfinishedUpload>,
 }
@@ -240,7 +267,19 @@ impl Tally<'_> {
             Verdict::Omitted(omission) => self.omit_key(&record.key, omission),
             Verdict::Unchanged => {}
         }
+        let present = undo.rule.find_present(record);
+        self.count_kept_overwrite(record, present.as_ref().and_then(|row| row.content.meta()));
         None
+    }
+
+    /// `contents` are those that the key has after the undo.
+    fn count_kept_overwrite(&mut self, record: &KeyRecord, contents: Option<&Meta>) {
+        if let Some(contents) = contents
+            && let Some(time) = self.undo.rule.find_overwrite(record, contents)
+        {
+            let key = String::from_utf8_lossy(&record.key).into_owned();
+            self.overwrites.push(Overwrite { time, key });
+        }
     }
 
     fn count_outcome(&mut self, wanted: &WantedObject<'_>, outcome: ObjectOutcome) {
@@ -248,8 +287,14 @@ impl Tally<'_> {
         if let Some(shortfall) = &wanted.shortfall {
             self.name_shortfall(key, shortfall.clone(), &outcome);
         }
+        self.count_kept_overwrite(wanted.record, find_final_contents(wanted, &outcome));
         match outcome {
             ObjectOutcome::AlreadyBack | ObjectOutcome::Rejected(Judgement::Accepted { .. }) => {}
+            ObjectOutcome::Occupied(_) => {
+                let message = "a different object with this key exists in the destination bucket; \
+                               use --to with a new bucket";
+                self.omit_key(key, Omission::new(OmissionKind::Occupied, message));
+            }
             ObjectOutcome::Skipped => self.page.skipped.add_object(wanted.candidate.meta().size),
             ObjectOutcome::Rejected(Judgement::Expired) => self.page.expired += 1,
             ObjectOutcome::Rejected(Judgement::Omitted(omission)) => self.omit_key(key, omission),
@@ -326,6 +371,7 @@ impl Tally<'_> {
     fn name_shortfall(&mut self, key: &[u8], mut shortfall: Omission, outcome: &ObjectOutcome) {
         match outcome {
             ObjectOutcome::Rejected(Judgement::Omitted(_) | Judgement::Exposed(_))
+            | ObjectOutcome::Occupied(_)
             | ObjectOutcome::Skipped
             | ObjectOutcome::Accepted { progress: Progress::Failed(_), .. } => return,
             ObjectOutcome::Rejected(Judgement::Expired | Judgement::Accepted { .. }) => {}
@@ -373,6 +419,7 @@ impl Tally<'_> {
             self.page.earlier_spans = spans;
         }
         self.page.first_rewrite = self.first_rewrite.map(date::to_iso8601);
+        self.page.kept_overwrites = Some(OverwriteHour::group_overwrites(self.overwrites));
         sort::by_key(&mut self.page.returning, |object| object.key.clone());
         sort::by_key(&mut self.page.omitted, |omission| omission.key.clone());
         self.page.undated.sort();

@@ -41,7 +41,7 @@ fn abbreviate_id(id: BucketId) -> String {
 }
 
 /// Shortens `name` as far as necessary to keep the result valid.
-fn append_suffix(name: &str, suffix: &str) -> String {
+pub fn append_suffix(name: &str, suffix: &str) -> String {
     let stem: String = name.chars().take(LENGTH_MAX - suffix.len()).collect();
     format!("{}{suffix}", stem.trim_end_matches(['.', '-']))
 }

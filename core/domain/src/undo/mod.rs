@@ -2,6 +2,7 @@
 //!
 //! * [`rule`] decides for each key which version should come back, and [`choice`] finds the alternatives.
 //! * `removal` finds the version that the last deletion of the accident removed.
+//! * `overwrite` finds the time at which the contents of a key replaced other contents.
 //! * [`until`] leaves out the versions that have outlived the accident.
 //! * [`judge`] decides whether the target may get that version, and [`access`] whether it would have new readers.
 //! * [`source`] reads its rows from all sources, and [`blocks`] gives its blocks references again.
@@ -10,6 +11,7 @@ pub mod access;
 pub mod blocks;
 pub mod choice;
 pub mod judge;
+mod overwrite;
 mod removal;
 pub mod rule;
 pub mod source;

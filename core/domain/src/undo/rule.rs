@@ -360,15 +360,21 @@ impl Rule<'_> {
         moved.any(|it| is_during_move || self.rank(&it.row) <= self.rank(&sighting.row))
     }
 
-    /// The sightings that tell a state of the key.
-    pub(super) fn select_valid<'r>(&self, record: &'r KeyRecord) -> Vec<&'r Sighting> {
-        let valid = record.sightings.iter().filter(|sighting| {
+    /// The sightings that tell a state of the key, including the versions that were purged.
+    pub(super) fn select_states<'r>(&self, record: &'r KeyRecord) -> Vec<&'r Sighting> {
+        let states = record.sightings.iter().filter(|sighting| {
             !sighting.is_damaged()
                 && sighting.purged_version().is_none()
                 && !self.is_cleanup(record, sighting)
-                && !self.is_purged(record, &sighting.row)
         });
-        valid.collect()
+        states.collect()
+    }
+
+    /// The states without the versions that were purged before the time.
+    pub(super) fn select_valid<'r>(&self, record: &'r KeyRecord) -> Vec<&'r Sighting> {
+        let mut valid = self.select_states(record);
+        valid.retain(|sighting| !self.is_purged(record, &sighting.row));
+        valid
     }
 
     pub(super) fn is_purged(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
@@ -392,7 +398,7 @@ impl Rule<'_> {
 
     /// Whether a version was deleted before the time, although no source has its tombstone any more: one node had the
     /// version in a snapshot, and no row of the key in a later one from before the time.
-    fn has_vanished(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
+    pub(super) fn has_vanished(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
         let lacks_key = |index: usize| {
             record.sightings.iter().all(|sighting| sighting.origin != Origin::Snapshot(index))
         };

@@ -1,3 +1,5 @@
+mod overwrites;
+
 use std::collections::BTreeSet;
 
 use mews_base::{
