@@ -38,7 +38,7 @@ fn contents_count_at_their_first_sighting_if_other_contents_preceded_it() {
         // The next snapshot of the node lacks the key, so the new object has replaced nothing.
         (vec![(Snapshot(0), put_at(10)), present(60)], 60, None),
         // A clock that was far ahead must not give a `since` in the future.
-        (vec![old(), present(900)], 900, Some(NOW)),
+        (vec![(Snapshot(2), put_at(10)), present(900)], 900, Some(NOW)),
     ];
     for (index, (rows, written, expected)) in cases.into_iter().enumerate() {
         assert_eq!(find_time(&Case::new(rows), 0, written), expected, "case {index}");
