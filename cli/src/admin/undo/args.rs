@@ -13,6 +13,8 @@ use crate::times::{parse_accident_end, parse_since};
     example = "Choose the deletion from a menu:\n  {command_name} photos",
     example = "Undo the deletions made within one hour:\n  {command_name} photos --since 3h \
                --until 2h",
+    example = "Show when objects were overwritten:\n  {command_name} documents --since 0s \
+               --dry-run",
     example = "Undo an attack that overwrote objects:\n  {command_name} documents --since 8h \
                --overwrite",
     note = "Objects can be restored for four days after their deletion, provided that the nodes \

@@ -9,6 +9,7 @@ use mews_cluster::history::{ActorKind, EntryKind};
 
 use super::{
     advice::format_undo,
+    overwrites::advise_on_overwrites,
     plan::{advise_on_prefix, describe_prefix},
 };
 use crate::{
@@ -146,14 +147,16 @@ pub(super) fn ask_for_period(client: &Client, wanted: &UndoRequest) -> Result<Pe
     terminal::print_to_stderr(&warnings.iter().fold(Page::new(), Page::warning));
     let place = format!("{bucket}{}", describe_prefix(prefix));
     let expiries = expiries.map(|expiries| describe_expiries(expiries, bucket, wanted));
+    let overwrites = advise_on_overwrites(bucket, prefix);
     let Some(first) = choices.first() else {
         if let Some(line) = expiries {
             return Err(Failure::Usage(format!(
-                "the history shows only lifecycle expirations in {place}\n{line}"
+                "the history shows only lifecycle expirations in {place}\n{line}\n{overwrites}"
             )));
         }
         let mut lines = vec![format!("the history shows no deletions in {place}; {SINCE_ADVICE}")];
         lines.extend(prefix.map(|prefix| advise_on_prefix(bucket, prefix)));
+        lines.push(overwrites);
         return Err(Failure::Usage(lines.join("\n")));
     };
     let (heading, question) = match first.period.until {
@@ -161,7 +164,8 @@ pub(super) fn ask_for_period(client: &Client, wanted: &UndoRequest) -> Result<Pe
         None => ("Most recent deletions", "Undo which one (and all later ones)? "),
     };
     let heading = Page::new().line(format!("{heading} in {place}:"));
-    terminal::print_to_stderr(&heading.lines(format_choices(&choices)).lines(expiries));
+    let menu = heading.lines(format_choices(&choices)).lines(expiries).line(overwrites);
+    terminal::print_to_stderr(&menu);
     loop {
         let answer = ask_for_line(question).ok_or_else(abort)?;
         let index = answer.parse::<usize>().ok().and_then(|number| number.checked_sub(1));

@@ -8,6 +8,7 @@ mod args;
 mod deletions;
 mod former_bucket;
 mod gaps;
+mod overwrites;
 mod pages;
 mod pause;
 mod plan;
@@ -89,7 +90,7 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
 }
 
 /// The arguments that decide which questions the command asks.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Mode {
     is_from_menu: bool,
     is_dry_run: bool,
@@ -165,6 +166,7 @@ fn plan_and_undo(
         printer.print(&describe_missing_sources(client, &done, &plan))?;
         let objects = format_count(done.restored.objects, "object", "objects");
         printer.print(&Page::new().line(format!("Restored {objects}.")))?;
+        printer.print(&Page::new().lines(overwrites::describe_remaining(&done, &plan, &wanted)))?;
         work = Some(done);
     } else {
         printer.print(&Page::new().line(plan::describe_no_work(&plan)))?;
@@ -208,7 +210,7 @@ fn show_plan(
         notes = notes.warning(UNKNOWN_START);
     }
     printer.print(&notes)?;
-    printer.print(&plan::describe_plan(&plan, &request, mode.is_from_menu))?;
+    printer.print(&plan::describe_plan(&plan, &request, mode))?;
     printer.print(&describe_missing_sources(client, &plan, &Sums::default()))?;
     Ok((request, plan))
 }
@@ -339,7 +341,9 @@ fn ask_about_access(
         // The first plan has not counted the exposed objects towards the quota, or as changed.
         *plan = make_plan(client, request, false, printer)?;
         printer.print(
-            &Page::new().lines(plan::describe_changed(plan)).lines(plan::describe_quota(plan)),
+            &Page::new()
+                .lines(plan::describe_changed(plan, request))
+                .lines(plan::describe_quota(plan)),
         )?;
     }
     Ok(())

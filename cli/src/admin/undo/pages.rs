@@ -8,8 +8,8 @@ use std::{
 
 use mews_admin_api::{
     api::{
-        BucketRecord, EarlierDeletions, ObjectCount, OmissionReason, QuotaRoom, ReturningObject,
-        UndoGap, UndoOmission, UndoPage, UndoRequest, UndoTarget,
+        BucketRecord, EarlierDeletions, KeptOverwrites, ObjectCount, OmissionReason, QuotaRoom,
+        ReturningObject, UndoGap, UndoOmission, UndoPage, UndoRequest, UndoTarget,
     },
     call,
 };
@@ -87,6 +87,7 @@ pub(super) struct Sums {
     pub public_since: Option<String>,
     pub rewritten: u64,
     pub first_rewrite: Option<String>,
+    pub kept_overwrites: KeptOverwrites,
     pub growth: ObjectCount,
     pub quota_room: Option<QuotaRoom>,
     pub has_trash: bool,
@@ -101,6 +102,7 @@ impl Sums {
     }
 
     pub fn add_page(&mut self, page: UndoPage) {
+        self.kept_overwrites.add_page(&page);
         self.bucket_id = page.bucket_id;
         self.target = page.target;
         self.former_bucket = self.former_bucket.take().or(page.former_bucket);

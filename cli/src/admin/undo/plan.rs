@@ -6,11 +6,12 @@ use mews_admin_api::api::{
 use mews_base::{shell, time::Timestamp};
 use mews_cluster::placement::explain::BinarySize;
 
-use super::{
-    advice::{format_times, format_undo},
-    pages::Sums,
+use super::{Mode, advice::format_times, overwrites, pages::Sums};
+use crate::{
+    admin::value::{format_count, format_time},
+    page::Page,
+    times::format_with_age,
 };
-use crate::{admin::value::format_count, page::Page, times::format_with_age};
 
 const QUOTA_ADVICE: &str =
     "Raise it with `mews bucket set-quotas`, or with `mews key set-quotas` for the bucket's owner.";
@@ -23,15 +24,15 @@ fn format_amount(count: ObjectCount) -> String {
     format!("{} ({})", count_objects(count.objects), BinarySize(count.bytes))
 }
 
-pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> Page {
+pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest, mode: Mode) -> Page {
     Page::new()
-        .lines(describe_changes(plan, request, is_from_menu))
-        .lines(describe_changed(plan))
+        .lines(describe_changes(plan, request, mode.is_from_menu))
+        .lines(describe_changed(plan, request))
         .lines(describe_exceptions(plan, request))
-        .lines(describe_rewrites(plan, request))
         .lines(describe_quota(plan))
         .lines(describe_limits(plan, request))
         .lines(describe_fruitless_prefix(plan, request))
+        .lines(overwrites::describe_planned(plan, request, mode.is_dry_run))
         // The question about access follows this line.
         .lines(describe_publication(plan))
 }
@@ -51,17 +52,28 @@ pub(super) fn format_returning(object: &ReturningObject, now: Option<Timestamp>)
 }
 
 pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
-    if plan.rewritten > 0 {
-        "Nothing to restore with this --since. For the overwritten objects, see the command above."
-    } else if plan.overwritten.objects + plan.exposed > 0 {
+    if plan.overwritten.objects + plan.exposed > 0 {
         "Nothing to restore without the flags mentioned above."
     } else if plan.skipped.objects > 0 {
         "Nothing can be restored within the current quota."
     } else if plan.deleted_later + plan.overwritten_later > 0 {
         "Nothing to restore with this --until."
+    } else if count_kept_overwrites(plan) > 0 {
+        "Nothing to restore in this period. To revert overwrites, use an earlier or later --since; \
+         see above."
     } else {
         "There is nothing to restore."
     }
+}
+
+/// A node before 0.10.0 counts only the overwrites of the objects that are newer than `--since`.
+fn count_kept_overwrites(plan: &Sums) -> u64 {
+    plan.kept_overwrites.count_objects().unwrap_or(plan.rewritten)
+}
+
+/// Never "the original contents": an attack may have begun before the period.
+pub(super) fn name_contents_at_start(request: &UndoRequest) -> String {
+    format!("contents as of {}", format_time(&request.since))
 }
 
 fn has_returning_objects(plan: &Sums, request: &UndoRequest) -> bool {
@@ -99,7 +111,7 @@ fn describe_fruitless_prefix(plan: &Sums, request: &UndoRequest) -> Option<Strin
     let changed = plan.deleted.objects + plan.overwritten.objects + plan.written;
     let left_out = plan.omitted_objects + plan.skipped.objects + plan.expired;
     let at_other_times = plan.deleted_earlier + plan.deleted_later + plan.overwritten_later;
-    if changed + left_out + at_other_times > 0 {
+    if changed + left_out + at_other_times + count_kept_overwrites(plan) > 0 {
         return None;
     }
     Some(advise_on_prefix(request.bucket.as_deref().unwrap_or(&plan.bucket_id), prefix))
@@ -155,10 +167,16 @@ fn describe_changes(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> V
     let mut lines = vec![describe_deleted(plan, request)];
     lines.extend(describe_short_lived(plan, request, is_from_menu));
     if plan.overwritten.objects > 0 {
-        let fate = if request.overwrite {
-            "The earlier contents will be restored."
+        // With `as_deleted`, each object has its own time.
+        let contents = if request.as_deleted {
+            "earlier contents".to_owned()
         } else {
-            "Add --overwrite to restore the earlier contents."
+            name_contents_at_start(request)
+        };
+        let fate = if request.overwrite {
+            format!("The {contents} will be restored.")
+        } else {
+            format!("Add --overwrite to restore the {contents}.")
         };
         let amount = format_amount(plan.overwritten);
         let also = if request.as_deleted { " or recreated after a deletion" } else { "" };
@@ -181,20 +199,21 @@ fn describe_changes(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> V
 }
 
 /// The objects that have two contents to choose from.
-pub(super) fn describe_changed(plan: &Sums) -> Vec<String> {
+pub(super) fn describe_changed(plan: &Sums, request: &UndoRequest) -> Vec<String> {
+    let contents = name_contents_at_start(request);
     let fate = match (plan.changed, plan.outdated) {
         (0, 0) => return Vec::new(),
         // A node before 0.9.0 marks no object, and has no --as-deleted.
-        (0, _) if plan.changed_keys.is_empty() => {
-            "The original contents will be restored. For the newest contents, use a later --since."
-        }
+        (0, _) if plan.changed_keys.is_empty() => format!(
+            "The {contents} will be restored. For the newest contents, use a later --since."
+        ),
         (0, _) => {
-            "The original contents will be restored. For the newest contents, add --as-deleted."
+            format!("The {contents} will be restored. For the newest contents, add --as-deleted.")
         }
-        (_, _) => {
-            "The newest contents will be restored. If they were written by ransomware, restore the \
-             original contents instead by omitting --as-deleted."
-        }
+        (_, _) => format!(
+            "The newest contents will be restored. If they were written by ransomware, omit \
+             --as-deleted to restore the {contents}."
+        ),
     };
     let number = plan.changed + plan.outdated;
     let objects = count_objects(number);
@@ -255,32 +274,6 @@ fn describe_exceptions(plan: &Sums, request: &UndoRequest) -> Vec<String> {
     }
     lines.extend(plan.public_settings.iter().map(|setting| format!("  Reason: {setting}.")));
     lines
-}
-
-/// The objects that did not exist yet at `--since`, and the command that reaches their earlier contents.
-fn describe_rewrites(plan: &Sums, request: &UndoRequest) -> Vec<String> {
-    let Some(since) = &plan.first_rewrite else { return Vec::new() };
-    let bucket = request.bucket.as_deref().unwrap_or(&plan.bucket_id);
-    // With `as_deleted`, a later time would give the same contents again.
-    let later =
-        UndoRequest { since: since.clone(), overwrite: true, as_deleted: false, ..request.clone() };
-    // An undo replaces no object in another bucket, or in one that it has created again.
-    let caveat = if plan.target.state == UndoTargetState::Same {
-        "This command also reverts legitimate edits made after its --since; use --dry-run to list \
-         them"
-    } else {
-        "If their latest contents have already been restored, run this command with --to and a new \
-         bucket"
-    };
-    vec![
-        format!(
-            "Created since then and later overwritten: {}. To recover their earlier contents, \
-             first try a later --since.",
-            count_objects(plan.rewritten)
-        ),
-        format!("{caveat}:"),
-        format!("  {}", format_undo(bucket, &later)),
-    ]
 }
 
 pub(super) fn describe_quota(plan: &Sums) -> Vec<String> {
@@ -385,6 +378,7 @@ pub(super) fn format_access_question(plan: &Sums) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mews_admin_api::api::UndoPage;
     use serde_json::{Value, json};
 
     use super::*;
@@ -392,9 +386,9 @@ mod tests {
 
     fn render_plan(page: &Value) -> String {
         let mut plan = Sums::default();
-        plan.add_page(sample(page));
+        plan.add_page(UndoPage { kept_overwrites: Some(Vec::new()), ..sample(page) });
         let since = "2026-03-02T12:00:00.000Z".to_owned();
-        describe_plan(&plan, &UndoRequest { since, ..UndoRequest::default() }, false)
+        describe_plan(&plan, &UndoRequest { since, ..UndoRequest::default() }, Mode::default())
             .render(Screen::default())
     }
 
@@ -425,7 +419,8 @@ mod tests {
             ("2062/", "Check the prefix"),
         ] {
             let request = sample(&json!({ "bucket": "photos", "prefix": prefix }));
-            let text = describe_plan(&Sums::default(), &request, false).render(Screen::default());
+            let text = describe_plan(&Sums::default(), &request, Mode::default())
+                .render(Screen::default());
             assert!(
                 text.contains(&format!("prefix {prefix:?}")) && text.contains(advice),
                 "{text}"
@@ -461,20 +456,6 @@ mod tests {
     }
 
     #[test]
-    fn later_time_is_advised_with_its_milliseconds_prefix_and_target() {
-        let first_rewrite = Some("2026-03-02T13:00:00.250Z".to_owned());
-        let plan = Sums { rewritten: 2, first_rewrite, ..Sums::default() };
-        let [bucket, prefix, to] = ["photos", "a b/", "rescue"].map(|it| Some(it.to_owned()));
-        let until = Some("2026-03-02T14:00:00.000Z".to_owned());
-        let request = UndoRequest { bucket, until, prefix, to, ..UndoRequest::default() };
-        assert_eq!(
-            describe_rewrites(&plan, &request)[2],
-            "  mews undo photos --since 2026-03-02T13:00:00.250Z --until 2026-03-02T14:00:00.000Z \
-             --prefix 'a b/' --overwrite --to rescue"
-        );
-    }
-
-    #[test]
     fn plan_names_a_quota_only_if_the_objects_exceed_it() {
         let render = |room: Value| {
             render_plan(&json!({ "growth": { "objects": 5, "bytes": 900 }, "quotaRoom": room }))
@@ -497,9 +478,9 @@ mod tests {
         }));
         let parts = [
             "2 objects (0 B) were deleted",
-            "Add --overwrite to restore",
+            "Add --overwrite to restore the contents as of 2026-03-02T12:00:00Z.",
             "The bucket photos will be created",
-            "and then deleted: 4 objects",
+            "and then deleted: 4 objects. The contents as of 2026-03-02T12:00:00Z will",
             "or any snapshot: 1 object.",
             "Created since then: 9 objects. New objects are left unchanged. If they replaced",
             "5 objects. The last such deletion was at 2026-03-02T11:59:00Z",

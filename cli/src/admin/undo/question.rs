@@ -2,7 +2,7 @@
 
 use mews_admin_api::api::{HARMLESS_CHANGES_MAX, UndoRequest};
 
-use super::{Mode, advice::format_undo, pages::Sums};
+use super::{Mode, advice::format_undo, pages::Sums, plan::name_contents_at_start};
 use crate::{
     admin::{
         Failure,
@@ -26,22 +26,20 @@ pub(super) enum Answer {
 /// An answer besides yes and no.
 struct Offer {
     word: &'static str,
-    effect: &'static str,
+    effect: String,
     answer: Answer,
 }
 
 fn list_offers(plan: &Sums, wanted: &UndoRequest, mode: Mode) -> Vec<Offer> {
     let mut offers = Vec::new();
-    let mut offer = |word, effect, answer| offers.push(Offer { word, effect, answer });
+    let mut offer =
+        |word, effect: &str, answer| offers.push(Offer { word, effect: effect.to_owned(), answer });
     if plan.changed > HARMLESS_CHANGES_MAX {
         offer("newest", "restores the modified objects as they were when deleted", Answer::Proceed);
     }
     if plan.changed > 0 {
-        offer(
-            "original",
-            "restores the contents from before the modifications",
-            Answer::UseOriginals,
-        );
+        let effect = format!("restores the {}", name_contents_at_start(wanted));
+        offer("original", &effect, Answer::UseOriginals);
     }
     if mode.is_from_menu
         && let Some(since) = plan.earlier.find_earlier_start(&wanted.since, mode.is_start_unknown)
@@ -97,9 +95,10 @@ fn demand_choice(plan: &Sums, wanted: &UndoRequest) -> Failure {
     Failure::Unconfirmed(format!(
         "{} objects were overwritten before they were deleted, so a plain yes is not enough; \
          nothing was changed. Repeat the undo and answer `original` or `newest`, or run one of \
-         these:\n  {}    # the original contents\n  {} --yes    # the newest contents",
+         these:\n  {}    # the {}\n  {} --yes    # the newest contents",
         plan.changed,
         format_undo(bucket, &original),
+        name_contents_at_start(wanted),
         format_undo(bucket, wanted)
     ))
 }

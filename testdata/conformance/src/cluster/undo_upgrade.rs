@@ -85,7 +85,8 @@ fn undo_works_during_and_after_a_rolling_upgrade() {
     cluster.wait_until_healthy();
     assert_until_is_honoured(cluster);
     assert_eq!(undo(cluster, &mews, 0, "at-new")["hasTrash"], true);
-    assert_eq!(undo(cluster, &mews, 1, "at-old")["hasTrash"], true);
+    let old_plan = undo(cluster, &mews, 1, "at-old");
+    assert!(old_plan["hasTrash"] == true && old_plan["keptOverwrites"].is_null(), "{old_plan}");
     undo(cluster, &old_mews, 0, "old-command");
 
     for (node, daemon) in [(1, programs::mewsd_smol()), (2, programs::mewsd())] {

@@ -25,6 +25,8 @@ mod undo;
 mod undo_accidents;
 #[cfg(target_os = "linux")]
 mod undo_menu;
+#[cfg(target_os = "linux")]
+mod undo_ransomware;
 mod words;
 
 use std::{

@@ -111,7 +111,7 @@ fn generous_time_names_a_time_that_works(binary: &Path) {
         assert_eq!(signed::put(&cli.daemon, key, b"encrypted").status, 200);
     }
     let output = cli.run_ok(&["undo", BUCKET, "--since", "7d", "--overwrite", "--yes"]);
-    assert!(output.contains("and later overwritten: 3 objects"), "{output}");
+    assert!(output.contains("3 objects will keep contents"), "{output}");
     let advised = find_command(&output, "undo").expect(&output);
     cli.expect(&[&advised[..], &["--yes"]].concat(), "Restored 3 objects.");
     assert_photos_are_back(cli);

@@ -18,7 +18,7 @@ use crate::{
     programs, signed,
 };
 
-fn start_with_clock() -> (CliRunner, Clock, TempDir) {
+pub(super) fn start_with_clock() -> (CliRunner, Clock, TempDir) {
     let folder = tempfile::tempdir().expect("a folder");
     let clock = Clock::build(folder.path());
     let daemon = Daemon::start_with(programs::mewsd(), &clock.list_env_vars());
@@ -26,7 +26,12 @@ fn start_with_clock() -> (CliRunner, Clock, TempDir) {
 }
 
 /// Takes the first choice, and gives these answers to the plans. Returns the output.
-fn run_menu(cli: &CliRunner, flags: &[&str], answers: &[&str], expected_code: i32) -> String {
+pub(super) fn run_menu(
+    cli: &CliRunner,
+    flags: &[&str],
+    answers: &[&str],
+    expected_code: i32,
+) -> String {
     let (code, shown) = converse(cli, &[&["undo", BUCKET], flags].concat(), |shown| {
         if shown.ends_with("which one? ") {
             Some([&["1"], answers].concat().join("\n"))
@@ -56,8 +61,9 @@ fn menu_brings_back_the_last_save_and_its_command_resumes_that() {
     let shown = run_menu(cli, &[], &["y"], 0);
     // An interruption would also leave some objects missing.
     delete_object(cli, "doc/9");
+    let (_, equivalent) = shown.split_once("Equivalent command").expect(&shown);
     let resumed =
-        cli.run_ok(&[&find_command(&shown, "undo").expect(&shown)[..], &["--yes"]].concat());
+        cli.run_ok(&[&find_command(equivalent, "undo").expect(&shown)[..], &["--yes"]].concat());
     for number in 0..10 {
         assert_eq!(signed::get(&cli.daemon, &format!("doc/{number}")).body, b"newest", "{shown}");
     }

@@ -1,0 +1,197 @@
+//! The lines about the overwrites that an undo leaves in place, and the commands that revert them.
+
+use mews_admin_api::api::{OverwriteHour, UndoRequest, UndoTargetState};
+use mews_base::shell;
+
+use super::{advice::format_undo, pages::Sums};
+use crate::admin::value::format_count;
+
+const ADVICE: &str = "If you suspect ransomware, open the objects below and run the first command \
+                      whose object is damaged, which also reverts later edits and deletions:";
+
+const UNKNOWN_COUNT: &str =
+    "This plan cannot show when objects were overwritten because a node is older than 0.10.0.";
+
+/// The commands are aligned behind labels up to this length. One long key must not move them all.
+const LABEL_WIDTH_MAX: usize = 50;
+
+/// The line of the menu, whose source, the history, has no overwrites.
+pub(super) fn advise_on_overwrites(bucket: &str, prefix: Option<&str>) -> String {
+    let prefix = prefix.map(|it| format!(" --prefix {}", shell::quote(it))).unwrap_or_default();
+    format!(
+        "For overwritten objects, run: mews undo {} --since 0s{prefix} --dry-run",
+        shell::quote(bucket)
+    )
+}
+
+/// The part of a plan. A dry run lists all hours, and also says if there are none.
+pub(super) fn describe_planned(
+    plan: &Sums,
+    request: &UndoRequest,
+    is_dry_run: bool,
+) -> Vec<String> {
+    let kept = &plan.kept_overwrites;
+    match kept.count_objects() {
+        None => describe_unknown(plan),
+        Some(0) if is_dry_run => describe_absence(plan),
+        Some(0) => Vec::new(),
+        Some(total) => {
+            let objects = format_count(total, "object", "objects");
+            let hours =
+                if is_dry_run { kept.list_hours() } else { kept.select_hours(&request.since) };
+            // Empty lines set this part off from the plan and from the question.
+            let mut lines = vec![
+                String::new(),
+                format!("{objects} will keep contents that replaced earlier ones."),
+            ];
+            lines.extend(list_commands(plan, request, &hours));
+            lines.push(String::new());
+            lines
+        }
+    }
+}
+
+/// The total after the work. `request` is that of the plan.
+pub(super) fn describe_remaining(work: &Sums, plan: &Sums, request: &UndoRequest) -> Vec<String> {
+    let Some(total @ 1..) = work.kept_overwrites.count_objects() else { return Vec::new() };
+    let objects = format_count(total, "object still has", "objects still have");
+    let sentence = format!("{objects} contents that replaced earlier ones");
+    // In a bucket that the work has created, the plan's commands could replace nothing. And the
+    // plan has not counted the objects that waited for the question about access.
+    let are_commands_outdated = plan.target.id.is_none() || plan.exposed > 0;
+    if !are_commands_outdated && !plan.kept_overwrites.list_hours().is_empty() {
+        return vec![format!("{sentence}; see the commands above.")];
+    }
+    let mut lines = vec![format!("{sentence}.")];
+    lines.extend(list_commands(work, request, &work.kept_overwrites.select_hours(&request.since)));
+    lines
+}
+
+/// With a recent time, the name of a recreated bucket means the new one, which has no past. An
+/// empty plan must therefore not pass for proof that the objects are sound.
+fn describe_absence(plan: &Sums) -> Vec<String> {
+    let mut lines = vec!["No object will keep contents that replaced earlier ones.".to_owned()];
+    let changes = plan.deleted.objects + plan.overwritten.objects + plan.deleted_earlier;
+    if changes == 0 && plan.target.state == UndoTargetState::Same {
+        let line = "If an undo has recreated this bucket, omit --since and choose its deletion from \
+                    the menu to see earlier overwrites.";
+        lines.push(line.to_owned());
+    }
+    lines
+}
+
+/// Release 0.9.0 has only a time that may be that of an earlier undo, so no command is printed.
+fn describe_unknown(plan: &Sums) -> Vec<String> {
+    let mut lines = Vec::new();
+    if plan.rewritten > 0 {
+        lines.push(format!(
+            "Created since then and later overwritten: {}. The earlier contents need a later \
+             --since.",
+            format_count(plan.rewritten, "object", "objects")
+        ));
+    }
+    lines.push(UNKNOWN_COUNT.to_owned());
+    lines
+}
+
+/// The advice, and a line for each of these hours.
+fn list_commands(sums: &Sums, request: &UndoRequest, hours: &[&OverwriteHour]) -> Vec<String> {
+    let bucket = request.bucket.as_deref().unwrap_or(&sums.bucket_id);
+    let labels: Vec<String> = hours.iter().copied().map(format_label).collect();
+    let lengths = labels.iter().map(|label| label.chars().count());
+    let width = lengths.filter(|length| *length <= LABEL_WIDTH_MAX).max().unwrap_or_default();
+    let mut lines = vec![ADVICE.to_owned()];
+    for (hour, label) in hours.iter().zip(&labels) {
+        let command = format_undo(bucket, &hour.build_undo(request, &sums.target));
+        lines.push(format!("  {label:width$}  {command}"));
+    }
+    let unlisted = sums.kept_overwrites.list_hours().len() - hours.len();
+    if unlisted > 0 {
+        let hours = format_count(unlisted as u64, "more hour", "more hours");
+        lines.push(format!("  and {hours} (use --dry-run to list them)"));
+    }
+    lines
+}
+
+fn format_label(hour: &OverwriteHour) -> String {
+    match hour.objects {
+        1 => format!("1 object, {:?}:", hour.key),
+        objects => format!("{objects} objects, such as {:?}:", hour.key),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::admin::value::sample;
+
+    /// One page with these numbers of objects in the hours from 01:00 on.
+    fn sum_hours(target: &Value, counts: &[u64]) -> Sums {
+        let hours = counts.iter().zip(1..).map(|(objects, hour)| {
+            let first = format!("2026-03-02T{hour:02}:00:00.250Z");
+            json!({ "objects": objects, "first": first, "key": "a\"b" })
+        });
+        let mut sums = Sums::default();
+        let hours = Vec::from_iter(hours);
+        sums.add_page(sample(&json!({ "target": target, "keptOverwrites": hours })));
+        sums
+    }
+
+    fn build_request() -> UndoRequest {
+        sample(&json!({
+            "bucket": "photos", "prefix": "a b/", "asDeleted": true, "allowAccess": true,
+            "since": "2026-03-02T12:00:00.000Z", "until": "2026-03-02T13:00:00.000Z",
+        }))
+    }
+
+    #[test]
+    fn command_of_an_hour_has_only_the_exact_time_and_the_prefix() {
+        let plan = sum_hours(&json!({ "id": "ab", "state": "same" }), &[25, 1]);
+        let expected = [
+            "",
+            "26 objects will keep contents that replaced earlier ones.",
+            ADVICE,
+            "  25 objects, such as \"a\\\"b\":  mews undo photos --since 2026-03-02T01:00:00.250Z \
+             --prefix 'a b/' --overwrite",
+            "  1 object, \"a\\\"b\":            mews undo photos --since 2026-03-02T02:00:00.250Z \
+             --prefix 'a b/' --overwrite",
+            "",
+        ];
+        assert_eq!(describe_planned(&plan, &build_request(), false), expected);
+        assert_eq!(
+            describe_remaining(&plan, &plan, &build_request()),
+            ["26 objects still have contents that replaced earlier ones; see the commands above."]
+        );
+    }
+
+    #[test]
+    fn only_a_dry_run_lists_more_than_six_hours() {
+        let plan = sum_hours(&json!({ "id": "ab", "state": "same" }), &[2; 10]);
+        for (is_dry_run, commands) in [(false, 6), (true, 10)] {
+            let text = describe_planned(&plan, &build_request(), is_dry_run).join("\n");
+            assert_eq!(text.matches("mews undo").count(), commands, "{text}");
+            assert_eq!(text.contains("and 4 more hours"), !is_dry_run, "{text}");
+        }
+    }
+
+    #[test]
+    fn work_that_creates_the_bucket_prints_the_commands_again_with_a_new_name() {
+        let plan = sum_hours(&json!({ "state": "new" }), &[3]);
+        let work = sum_hours(&json!({ "id": "cd", "state": "new" }), &[3]);
+        let before = describe_planned(&plan, &build_request(), false).join("\n");
+        assert!(before.ends_with("--overwrite\n"), "{before}");
+        let after = describe_remaining(&work, &plan, &build_request()).join("\n");
+        assert!(after.ends_with("--overwrite --to photos-20260302-010000"), "{after}");
+    }
+
+    #[test]
+    fn page_of_an_old_node_gives_no_total_and_no_command() {
+        let mut plan = sum_hours(&json!({ "id": "ab", "state": "same" }), &[3]);
+        plan.add_page(sample(&json!({})));
+        assert_eq!(describe_planned(&plan, &build_request(), true), [UNKNOWN_COUNT]);
+        assert!(describe_remaining(&plan, &plan, &build_request()).is_empty());
+        assert_eq!(json!(plan)["keptOverwrites"], Value::Null);
+    }
+}
