@@ -73,8 +73,8 @@ fn describe_absence(plan: &Sums) -> Vec<String> {
     let mut lines = vec!["No object will keep contents that replaced earlier ones.".to_owned()];
     let changes = plan.deleted.objects + plan.overwritten.objects + plan.deleted_earlier;
     if changes == 0 && plan.target.state == UndoTargetState::Same {
-        let line = "If an undo has recreated this bucket, omit --since and choose its deletion from \
-                    the menu to see earlier overwrites.";
+        let line = "If an undo has recreated this bucket, omit --since and choose its deletion \
+                    from the menu to see earlier overwrites.";
         lines.push(line.to_owned());
     }
     lines
