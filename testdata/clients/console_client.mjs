@@ -530,6 +530,20 @@ await button("Restore objects").click();
 await button("<b>d.txt").waitFor();
 step("the notice of a deletion offers its undo, with one choice of time");
 
+const draftUrl = `${ADMIN}s3/${undoneId}?key=${encodeURIComponent("drafts/<b>d.txt")}`;
+const authorization = { authorization: `Bearer ${ADMIN_TOKEN}` };
+check((await fetch(draftUrl, { method: "PUT", body: "ciphertext", headers: authorization })).ok, "the draft is overwritten");
+await button("Undo deletions").click();
+await dialog.getByText("--since 0s --prefix drafts/ --dry-run").waitFor();
+await button("Show the plan").click();
+await dialog.getByText("1 object will keep contents that replaced earlier ones").waitFor();
+const overwriteLine = await dialog.getByRole("listitem").filter({ hasText: "--overwrite" }).textContent();
+const [, overwrittenAt] = overwriteLine.match(/^1 object, drafts\/<b>d\.txt: mews undo undone-\d+ --since (\S+) --overwrite --prefix drafts\/$/);
+await close();
+const revertPlan = await callAdmin("POST", "UndoDeletions", { bucket: undone, since: overwrittenAt, overwrite: true, dryRun: true });
+equal(revertPlan.returning.map(({ key, size }) => `${key} ${size}`).join(), "drafts/<b>d.txt 5");
+step("the plan shows when an object was overwritten");
+
 await open("Nodes");
 await page.getByText("Change the layout by hand").click();
 await page.locator(".layout").getByRole("button", { name: "Change " }).first().click();

@@ -154,7 +154,7 @@ console.log("ok undo later deletions within a quota");
 const minutesAgo = (minutes) => new Date(Date.parse(emptyPlan.time) - minutes * 60000).toISOString();
 const cutBurst = { entry: { time: since, bucketId: files, count: 35 }, since: minutesAgo(125), until: since, isStartUnknown: true };
 for (const { isOld, clicks, expected } of [
-  { clicks: ["Include the earlier deletions", "Use the original contents"], expected: [minutesAgo(131), undefined] },
+  { clicks: ["Include the earlier deletions", "Use the contents as of"], expected: [minutesAgo(131), undefined] },
   { clicks: ["The changes were harmless"], expected: [cutBurst.since, true] },
   { isOld: true, clicks: [], expected: [cutBurst.since, undefined] },
 ]) {
@@ -177,7 +177,7 @@ for (const { isOld, clicks, expected } of [
   await page.getByText(isOld ? "older than 0.9.0" : "11 objects, such as <b>thesis").waitFor();
   if (!isOld) {
     await page.getByText("Restore objects").click();
-    await page.getByText("Choose either the original or the newest contents").waitFor();
+    await page.getByText("Choose either the newest contents or the contents as of").waitFor();
   }
   for (const text of clicks) await page.locator("dialog[open]").getByText(text).click();
   await page.getByRole("button", { name: "Restore objects" }).click();
@@ -190,6 +190,40 @@ for (const { isOld, clicks, expected } of [
   await page.unrouteAll();
 }
 console.log("ok undo with a choice of contents and of the start");
+
+// Two pages have overwrites in eight hours, and the work creates the bucket again. An old node has no such count.
+const inHour = (hour, objects, key, minute = 30) => ({ objects, key, first: `2020-03-02T0${hour}:${minute}:00.250Z` });
+const busyHours = [inHour(1, 9, "<b>typical"), ...[2, 3, 4, 5, 6].map((hour) => inHour(hour, 2, "sync"))];
+const quietHours = [inHour(1, 1, "edit", 10), inHour(7, 1, "edit"), inHour(8, 1, "last")];
+for (const lastHours of [quietHours, undefined]) {
+  await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [{ entry: { time: since }, since, until: since }], warnings: [] } }));
+  await page.route(/UndoDeletions/, (route) => {
+    const { dryRun, cursor } = route.request().postDataJSON();
+    const deleted = { objects: 1, bytes: 0 };
+    const target = { name: "files", state: "new", id: dryRun ? null : "ab" };
+    const ofPage = cursor ? { keptOverwrites: lastHours } : { keptOverwrites: busyHours, next: "second" };
+    return route.fulfill({ json: { ...emptyPlan, deleted, restored: deleted, target, ...ofPage } });
+  });
+  const listLines = () => page.locator("dialog[open] li").allTextContents();
+  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
+  await page.getByText("Show the plan").click();
+  await page.getByText(lastHours ? "22 objects will keep contents" : "older than 0.10.0").waitFor();
+  const planned = await listLines();
+  await page.getByRole("button", { name: "Restore objects" }).click();
+  await page.getByText("Restored 2 objects.").waitFor();
+  if (lastHours) {
+    const firstLine = `10 objects, such as <b>typical: mews undo ${files} --since 2020-03-02T01:10:00.250Z --overwrite`;
+    deepEqual([planned[0], planned.at(-1)], [firstLine, "and 2 more hours (use mews undo --dry-run to list them)"]);
+    deepEqual(planned.slice(0, -1).map((line) => line.match(/T0(\d):/)[1]).join(""), "123458");
+    await page.getByText(`${firstLine} --to files-20200302-011000`).waitFor();
+  } else {
+    deepEqual(planned, []);
+  }
+  await page.getByRole("button", { name: "Close" }).click();
+  await undone;
+  await page.unrouteAll();
+}
+console.log("ok undo shows the hours of overwrites");
 
 // Real parts would take 32 GiB. These are empty, so their checksum is zero.
 for (const count of COUNTS) {

@@ -1,7 +1,8 @@
 // Brings deleted and overwritten objects back from the trash and the snapshots, as `mews undo` does: a choice, a plan, and the work.
 
 import { get, post } from "./api.js";
-import { bytes, count, nameNodes, number, quoteForShell, time, timeWithAge } from "./format.js";
+import { bytes, count, exactTime, nameNodes, number, quoteForShell, time, timeWithAge } from "./format.js";
+import { addHours, chooseDestination, countOverwrites, selectHours } from "./overwrites.js";
 import { button, checkbox, confirmWork, dialog, field, h, select, showWork, toast } from "./ui.js";
 
 /** The deletions of a request can be older than its entry in the history, and the clocks of nodes differ. */
@@ -21,6 +22,10 @@ const NO_AS_DELETED = "This node is older than 0.9.0, so objects will be restore
 const WITH_OVERWRITE = "Because overwritten objects are included, all objects are restored as they were at the start of the period.";
 
 const UNKNOWN_START = "The start of these deletions is no longer in the history, so they may have begun earlier.";
+
+const OVERWRITE_ADVICE = "If you suspect ransomware, open the objects below and run the first command whose object is damaged, which also reverts later edits and deletions:";
+
+const UNKNOWN_OVERWRITES = "This plan cannot show when objects were overwritten because a node is older than 0.10.0.";
 
 /** The length of the menu if the nodes find no bursts. */
 const GROUPS_MAX = 5;
@@ -137,6 +142,7 @@ function askForChoice(bucketId, name, { bursts, warnings, expiries }, { prefix =
     bursts.length > 0 && field("Deletion", choice),
     expiries && describeExpiries(expiries, prefix),
     ...warnings.map((text) => h("p", { class: "warning" }, text)),
+    h("p", { class: "hint" }, "For overwritten objects, choose your own time, or run ", h("code", {}, formatCommand(bucketId, { since: "0s", prefix }), " --dry-run")),
     ...ownTimes,
     field("Limit to prefix", prefixInput, "Leave empty for all objects."),
     checkbox("Also restore the earlier contents of overwritten objects", "overwrite"),
@@ -217,7 +223,7 @@ function addPage(sums, page) {
   Object.assign(sums.missingNodes, page.missingNodes);
   // The times have one format, so their texts sort like them.
   if (page.lastEarlierDeletion > sums.lastEarlierDeletion) sums.lastEarlierDeletion = page.lastEarlierDeletion;
-  [sums.firstRewrite] = [sums.firstRewrite, page.firstRewrite].filter(Boolean).sort();
+  sums.keptOverwrites = addHours(sums.keptOverwrites, page.keptOverwrites);
   sums.quotaRoom ??= page.quotaRoom;
   sums.hasTrash ||= page.hasTrash;
   sums.isShortened ||= page.isShortened;
@@ -236,6 +242,7 @@ async function sumPages(request, signal, visit) {
     examples: [],
     changedKeys: [],
     earlierSpans: [],
+    keptOverwrites: new Map(),
     undated: [],
     undatedObjects: 0,
     gaps: {},
@@ -302,17 +309,36 @@ function describeShortLived({ deleted, shortLived, examples }) {
 
 const formatOverwrite = (bucket, since, { until, prefix, to }) => formatCommand(bucket, { since, until, prefix, to, overwrite: true });
 
+/** Never "the original contents": an attack may have begun before the period. */
+const nameContentsAtStart = ({ since }) => `contents as of ${exactTime(since)}`;
+
 /** The objects that have two contents to choose from. A node before 0.9.0 names none. */
-function describeChanged({ changed, outdated, changedKeys }) {
+function describeChanged({ changed, outdated, changedKeys }, request) {
   const total = changed + outdated;
-  const fate = changed > 0 ? "The newest contents will be restored. If they were written by ransomware, restore the original contents instead." : "The original contents will be restored.";
+  const contents = nameContentsAtStart(request);
+  const fate = changed > 0 ? `The newest contents will be restored. If they were written by ransomware, restore the ${contents} instead.` : `The ${contents} will be restored.`;
   const names = changedKeys.flatMap((key, at) => [at > 0 ? ", " : ", such as ", formatKey(key)]);
   return total > 0 && [`Modified in this period and then deleted: ${count(total, "object")}`, ...names, `. ${fate}`];
 }
 
-function describeRewrites({ rewritten, firstRewrite, target, now }, request) {
-  const command = formatOverwrite(target.state === "same" ? target.name : request.bucketId, firstRewrite, request);
-  return [`Created since then and later overwritten: ${count(rewritten, "object")}. To recover their earlier contents, first try a later time, such as ${timeWithAge(firstRewrite, now)}, or run `, h("code", {}, command)];
+function describeOverwriteHour(hour, request, target) {
+  const bucket = target.state === "same" ? target.name : request.bucketId;
+  const command = formatOverwrite(bucket, hour.first, { prefix: request.prefix, to: chooseDestination(hour, request, target) });
+  return h("li", {}, count(hour.objects, "object"), hour.objects === 1 ? ", " : ", such as ", formatKey(hour.key), ": ", h("code", {}, command));
+}
+
+/** The overwrites that the undo leaves in place, as elements. `verbs` are the singular and the plural for their total. */
+function describeKeptOverwrites({ keptOverwrites, target }, request, verbs) {
+  if (!keptOverwrites?.size) return [];
+  const total = count(countOverwrites(keptOverwrites), ...verbs);
+  const hours = selectHours(keptOverwrites, request.since);
+  const unlisted = keptOverwrites.size - hours.length;
+  return [
+    h("p", {}, `${total} contents that replaced earlier ones. ${OVERWRITE_ADVICE}`),
+    h("ul", {},
+      hours.map((hour) => describeOverwriteHour(hour, request, target)),
+      unlisted > 0 && h("li", {}, `and ${count(unlisted, "more hour")} (use `, h("code", {}, "mews undo --dry-run"), " to list them)")),
+  ];
 }
 
 function describePlan(plan, request) {
@@ -320,7 +346,7 @@ function describePlan(plan, request) {
   const oldestSnapshot = Date.parse(plan.oldestSnapshot);
   const trashStart = plan.hasTrash ? plan.gaps["not-kept"]?.end ?? 0 : Infinity;
   const { deleted, overwritten, target } = plan;
-  const fate = overwrite ? "The earlier contents will be restored." : "The current contents will be kept.";
+  const fate = overwrite ? `The ${nameContentsAtStart(request)} will be restored.` : "The current contents will be kept.";
   // New objects are normal. They matter only if they may hide an overwrite.
   const mayHideOverwrites = overwrite || !plan.hasTrash || Object.keys(plan.gaps).length > 0;
   return [
@@ -331,8 +357,9 @@ function describePlan(plan, request) {
     target.state === "other" && `The objects will be restored into the bucket ${target.name}. No existing objects will be replaced.`,
     plan.tooNew > 0 && `Not found in the trash or any snapshot: ${count(plan.tooNew, "object")}.`,
     plan.written > 0 && mayHideOverwrites && `Created since then: ${count(plan.written, "object")}. New objects are left unchanged.${plan.hasTrash ? "" : " If they replaced objects that were less than a day old, those cannot be restored."}`,
-    plan.firstRewrite && describeRewrites(plan, request),
-    describeChanged(plan),
+    !plan.keptOverwrites && plan.rewritten > 0 && `Created since then and later overwritten: ${count(plan.rewritten, "object")}. The earlier contents need a later time.`,
+    !plan.keptOverwrites && UNKNOWN_OVERWRITES,
+    describeChanged(plan, request),
     plan.deletedEarlier > 0 && `Deleted earlier (not restored): ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${timeWithAge(plan.lastEarlierDeletion, plan.now)}`}. Choose an earlier time to include more.`,
     plan.deletedLater > 0 && `Deleted later (not restored): ${count(plan.deletedLater, "object")}.`,
     plan.overwrittenLater > 0 && overwrite && `Overwritten later (not restored): ${count(plan.overwrittenLater, "object")}.`,
@@ -414,7 +441,7 @@ function describeFormerBucket({ target, formerBucket }) {
   ].filter(Boolean);
 }
 
-async function showResult(plan, done, reversals, isStartUnknown) {
+async function showResult(plan, done, reversals, { request, isStartUnknown }) {
   const isShort = done.omittedObjects === 0 && done.restored.objects < done.total;
   const title = `Restored ${count(done.restored.objects, "object")}.`;
   const body = [
@@ -424,6 +451,7 @@ async function showResult(plan, done, reversals, isStartUnknown) {
     ...await describeMissing(done, Object.entries(done.gaps).filter(([kind]) => kind === "metadata-evicted")),
     ...describeFormerBucket(plan),
     ...describeReversals(reversals),
+    ...describeKeptOverwrites(done, request, ["object still has", "objects still have"]),
   ].filter(Boolean);
   if (body.length === 0) return toast(title);
   await dialog({ title, body, cancel: "Close", isWide: true });
@@ -443,7 +471,7 @@ function listAlternatives(plan, choice) {
   const vary = (fields) => ({ ...choice, request: { ...choice.request, ...fields } });
   const since = findEarlierStart(plan, choice.request.since, choice.isStartUnknown);
   return [
-    plan.changed > 0 && ["Use the original contents", vary({ asDeleted: undefined })],
+    plan.changed > 0 && [`Use the ${nameContentsAtStart(choice.request)}`, vary({ asDeleted: undefined })],
     since && ["Include the earlier deletions", { ...vary({ since }), isStartUnknown: false }],
     plan.deletedLater > 0 && ["Include the later deletions", vary({ until: undefined })],
   ].filter(Boolean);
@@ -476,6 +504,7 @@ async function planAndUndo(title, choice) {
     plan.changed > HARMLESS_CHANGES_MAX && newest,
     ...await describeMissing(plan, Object.entries(plan.gaps)),
     listObjects("To be restored", plan.returning.map((object) => describeReturning(object, plan.now)), planned),
+    ...describeKeptOverwrites(plan, request, ["object will keep", "objects will keep"]),
     plan.publicAcls + plan.exposed > 0 && access,
   ].filter(Boolean);
   let hasBegun = false;
@@ -490,7 +519,7 @@ async function planAndUndo(title, choice) {
       nextChoice = { ...choice, request: { ...request, allowAccess } };
       return undefined;
     }
-    if (plan.changed > HARMLESS_CHANGES_MAX && !newest.querySelector("input").checked) throw new Error("Many objects were overwritten before they were deleted. Choose either the original or the newest contents.");
+    if (plan.changed > HARMLESS_CHANGES_MAX && !newest.querySelector("input").checked) throw new Error(`Many objects were overwritten before they were deleted. Choose either the newest contents or the ${nameContentsAtStart(request)}.`);
     hasBegun = true;
     for (const element of alternatives) element.disabled = true;
     // Each request with `overwrite` costs a snapshot.
@@ -502,7 +531,7 @@ async function planAndUndo(title, choice) {
   if (planned + plan.exposed === 0) await dialog({ title, body: details, cancel: "Close", isWide: true });
   else done = await confirmWork({ title, details, action: "Restore objects", work });
   if (nextChoice) return (await planAndUndo(title, nextChoice)) || hasBegun;
-  if (done) await showResult(plan, done, reversals, isStartUnknown);
+  if (done) await showResult(plan, done, reversals, choice);
   else if (reversals.length > 0) await dialog({ title: "The undo was interrupted", body: describeReversals(reversals), cancel: "Close", isWide: true });
   return hasBegun;
 }

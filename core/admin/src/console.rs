@@ -56,6 +56,7 @@ files! {
     "object.js" SCRIPT,
     "operations.js" SCRIPT,
     "overview.js" SCRIPT,
+    "overwrites.js" SCRIPT,
     "plot.js" SCRIPT,
     "protection.js" SCRIPT,
     "quota.js" SCRIPT,
