@@ -327,18 +327,18 @@ function describeOverwriteHour(hour, request, target) {
   return h("li", {}, count(hour.objects, "object"), hour.objects === 1 ? ", " : ", such as ", formatKey(hour.key), ": ", h("code", {}, command));
 }
 
-/** The overwrites that the undo leaves in place, as elements. `verbs` are the singular and the plural for their total. */
-function describeKeptOverwrites({ keptOverwrites, target }, request, verbs) {
-  if (!keptOverwrites?.size) return [];
+/** The overwrites that the undo leaves in place. `verbs` are the singular and the plural for their total. */
+function describeKeptOverwrites({ keptOverwrites, target }, request, { verbs, isOpen }) {
+  if (!keptOverwrites?.size) return false;
   const total = count(countOverwrites(keptOverwrites), ...verbs);
   const hours = selectHours(keptOverwrites, request.since);
   const unlisted = keptOverwrites.size - hours.length;
-  return [
-    h("p", {}, `${total} contents that replaced earlier ones. ${OVERWRITE_ADVICE}`),
+  return h("details", { open: isOpen },
+    h("summary", {}, `${total} contents that replaced earlier ones`),
+    h("p", {}, OVERWRITE_ADVICE),
     h("ul", {},
       hours.map((hour) => describeOverwriteHour(hour, request, target)),
-      unlisted > 0 && h("li", {}, `and ${count(unlisted, "more hour")} (use `, h("code", {}, "mews undo --dry-run"), " to list them)")),
-  ];
+      unlisted > 0 && h("li", {}, `and ${count(unlisted, "more hour")} (use `, h("code", {}, "mews undo --dry-run"), " to list them)")));
 }
 
 function describePlan(plan, request) {
@@ -451,7 +451,7 @@ async function showResult(plan, done, reversals, { request, isStartUnknown }) {
     ...await describeMissing(done, Object.entries(done.gaps).filter(([kind]) => kind === "metadata-evicted")),
     ...describeFormerBucket(plan),
     ...describeReversals(reversals),
-    ...describeKeptOverwrites(done, request, ["object still has", "objects still have"]),
+    describeKeptOverwrites(done, request, { verbs: ["object still has", "objects still have"], isOpen: true }),
   ].filter(Boolean);
   if (body.length === 0) return toast(title);
   await dialog({ title, body, cancel: "Close", isWide: true });
@@ -504,7 +504,8 @@ async function planAndUndo(title, choice) {
     plan.changed > HARMLESS_CHANGES_MAX && newest,
     ...await describeMissing(plan, Object.entries(plan.gaps)),
     listObjects("To be restored", plan.returning.map((object) => describeReturning(object, plan.now)), planned),
-    ...describeKeptOverwrites(plan, request, ["object will keep", "objects will keep"]),
+    // The open list would push the plan out of the dialog.
+    describeKeptOverwrites(plan, request, { verbs: ["object will keep", "objects will keep"], isOpen: planned === 0 }),
     plan.publicAcls + plan.exposed > 0 && access,
   ].filter(Boolean);
   let hasBegun = false;
