@@ -223,6 +223,7 @@ function addPage(sums, page) {
   Object.assign(sums.missingNodes, page.missingNodes);
   // The times have one format, so their texts sort like them.
   if (page.lastEarlierDeletion > sums.lastEarlierDeletion) sums.lastEarlierDeletion = page.lastEarlierDeletion;
+  if (page.earlierGapUntil > sums.earlierGapUntil) sums.earlierGapUntil = page.earlierGapUntil;
   sums.keptOverwrites = addHours(sums.keptOverwrites, page.keptOverwrites);
   sums.quotaRoom ??= page.quotaRoom;
   sums.hasTrash ||= page.hasTrash;
@@ -252,6 +253,7 @@ async function sumPages(request, signal, visit) {
     tooNew: 0,
     missingNodes: {},
     lastEarlierDeletion: "",
+    earlierGapUntil: "",
   };
   let cursor;
   do {
@@ -359,6 +361,7 @@ function describePlan(plan, request) {
     plan.written > 0 && mayHideOverwrites && `Created since then: ${count(plan.written, "object")}. New objects are left unchanged.${plan.hasTrash ? "" : " If they replaced objects that were less than a day old, those cannot be restored."}`,
     !plan.keptOverwrites && plan.rewritten > 0 && `Created since then and later overwritten: ${count(plan.rewritten, "object")}. The earlier contents need a later time.`,
     !plan.keptOverwrites && UNKNOWN_OVERWRITES,
+    plan.earlierGapUntil !== "" && `The trash has a gap up to ${timeWithAge(plan.earlierGapUntil, plan.now)}, so this plan may miss earlier overwrites.`,
     describeChanged(plan, request),
     plan.deletedEarlier > 0 && `Deleted earlier (not restored): ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${timeWithAge(plan.lastEarlierDeletion, plan.now)}`}. Choose an earlier time to include more.`,
     plan.deletedLater > 0 && `Deleted later (not restored): ${count(plan.deletedLater, "object")}.`,

@@ -51,6 +51,12 @@ pub(super) fn describe_planned(
     }
 }
 
+/// A gap before `--since` costs the undo nothing, so the exit code ignores it.
+pub(super) fn describe_earlier_gap(plan: &Sums) -> Option<String> {
+    let until = plan.format_time(plan.earlier_gap_until.as_deref()?);
+    Some(format!("The trash has a gap up to {until}, so this plan may miss earlier overwrites."))
+}
+
 /// The total after the work. `request` is that of the plan.
 pub(super) fn describe_remaining(work: &Sums, plan: &Sums, request: &UndoRequest) -> Vec<String> {
     let Some(total @ 1..) = work.kept_overwrites.count_objects() else { return Vec::new() };
@@ -184,6 +190,17 @@ mod tests {
         assert!(before.ends_with("--overwrite\n"), "{before}");
         let after = describe_remaining(&work, &plan, &build_request()).join("\n");
         assert!(after.ends_with("--overwrite --to photos-20260302-010000"), "{after}");
+    }
+
+    #[test]
+    fn plan_reports_the_latest_gap_before_its_period() {
+        let mut plan = sum_hours(&json!({ "id": "ab", "state": "same" }), &[]);
+        assert_eq!(describe_earlier_gap(&plan), None);
+        for until in [Some("2026-03-02T05:00:00.000Z"), Some("2026-03-02T04:00:00.000Z"), None] {
+            plan.add_page(sample(&json!({ "earlierGapUntil": until })));
+        }
+        let line = describe_earlier_gap(&plan).unwrap();
+        assert!(line.contains("a gap up to 2026-03-02T05:00:00Z"), "{line}");
     }
 
     #[test]

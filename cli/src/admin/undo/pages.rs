@@ -88,6 +88,7 @@ pub(super) struct Sums {
     pub rewritten: u64,
     pub first_rewrite: Option<String>,
     pub kept_overwrites: KeptOverwrites,
+    pub earlier_gap_until: Option<String>,
     pub growth: ObjectCount,
     pub quota_room: Option<QuotaRoom>,
     pub has_trash: bool,
@@ -150,6 +151,7 @@ impl Sums {
         add_count(&mut self.short_lived, page.short_lived);
         self.rewritten += page.rewritten;
         self.first_rewrite = self.first_rewrite.take().into_iter().chain(page.first_rewrite).min();
+        self.earlier_gap_until = self.earlier_gap_until.take().max(page.earlier_gap_until);
         add_count(&mut self.growth, page.growth);
         self.quota_room = self.quota_room.or(page.quota_room);
         self.has_trash |= page.has_trash;

@@ -32,6 +32,7 @@ pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest, mode: Mode) -> P
         .lines(describe_quota(plan))
         .lines(describe_limits(plan, request))
         .lines(describe_fruitless_prefix(plan, request))
+        .lines(overwrites::describe_earlier_gap(plan))
         .lines(overwrites::describe_planned(plan, request, mode.is_dry_run))
         // The question about access follows this line.
         .lines(describe_publication(plan))

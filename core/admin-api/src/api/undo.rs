@@ -131,6 +131,9 @@ pub struct UndoPage {
     pub first_rewrite: Option<String>,
     /// The objects whose contents after this undo replaced other contents, at any time that an undo can still reach. One entry for each hour, oldest first. Over all pages, add the `objects` of each hour, and keep its earliest `first`. Nodes before 0.10.0 omit this field, and the sum is then unknown.
     pub kept_overwrites: Option<Vec<OverwriteHour>>,
+    /// The end of a gap in the trash before `since`. `keptOverwrites` may lack the overwrites up to this time. Null if a quorum has no such gap. Take the maximum of all pages.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub earlier_gap_until: Option<String>,
     /// What the returning objects add to the usage of the target.
     #[serde(default)]
     pub growth: ObjectCount,

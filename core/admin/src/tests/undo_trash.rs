@@ -457,9 +457,12 @@ fn an_eviction_is_a_gap_only_for_an_earlier_time() {
     store.mark_time();
     store.delete("key");
     assert_eq!(store.list_gaps(), [UndoGapKind::RowsEvicted]);
+    let plan = store.make_plan();
+    assert_eq!(plan.earlier_gap_until, None);
     assert_eq!(store.undo(json!({})), (0, omit_one("key", OmissionReason::TooNew)));
     store.mark_time();
     assert_eq!(store.list_gaps(), []);
+    assert_eq!(store.make_plan().earlier_gap_until, plan.gaps[0].until, "the count needs it");
 }
 
 #[test]

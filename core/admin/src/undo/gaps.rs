@@ -7,6 +7,8 @@ use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
 use mews_cluster::{node::control, task::Cx, view::Ring};
 use mews_store::table::access::BucketRow;
 
+use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage};
+
 /// A new store creates its first bucket a moment before its trash begins. That is not worth a gap in each plan.
 const START_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -79,4 +81,29 @@ pub(super) fn list_gaps(
         }
     }
     gaps
+}
+
+/// The end of the last gap between `horizon` and `since`. Such a gap costs this undo no object, but
+/// may hide overwrites from its count.
+pub(super) fn find_earlier_gap(
+    ring: &Ring,
+    source: &UndoSource,
+    listed: &KeyPage,
+    horizon: Timestamp,
+    since: Timestamp,
+) -> Option<Timestamp> {
+    let has_answered =
+        |trash: &&TrashSource| !listed.missing_nodes.contains_key(&trash.node.to_string());
+    let (complete, incomplete): (Vec<&TrashSource>, Vec<&TrashSource>) = listed
+        .trashes
+        .iter()
+        .filter(has_answered)
+        .partition(|trash| trash.has_all_rows(&source.row, horizon));
+    let complete: Vec<NodeId> = complete.iter().map(|trash| trash.node).collect();
+    // Otherwise, each new node would add a warning to the plans of four days.
+    if has_quorums(ring, &source.list_positions(), &complete) {
+        return None;
+    }
+    let earlier = incomplete.iter().filter(|trash| trash.has_all_rows(&source.row, since));
+    earlier.filter_map(|trash| trash.complete_since.max(trash.rows_evicted_until)).max()
 }

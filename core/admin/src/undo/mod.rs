@@ -83,6 +83,9 @@ async fn undo_page(
         // The rows that this undo replaces may overflow the trash, which costs it nothing.
         page.gaps.clear();
     }
+    let horizon = gaps::find_horizon(cx).await;
+    let earlier_gap = gaps::find_earlier_gap(ring, &source, &listed, horizon, since);
+    page.earlier_gap_until = earlier_gap.map(date::to_iso8601);
     let until = period.build_until(ring, &source, &listed, &cursor);
     cursor.had_all_writes = until.is_some_and(|until| until.has_all_writes);
     let KeyPage { records, last_key, snapshots, trashes, .. } = listed;
@@ -92,7 +95,7 @@ async fn undo_page(
         until,
         as_deleted: request.as_deleted,
         now,
-        horizon: gaps::find_horizon(cx).await,
+        horizon,
         node: cx.view().node,
         bucket: &source.row,
         snapshots: &snapshots,
