@@ -215,7 +215,7 @@ for (const lastHours of [quietHours, undefined]) {
     const firstLine = `10 objects, such as <b>typical: mews undo ${files} --since 2020-03-02T01:10:00.250Z --overwrite`;
     deepEqual([planned[0], planned.at(-1)], [firstLine, "and 2 more hours (use mews undo --dry-run to list them)"]);
     deepEqual(planned.slice(0, -1).map((line) => line.match(/T0(\d):/)[1]).join(""), "123458");
-    await page.getByText(`${firstLine} --to files-20200302-011000`).waitFor();
+    await page.getByText(`${firstLine} --to files-20200302-011000-250`).waitFor();
   } else {
     deepEqual(planned, []);
   }

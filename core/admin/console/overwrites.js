@@ -38,7 +38,7 @@ export function selectHours(sums, since) {
 /** The `--to` of an hour's command. An undo replaces no object in another bucket, or in one that it has created again. */
 export function chooseDestination({ first }, request, target) {
   if (target.state === "same" || !target.id) return request.to;
-  const suffix = `-${first.slice(0, 19).replace(/[-:]/g, "").replace("T", "-")}`;
+  const suffix = `-${first.slice(0, 23).replace(/[-:]/g, "").replace(/[T.]/g, "-")}`;
   const stem = target.name.slice(0, BUCKET_NAME_MAX - suffix.length).replace(/[.-]+$/, "");
   return stem + suffix;
 }

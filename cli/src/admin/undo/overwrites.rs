@@ -189,7 +189,7 @@ mod tests {
         let before = describe_planned(&plan, &build_request(), false).join("\n");
         assert!(before.ends_with("--overwrite\n"), "{before}");
         let after = describe_remaining(&work, &plan, &build_request()).join("\n");
-        assert!(after.ends_with("--overwrite --to photos-20260302-010000"), "{after}");
+        assert!(after.ends_with("--overwrite --to photos-20260302-010000-250"), "{after}");
     }
 
     #[test]

@@ -77,13 +77,16 @@ impl OverwriteHour {
         }
     }
 
-    /// Such as `photos-20260131-120000`.
+    /// Such as `photos-20260131-120000-250`. A fast attack needs several times within one second,
+    /// and each of them needs an empty bucket.
     fn name_new_bucket(&self, source: &str) -> String {
         let (day, time) = self.first.split_once('T').unwrap_or_default();
+        let (time, fraction) = time.split_once('.').unwrap_or((time, "000"));
         let list_digits = |text: &str, length: usize| -> String {
             text.chars().filter(char::is_ascii_digit).take(length).collect()
         };
-        append_suffix(source, &format!("-{}-{}", list_digits(day, 8), list_digits(time, 6)))
+        let parts = [list_digits(day, 8), list_digits(time, 6), list_digits(fraction, 3)];
+        append_suffix(source, &format!("-{}", parts.join("-")))
     }
 }
 
@@ -212,12 +215,12 @@ mod tests {
 
     #[test]
     fn command_names_a_new_bucket_only_if_the_target_may_be_occupied() {
-        let long_name = "a".repeat(46) + ".photos";
-        let shortened = "a".repeat(46) + "-19700101-010500";
+        let long_name = "a".repeat(42) + ".photos";
+        let shortened = "a".repeat(42) + "-19700101-010500-250";
         for (bucket, state, id, expected) in [
             ("docs", UndoTargetState::Same, Some("ab"), "rescue"),
             ("docs", UndoTargetState::New, None, "rescue"),
-            ("docs", UndoTargetState::New, Some("ab"), "docs-19700101-010500"),
+            ("docs", UndoTargetState::New, Some("ab"), "docs-19700101-010500-250"),
             (long_name.as_str(), UndoTargetState::Existing, Some("ab"), shortened.as_str()),
         ] {
             let [bucket, to] = [bucket, "rescue"].map(|name| Some(name.to_owned()));
