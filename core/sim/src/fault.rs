@@ -175,6 +175,10 @@ pub enum PlantedFault {
     IgnoredAsDeleted,
     /// The history does not report that it has dropped entries.
     SilentRotation,
+    /// The trash lists no version that ended before the period, so a plan misses overwrites.
+    ShortSightedTrash,
+    /// An undo leaves overwritten objects as they are, although it was told to overwrite them.
+    IgnoredOverwrite,
     /// The trash forgets replaced tombstones, so a repeated DELETE moves a deletion out of the accident.
     RedatedDeletion,
     /// An eviction from the trash also costs the snapshots their rows, so a flood prevents a reversal.
@@ -225,7 +229,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 73] = [
+    pub const CLUSTER: [Self; 75] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -293,6 +297,8 @@ impl PlantedFault {
         Self::RedatedDeletion,
         Self::IgnoredAsDeleted,
         Self::SilentRotation,
+        Self::ShortSightedTrash,
+        Self::IgnoredOverwrite,
         Self::FloodedSnapshot,
         Self::StubbornTrash,
         Self::HiddenTwinVersion,
@@ -386,6 +392,8 @@ impl PlantedFault {
             Self::SilentGap => "silent-gap",
             Self::NeedlessGap => "needless-gap",
             Self::IgnoredUntil => "ignored-until",
+            Self::ShortSightedTrash => "short-sighted-trash",
+            Self::IgnoredOverwrite => "ignored-overwrite",
             Self::IgnoredAsDeleted => "ignored-as-deleted",
             Self::SilentRotation => "silent-rotation",
             Self::RedatedDeletion => "redated-deletion",

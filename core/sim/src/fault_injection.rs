@@ -120,6 +120,8 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
 | PlantedFault::IgnoredUntil
 | PlantedFault::IgnoredAsDeleted
 | PlantedFault::SilentRotation
+| PlantedFault::ShortSightedTrash
+| PlantedFault::IgnoredOverwrite
 | PlantedFault::RedatedDeletion
 | PlantedFault::FloodedSnapshot
 | PlantedFault::StubbornTrash

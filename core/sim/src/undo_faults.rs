@@ -8,7 +8,7 @@ use mews_core::{
     id::{NodeId, VersionId},
     store::{
         Answer, Op, Read, Snapshot, StoreError, Table,
-        trash::{self, Coverage, Place},
+        trash::{self, Coverage, Place, TrashQuery},
     },
     table::{self, key, object::ObjectRow},
     time::{Stamp, Timestamp},
@@ -68,11 +68,14 @@ pub fn corrupt_request(fault: Option<PlantedFault>, mut request: UndoRequest) ->
     if fault == Some(PlantedFault::IgnoredAsDeleted) {
         request.as_deleted = false;
     }
+    if fault == Some(PlantedFault::IgnoredOverwrite) {
+        request.overwrite = false;
+    }
     request
 }
 
 /// Changes the answer of a node's database.
-pub fn corrupt_answer(fault: Option<PlantedFault>, answer: &mut Answer) {
+pub fn corrupt_answer(fault: Option<PlantedFault>, read: &Read, answer: &mut Answer) {
     let Answer::Trash(page) = answer else { return };
     if fault == Some(PlantedFault::StaleTrash) {
         page.entries.retain(|entry| entry.place == Place::Current);
@@ -83,6 +86,11 @@ pub fn corrupt_answer(fault: Option<PlantedFault>, answer: &mut Answer) {
             let row = table::decode::<ObjectRow>(Table::Object, &entry.row);
             entry.successor.is_none() || row.is_ok_and(|row| row.content.meta().is_some())
         });
+    }
+    if fault == Some(PlantedFault::ShortSightedTrash)
+        && let Read::Trash(TrashQuery::List { since, .. }) = read
+    {
+        page.entries.retain(|entry| entry.successor.is_none_or(|it| it.at >= *since));
     }
     if fault == Some(PlantedFault::SilentGap) {
         page.coverage = Coverage { complete_since: Some(Timestamp(0)), evicted_until: None };

@@ -239,7 +239,7 @@ impl Host {
             }
         }
         let mut answer = self.process().db.read(|snapshot| answer_read(plan, snapshot))?;
-        undo_faults::corrupt_answer(self.options.fault, &mut answer);
+        undo_faults::corrupt_answer(self.options.fault, plan, &mut answer);
         Ok(answer)
     }
 

@@ -4,8 +4,8 @@ use super::{
     ADVISED_AGAIN, BECOMES_WHOLE, BOUNDS_TRASH, CONVERGES_AFTER_REMEDIES, COUNTS_ON_EVIDENCE,
     DOES_NO_HARM, FaultCase, FaultSetting, KEEPS_FILES_IN_DOUBT, KEEPS_LAST_COPY, KEEPS_PROMISES,
     KEEPS_READABLE, NAMES_FAILURES, NAMES_ITS_LOSSES, NAMES_RETURNED_WRITES, REACHES_THE_GOAL,
-    STAYS_DELETED, UNDO_GIVES_NO_ACCESS, UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_HAS_NO_GAP,
-    UNDO_KEEPS_WRITES, UNDO_RETURNS,
+    STAYS_DELETED, UNDO_COUNTS_OVERWRITES, UNDO_GIVES_NO_ACCESS, UNDO_HAS_A_START, UNDO_HAS_AN_END,
+    UNDO_HAS_NO_GAP, UNDO_KEEPS_WRITES, UNDO_RECOVERS_FROM_ATTACKS, UNDO_RETURNS,
 };
 use crate::{
     disaster::Disaster,
@@ -97,8 +97,12 @@ const fn in_undo_menu(fault: PlantedFault, property: &'static str) -> FaultCase 
     FaultCase { fault, setting: FaultSetting::Undo { script: "menu", property } }
 }
 
+const fn in_undo_attacks(fault: PlantedFault, property: &'static str) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Undo { script: "attacks", property } }
+}
+
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 101] = [
+pub const ALL: [FaultCase; 103] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -352,6 +356,8 @@ pub const ALL: [FaultCase; 101] = [
     in_undo_until(PlantedFault::RedatedDeletion, UNDO_RETURNS),
     in_undo_menu(PlantedFault::IgnoredAsDeleted, UNDO_RETURNS),
     in_undo_menu(PlantedFault::SilentRotation, UNDO_HAS_A_START),
+    in_undo_attacks(PlantedFault::ShortSightedTrash, UNDO_COUNTS_OVERWRITES),
+    in_undo_attacks(PlantedFault::IgnoredOverwrite, UNDO_RECOVERS_FROM_ATTACKS),
     in_undo(PlantedFault::FloodedSnapshot, UNDO_KEEPS_WRITES),
     in_undo(PlantedFault::StubbornTrash, BOUNDS_TRASH),
     in_aimed(PlantedFault::HiddenTwinVersion, &[("aims", "twin-versions")]),

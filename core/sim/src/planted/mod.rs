@@ -38,6 +38,8 @@
 //! | [`UNDO_RETURNS`] | `scripts::undo` | stale-snapshot, stale-trash, silent-gap, redated-deletion, ignored-as-deleted |
 //! | [`UNDO_HAS_A_START`] | `scripts::undo` | silent-rotation |
 //! | [`UNDO_HAS_AN_END`] | `scripts::undo` | ignored-until |
+//! | [`UNDO_COUNTS_OVERWRITES`] | `scripts::undo` | short-sighted-trash |
+//! | [`UNDO_RECOVERS_FROM_ATTACKS`] | `scripts::undo` | ignored-overwrite |
 //! | [`UNDO_HAS_NO_GAP`] | `scripts::undo` | needless-gap |
 //! | [`BOUNDS_TRASH`] | `stress::trash` | stubborn-trash |
 //! | [`UNDO_KEEPS_WRITES`] | `scripts::undo` | late-undo, flooded-snapshot |
@@ -161,6 +163,12 @@ pub const UNDO_HAS_AN_END: &str = "an undo reverts a change after the accident";
 
 /// The period of the menu begins with its burst, unless the menu reports that start as unknown.
 pub const UNDO_HAS_A_START: &str = "the menu mistakes the start of an accident";
+
+/// A plan counts each key whose contents will have replaced others, unless it reports a gap.
+pub const UNDO_COUNTS_OVERWRITES: &str = "a plan miscounts the overwrites";
+
+/// After ransomware, the printed times bring every object back, unless a plan reports a gap.
+pub const UNDO_RECOVERS_FROM_ATTACKS: &str = "the printed times do not undo an attack";
 
 /// An acknowledged write stays current. If an undo was told to overwrite it, a second one brings it back.
 pub const UNDO_KEEPS_WRITES: &str = "an undo loses a write";

@@ -147,6 +147,7 @@ test_scenarios! {
     timer_not_looked_at,
     twin_versions,
     undo,
+    undo_attacks,
     undo_menu,
     undo_speed,
     undo_until,

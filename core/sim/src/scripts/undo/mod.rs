@@ -7,6 +7,7 @@
 //! The verdict rests on S3, the Admin API and the checker's own ledger. A scenario selects a script with `undo =`.
 
 mod aftermath;
+mod attacks;
 mod fixed;
 mod gaps;
 mod ledger;
@@ -30,6 +31,9 @@ use crate::{database::Engine, host::HostOptions, net::NetConditions, rng::Rng, s
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
+/// A stamp can be this far ahead of its clock, because it follows that of the previous write.
+const STAMP_LEAD: Duration = Duration::from_millis(5);
+
 const BLOCK_SIZE: u32 = 4096;
 const INLINE_MAX: u32 = 64;
 
@@ -43,6 +47,10 @@ pub(crate) fn enable_undo(plan: &mut RunPlan, seed: u64, name: &str) -> Result<(
             // The trash has room for everything, so no gap excuses an object.
             plan.options.config.trash_budget = Config::default().trash_budget;
             plan.options.history_lines = Some(Rng::new(seed ^ 0x6d65_6e75).pick(&[3, 6, 300]));
+        }
+        "attacks" => {
+            draw_plan(plan, seed, attacks::play);
+            plan.options.history_lines = Some(300);
         }
         "four-hosts" => set_plan(plan, seed, 4, fixed::undo_with_four_hosts),
         "speed" => set_plan(plan, seed, 3, fixed::undo_many_objects),

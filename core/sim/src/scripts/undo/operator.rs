@@ -7,10 +7,11 @@ use std::{
 
 use mews_core::{
     admin_api::{
-        api::{OmissionReason, UndoGap, UndoPage, UndoRequest},
+        api::{KeptOverwrites, OmissionReason, UndoGap, UndoPage, UndoRequest, read_answer},
         call::Call,
     },
     date,
+    time::Timestamp,
 };
 use serde_json::json;
 
@@ -57,7 +58,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    fn add_page(&mut self, page: &UndoPage) {
+    pub(super) fn add_page(&mut self, page: &UndoPage) {
         for omission in &page.omitted {
             self.omitted.insert(omission.key.clone(), omission.reason.clone());
         }
@@ -76,6 +77,10 @@ pub(super) enum Attempt<T> {
     Done(T),
     /// With the message that the operator gets.
     Failed(String),
+}
+
+pub(super) fn parse_time(text: &str) -> Result<Timestamp, String> {
+    date::parse_iso8601(text.as_bytes()).ok_or_else(|| format!("`{text}` is no time"))
 }
 
 impl Story<'_> {
@@ -164,6 +169,7 @@ impl Story<'_> {
         let host = self.pick_host();
         self.stress.add_trace_line(&format!("the operator undoes at host {host}: {command:?}"));
         let mut report = Report::default();
+        self.kept_by_work = KeptOverwrites::default();
         let mut request =
             UndoRequest { bucket: Some(BUCKET.to_owned()), dry_run: true, ..command.clone() };
         // With `overwrite`, the first pages of the work only wait for snapshots.
@@ -181,6 +187,9 @@ impl Story<'_> {
             };
             report.add_page(&page);
             self.record_undated(&page, &report)?;
+            if !request.dry_run {
+                self.kept_by_work.add_page(&page);
+            }
             if request.dry_run {
                 report.planned += page.deleted.objects;
             } else if !awaits_snapshots {
@@ -203,6 +212,23 @@ impl Story<'_> {
             request = UndoRequest { bucket_id: Some(page.bucket_id), ..command.clone() };
             if awaits_snapshots {
                 meanwhile.schedule_some_events(self);
+            }
+        }
+    }
+
+    /// The pages of a dry run, each from a random host.
+    pub(super) fn read_plan(&mut self, command: &UndoRequest) -> Result<Vec<UndoPage>, String> {
+        let request =
+            UndoRequest { bucket: Some(BUCKET.to_owned()), dry_run: true, ..command.clone() };
+        let mut request = undo_faults::corrupt_request(self.stress.plan.options.fault, request);
+        let mut pages = Vec::new();
+        loop {
+            let answer = self.call_admin(Call::UndoDeletions, "", &json!(request))?;
+            let mut page: UndoPage = read_answer(&answer).map_err(|error| error.to_string())?;
+            request.cursor = page.next.take();
+            pages.push(page);
+            if request.cursor.is_none() {
+                return Ok(pages);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mews_core::{
-    admin_api::call::Call,
+    admin_api::{api::KeptOverwrites, call::Call},
     date,
     time::{Instant, Timestamp},
 };
@@ -46,7 +46,7 @@ const PUBLISH_BUCKET: ClientRequest = ClientRequest::Configure(
 
 /// The moments at which the bucket may begin its move to more shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Moment {
+pub(super) enum Moment {
     BeforeSnapshots,
     BetweenSnapshots,
     BeforeAccident,
@@ -79,6 +79,8 @@ pub(super) struct Story<'a> {
     pub has_lost_answer: bool,
     /// The `time` of each undo that may have overwritten objects.
     pub reversal_times: Vec<String>,
+    /// The lines that the last undo has printed after its work.
+    pub kept_by_work: KeptOverwrites,
     /// The member whose clock is always wrong, and its lead in milliseconds.
     pub skewed_clock: Option<(usize, i64)>,
     /// The member that is off during the undo.
@@ -151,6 +153,7 @@ impl<'a> Story<'a> {
             undated_keys: BTreeSet::new(),
             has_lost_answer: false,
             reversal_times: Vec::new(),
+            kept_by_work: KeptOverwrites::default(),
             skewed_clock: None,
             absent_host: None,
             gap_causes: BTreeSet::new(),
@@ -223,7 +226,7 @@ impl<'a> Story<'a> {
     }
 
     /// A bucket with a quota does not move. So the move begins when the story lifts this quota.
-    fn plan_move(&mut self) -> Result<(), String> {
+    pub(super) fn plan_move(&mut self) -> Result<(), String> {
         if self.stress.plan.options.config.resharding.is_none() {
             return Ok(());
         }
@@ -238,7 +241,7 @@ impl<'a> Story<'a> {
         self.set_object_quota(Some(1_000_000))
     }
 
-    fn begin_move_if(&mut self, moment: Moment) -> Result<(), String> {
+    pub(super) fn begin_move_if(&mut self, moment: Moment) -> Result<(), String> {
         if self.move_begins_at != Some(moment) || self.bucket == BucketState::Deleted {
             return Ok(());
         }

@@ -13,7 +13,6 @@ use crate::{
     client::BUCKET,
     planted::{UNDO_HAS_A_START, UNDO_RETURNS},
     scripts::{SECOND, undo::meanwhile::Meanwhile},
-    undo_faults,
 };
 
 impl MenuStory<'_> {
@@ -22,7 +21,7 @@ impl MenuStory<'_> {
         self.story.stress.add_trace_line(&format!("the operator chooses {burst:?}"));
         self.judge_start(&burst)?;
         let command = self.answer_plan(burst)?;
-        let plan = self.read_plan(&command)?;
+        let plan = self.story.read_plan(&command)?;
         let story = &mut self.story;
         let mut meanwhile = if story.stress.rng.one_in(2) {
             Meanwhile::with_interruption(story)
@@ -40,7 +39,7 @@ impl MenuStory<'_> {
         story.read_all_keys()?;
         self.judge_outcome(&command, &plan)?;
 
-        let repeated = self.read_plan(&command)?;
+        let repeated = self.story.read_plan(&command)?;
         let count_work = |page: &UndoPage| page.returning.len() + page.omitted.len();
         let count_overwritten =
             |pages: &[UndoPage]| pages.iter().map(|it| it.overwritten.objects).sum::<u64>();
@@ -76,7 +75,7 @@ impl MenuStory<'_> {
             UndoRequest { since, until: Some(until), as_deleted: true, ..UndoRequest::default() };
         while self.story.stress.rng.one_in(if is_start_unknown { 2 } else { 4 }) {
             let mut earlier = EarlierDeletions::default();
-            for page in self.read_plan(&command)? {
+            for page in self.story.read_plan(&command)? {
                 earlier.add_spans(&page.earlier_spans);
             }
             let since = earlier.find_earlier_start(&command.since, is_start_unknown);
@@ -89,27 +88,10 @@ impl MenuStory<'_> {
         if self.story.stress.rng.one_in(6) {
             command.until = None;
         }
-        let has_changes = self.read_plan(&command)?.iter().any(|page| page.changed > 0);
+        let has_changes = self.story.read_plan(&command)?.iter().any(|page| page.changed > 0);
         if has_changes && self.story.stress.rng.one_in(3) {
             command.as_deleted = false;
         }
         Ok(command)
-    }
-
-    fn read_plan(&mut self, command: &UndoRequest) -> Result<Vec<UndoPage>, String> {
-        let request =
-            UndoRequest { bucket: Some(BUCKET.to_owned()), dry_run: true, ..command.clone() };
-        let mut request =
-            undo_faults::corrupt_request(self.story.stress.plan.options.fault, request);
-        let mut pages = Vec::new();
-        loop {
-            let answer = self.story.call_admin(Call::UndoDeletions, "", &json!(request))?;
-            let mut page: UndoPage = read_answer(&answer).map_err(|error| error.to_string())?;
-            request.cursor = page.next.take();
-            pages.push(page);
-            if request.cursor.is_none() {
-                return Ok(pages);
-            }
-        }
     }
 }

@@ -1,22 +1,17 @@
 //! Compares the menu, the plan and the bucket with the changes that the clients have made.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use mews_core::{
     admin_api::api::{DeletionBurst, ReturningObject, UndoPage, UndoRequest},
-    date,
     time::Timestamp,
 };
 
 use super::{Change, MINUTE, MenuStory, ROUTINE_KEY_ID};
-use crate::planted::{UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_KEEPS_WRITES, UNDO_RETURNS};
-
-/// A stamp can be this far ahead of its clock, because it follows that of the previous write.
-const STAMP_LEAD: Duration = Duration::from_millis(5);
-
-fn parse_time(text: &str) -> Result<Timestamp, String> {
-    date::parse_iso8601(text.as_bytes()).ok_or_else(|| format!("`{text}` is no time"))
-}
+use crate::{
+    planted::{UNDO_HAS_A_START, UNDO_HAS_AN_END, UNDO_KEEPS_WRITES, UNDO_RETURNS},
+    scripts::undo::{STAMP_LEAD, operator::parse_time},
+};
 
 impl Change {
     fn may_have_date(&self, time: Timestamp) -> bool {
