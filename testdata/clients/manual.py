@@ -1,6 +1,7 @@
 """Runs the code blocks of the manual's pages, and checks what the pages promise: manual.py MEWSD MEWS EMPTY_FOLDER.
 
 Each block that is marked `sh` on these pages must be taken by a step here, or in manual_disasters.py.
+Each sample of output, on any page, must be compared with a real run here.
 """
 
 import re
@@ -8,8 +9,10 @@ import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from manual_machine import Network, Page, create_token, follow_all, start_without_invitations, wait_until
-from manual_offsite import OFFSITE_BLOCKS, follow_offsite_copy
+from manual_examples import EXAMPLES
+from manual_machine import README, Network, Page, create_token, find_token, follow_all, list_samples, start_without_invitations, wait_until
+from manual_offsite import follow_offsite_copy
+from manual_samples import assert_all_compared, check_comparison
 from manual_websites import follow_websites
 
 # Too large for the metadata, so it is stored in a block.
@@ -27,7 +30,9 @@ def assert_restored(machine):
 
 
 def follow_readme(home):
-    shown = home.run(Page("../../README.md").take("mews undo", ""), expect="Restored 1 object.")
+    page = Page(README)
+    shown = home.run(page.take("mews undo", ""))
+    page.take_sample("Restored", "text").compare(shown)
     assert shown.endswith("\nhello\n"), shown
     home.open_terminal()
 
@@ -98,7 +103,6 @@ def follow_references(home):
 def follow_disks(home):
     page = Page("disks.md")
     home.run(page.take("scrub-hours"), expect="Scrub complete")
-    page.take("disk add")  # manual_installed.py has disks to mount.
     follow_move(home, page.take("cp -a"))
     page.assert_all_taken()
 
@@ -124,7 +128,7 @@ def follow_undo(home):
     (name,) = (home.folder / "mews-data/meta/snapshots").iterdir()
     home.run(restore.replace("SNAPSHOT", name.name))
     # manual_disasters.py runs these.
-    for part in ("mews undo", "mewsd export"):
+    for part in ("--since 2h", "mewsd export"):
         page.take(part)
     page.assert_all_taken()
 
@@ -154,8 +158,8 @@ def start_service(machine):
     machine.start(unit["ExecStart"])
 
 
-def receive_alert(machine, commands):
-    """Runs the commands with a receiver on this machine in place of ntfy. Returns the first message."""
+def receive_alert(machine, sample):
+    """Follows the sample with a receiver on this machine in place of ntfy. Returns the first message."""
     messages = []
 
     class Receiver(BaseHTTPRequestHandler):
@@ -165,10 +169,9 @@ def receive_alert(machine, commands):
             self.end_headers()
 
     with HTTPServer((machine.ip, 0), Receiver) as server:
-        commands, count = re.subn(r"https://\S+", f"http://{machine.ip}:{server.server_port}/TOPIC --format ntfy", commands)
-        assert count == 1, commands
+        (url,) = re.findall(r"https://\S+", sample.join_commands())
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        machine.run(commands)
+        machine.follow(sample, {url: f"http://{machine.ip}:{server.server_port}/TOPIC"})
         server.shutdown()
     return messages[0]
 
@@ -183,26 +186,29 @@ def follow_tutorial(folder, programs):
     with Network(folder, programs, ["home", "parents", "office"]) as machines:
         home, parents, office = machines
         write_user_files(home)
-        home.start(page.take("mewsd quickstart"))
-        home.run(page.take("bucket create photos"))
-        home.run(page.take("mews undo"), expect="Restored 1 object.")
-        join = page.take("mewsd join").replace("TOKEN", create_token(home, page.take("node invite")))
+        quickstart = page.take_sample("$ mewsd quickstart")
+        home.start(quickstart.join_commands())
+        quickstart.compare(home.read_banner())
+        for part in ("bucket create photos", "s3 cp cat.jpg", "mews undo"):
+            home.follow(page.take_sample(part))
+        token = find_token(home.follow(page.take_sample("node invite")))
+        join = page.take_sample("$ mewsd join")
         for machine in (parents, office):
             # On loopback, a connection does not come from the address of its machine.
             machine.environment["MEWS_ADDRESS"] = machine.addresses["3901"]
-            machine.start(f"{join} --name {machine.name}")
-        assert page.take("Once all copies", "text") in office.log.read_text()
-        status = page.take("mews status")
-        safe = re.search(r'it begins with "(.*?)"', page.text)[1]
+            machine.start(f"{join.join_commands().replace('TOKEN', token)} --name {machine.name}")
+        join.compare(office.read_banner())
+        safe = page.take_sample("Everything is safe")
 
-        def is_safe():
-            return home.run(status).startswith(safe) and home.query("GetClusterStatus")["completeCopies"] == 3
+        def wait_until_safe():
+            wait_until("three copies", lambda: home.query("GetClusterStatus")["completeCopies"] == 3)
+            home.wait_for_sample(safe)
 
-        wait_until("three copies", is_safe)
+        wait_until_safe()
 
         shutil.copy(home.folder / "laptop.env", office.folder)
-        download = page.take("from-home.jpg")
-        office.run(download)
+        download = page.take_sample("from-home.jpg")
+        office.follow(download)
         assert office.read("from-home.jpg") == PHOTO
 
         describe_service = page.take("mewsd.service")
@@ -212,32 +218,21 @@ def follow_tutorial(folder, programs):
             machine.run(describe_service)
         for machine in machines:
             start_service(machine)
-        wait_until("three copies after a reboot", is_safe)
-        assert "test" in receive_alert(home, page.take("alert add")).lower()
+        wait_until_safe()
+        assert "test" in receive_alert(home, page.take_sample("alert add")).lower()
 
         # All connections on loopback come from 127.0.0.1, so nodes cannot see each other's addresses.
         office.run(f"mews node connect {parents.node_id}@parents.example.org:3901")
         home.stop()
-        office.run(f"rm from-home.jpg\n{download}")
+        office.run(f"rm from-home.jpg\n{download.join_commands()}")
         assert office.read("from-home.jpg") == PHOTO
-        # Only the joined nodes have the names of the page.
-        step = page.take("unreachable", "text").splitlines()[1].split("home", 1)[1]
-        wait_until("the status names the next step", lambda: step in office.run(status))
+        office.wait_for_sample(page.take_sample("unreachable"))
         start_service(home)
         assert_three_copies(home)
 
         home.run("mkdir -p /mnt/usb")
-        home.run(page.take("mews backup").replace("sudo ", ""), expect="The backup is complete")
-        home.run(page.take("mews restore"), expect="30000 cat.jpg")
-        backup = Page("backup.md")
-        home.run(backup.take("backup verify"), expect="The backup is intact")
-        home.run(backup.take("token create"))
-        find, restore = backup.take("backup find").splitlines()
-        home.run(find, expect="photos/cat.jpg")
-        home.run(restore, expect="Copied 1 object")
-        for part in OFFSITE_BLOCKS:
-            backup.take(part)
-        backup.assert_all_taken()
+        home.follow(page.take_sample("$ mews backup"), {"sudo ": ""})
+        assert "30000 cat.jpg" in home.follow(page.take_sample("mews restore"))
     page.assert_all_taken()
 
 
@@ -256,7 +251,8 @@ def follow_cluster(folder, programs):
         start_without_invitations([home, parents, office])
         home.run(page.take("layout assign home"))
         write_user_files(home)
-        home.run(Page("tutorial.md").take("bucket create photos"))
+        for part in ("bucket create photos", "s3 cp cat.jpg"):
+            home.run(Page("tutorial.md").take_sample(part).join_commands())
         wait_until("three copies", lambda: "Each object has 3 copies" in home.run("mews status --verbose"))
         assert_three_copies(home)
 
@@ -293,4 +289,6 @@ def follow_cluster(folder, programs):
     page.assert_all_taken()
 
 
-follow_all(follow_single_node_pages, follow_websites, follow_configuration_file, follow_tutorial, follow_offsite_copy, follow_cluster)
+check_comparison()
+follow_all(follow_single_node_pages, follow_websites, follow_configuration_file, follow_tutorial, follow_offsite_copy, follow_cluster, *EXAMPLES)
+assert_all_compared(list_samples())

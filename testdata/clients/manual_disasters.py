@@ -18,7 +18,7 @@ def take_steps(*parts):
     return [PAGE.take(part) for part in parts]
 
 
-UNDO, EXPORT = map(Page("undo.md").take, ["mews undo", "mewsd export"])
+UNDO, EXPORT = map(Page("undo.md").take, ["--since 2h", "mewsd export"])
 FIX, RESTORE_KEPT, LIST_LOST = take_steps("mews fix", "kept list", "mews lost")
 REBUILD = take_steps("mewsd\n", "mewsd --adopt-data", "mewsd join")
 # manual.py runs these, at the end of the life of its cluster.

@@ -104,19 +104,24 @@ class Story:
     def follow_tutorial(self):
         form, home, page = self.form, self.home, Page("tutorial.md")
         folder = Folder(None)
-        assert page.take("quickstart").strip() == folder.look_up("create a store")
+
+        def take_commands(part):
+            return page.take_sample(part).join_commands()
+
+        assert take_commands("$ mewsd quickstart").strip() == folder.look_up("create a store")
         form.create_store(home)
-        home.run(page.take("bucket create photos"))
-        home.run(page.take("mews undo"), expect="Restored 1 object.")
+        for part in ("bucket create photos", "s3 cp cat.jpg"):
+            home.run(take_commands(part))
+        home.run(take_commands("mews undo"), expect="Restored 1 object.")
         form.prepare_for_cluster(home)
-        (token,) = find_tokens(home.run(page.take("node invite")))
-        assert page.take("mewsd join").strip() == folder.look_up("join a cluster")
+        (token,) = find_tokens(home.run(take_commands("node invite")))
+        assert take_commands("$ mewsd join").strip() == folder.look_up("join a cluster")
         for machine in (self.parents, self.office):
             form.join(machine, token)
-        status = page.take("mews status")
+        status = take_commands("Everything is safe")
         wait_until("everything is safe", lambda: home.run(status).startswith("Everything is safe"))
         self.office.write("laptop.env", home.read("laptop.env"))
-        download = page.take("from-home.jpg")
+        download = take_commands("from-home.jpg")
         self.office.run(download)
         assert self.office.read("from-home.jpg") == PHOTO
 
@@ -127,18 +132,18 @@ class Story:
         self.wait_for_copies()
         receiver = HTTPServer((self.lan.own_ip, 80), AlertReceiver)
         threading.Thread(target=receiver.serve_forever, daemon=True).start()
-        home.run(page.take("alert add").replace("https://ntfy.sh", f"http://{self.lan.own_ip}"))
+        home.run(take_commands("alert add").replace("https://ntfy.sh", f"http://{self.lan.own_ip}"))
 
         form.stop(home)
-        step = page.take("unreachable", "text").splitlines()[1]
+        step = page.take_sample("unreachable").text.splitlines()[-1]
         wait_until("the status names the next step", lambda: step in self.office.attempt(status)[1])
         self.office.run(f"rm from-home.jpg\n{download}")
         home.run_refused(download, "Could not connect")
         form.start(home)
         self.wait_for_copies()
 
-        home.run(page.take("mews backup"), expect="The backup is complete")
-        home.run(page.take("mews restore"), expect="30000 cat.jpg")
+        home.run(take_commands("$ mews backup"), expect="The backup is complete")
+        home.run(take_commands("mews restore"), expect="30000 cat.jpg")
         page.assert_all_taken()
 
     def undelete_bucket(self):
@@ -146,7 +151,7 @@ class Story:
         self.wait_for_next_day(home)
         wait_until("the status tells about the snapshot", lambda: (undo := home.read_status()["undo"])["since"] or undo["nearlyFullNodes"])
         home.run("mews bucket delete photos --force")
-        self.parents.run(Page("undo.md").take("mews undo"), expect="Restored 1 object.")
+        self.parents.run(Page("undo.md").take("--since 2h"), expect="Restored 1 object.")
         self.wait_for_photo(self.office)
 
         home.run("mews bucket delete photos --force")
@@ -233,7 +238,7 @@ class Story:
     def add_disk(self):
         home = self.home
         home.mount_disk("/mnt/disk2", "root")
-        command = Page("disks.md").take("disk add")
+        command = Page("disks.md").take_sample("$ mews disk add").join_commands()
         home.run_refused(command.replace("/mnt/disk2", "/run/media/unmounted"), "Mount the new disk")
         home.run(re.search(r"sudo install .*", home.run_refused(command, "may not write"))[0])
         for printed in re.findall(r"^  (.*)", home.run(command), re.M):

@@ -16,11 +16,17 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from manual_samples import LANGUAGES, Sample
+from manual_terminal import converse
+
 DOCS = Path(__file__).resolve().parents[2] / "core/docs"
+README = "../../README.md"
 # The default ports in the pages, and the flags of quickstart for them.
 FLAGS = {"3900": "--s3-addr", "3901": "--rpc-addr", "3902": "--web-addr", "3903": "--admin-addr"}
 # Only a failure waits this long.
 TIMEOUT_SECS = 180
+# Their blocks of `text` are the generated help and a drawing.
+PAGES_WITH_OTHER_TEXT = ("commands.md", "how-it-works.md")
 
 
 def wait_until(what, condition):
@@ -31,8 +37,12 @@ def wait_until(what, condition):
     return result
 
 
+def find_token(output):
+    return re.search(r"mewsd join (\S+)", output)[1]
+
+
 def create_token(machine, command):
-    return re.search(r"mewsd join (\S+)", machine.run(command))[1]
+    return find_token(machine.run(command))
 
 
 def follow_all(*parts):
@@ -42,7 +52,7 @@ def follow_all(*parts):
     programs.mkdir()
     (programs / "mewsd").symlink_to(mewsd)
     (programs / "mews").symlink_to(mews)
-    with ThreadPoolExecutor() as pool:
+    with ThreadPoolExecutor(len(parts)) as pool:
         runs = [pool.submit(follow, work / follow.__name__, programs) for follow in parts]
     if failures := [run.exception() for run in runs if run.exception()]:
         raise ExceptionGroup("the manual is wrong", failures)
@@ -62,9 +72,22 @@ class Page:
         self.blocks.remove(block)
         return block[1]
 
+    def take_sample(self, part, language="console"):
+        return Sample(self.name, language, self.take(part, language))
+
     def assert_all_taken(self):
         left = [text for language, text in self.blocks if language == "sh"]
         assert not left, f"no test runs these commands of {self.name}: {left}"
+
+
+def list_samples():
+    """The samples of the README and of all pages. A block with a prompt counts however it is marked."""
+    pages = [Page(name) for name in (README, *sorted(file.name for file in DOCS.glob("*.md")))]
+    blocks = [Sample(page.name, language, text) for page in pages for language, text in page.blocks]
+    return [
+        block for block in blocks
+        if block.text.startswith("$ ") or (block.language in LANGUAGES and block.page not in PAGES_WITH_OTHER_TEXT)
+    ]
 
 
 def start_without_invitations(machines):
@@ -155,10 +178,12 @@ class Machine:
         text = re.sub(rf"(mews (?:layout|node) [a-z-]+)((?: (?:{'|'.join(machines)})\b)+)", replace_nodes, text)
         return re.sub(r"(?<![\w/])/(etc/mews|var/lib/mews|mnt/usb|mnt/disk2)", rf"{self.folder}/\1", text)
 
+    def prepare_shell(self, commands):
+        return ["bash", "-euo", "pipefail", "-c", f". ./.exports\n{self.translate(commands)}\nexport -p > .exports"]
+
     def attempt(self, commands):
-        script = f". ./.exports\n{self.translate(commands)}\nexport -p > .exports"
         return subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", script], cwd=self.folder, env=self.environment, timeout=TIMEOUT_SECS,
+            self.prepare_shell(commands), cwd=self.folder, env=self.environment, timeout=TIMEOUT_SECS,
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )
 
@@ -171,6 +196,38 @@ class Machine:
     def run_refused(self, command, expect):
         done = self.attempt(command)
         assert done.returncode != 0 and expect in done.stdout, f"{self.name}, expecting the error {expect!r}:\n{command}\n{done.stdout}"
+
+    def follow(self, sample, changes=None, code=0):
+        """Types the commands and answers of a sample at a terminal, and compares the output. Returns the last output.
+
+        `changes` maps parts of the commands to their replacements. `code` is the exit code of each command.
+        """
+        outputs = []
+        environment = self.environment | {"NO_COLOR": "1"}
+        for step in sample.list_steps():
+            command = step.command
+            for old, new in (changes or {}).items():
+                command = command.replace(old, new)
+            real_code, output = converse(self.prepare_shell(command), step.list_answers(), TIMEOUT_SECS, cwd=self.folder, env=environment)
+            assert real_code == code, f"{self.name}, exit code {real_code}:\n{command}\n{output}"
+            outputs.append(output)
+        sample.compare(*outputs)
+        return outputs[-1]
+
+    def wait_for_sample(self, sample):
+        """Repeats commands that change nothing, until the cluster has reached the state that the sample shows."""
+        deadline = time.monotonic() + TIMEOUT_SECS
+        while True:
+            try:
+                return self.follow(sample)
+            except AssertionError:
+                if time.monotonic() > deadline:
+                    raise
+            time.sleep(1)
+
+    def read_banner(self):
+        """What the daemon has printed at its start, without the lines of its log."""
+        return re.sub(r"(?m)^\S+Z (INFO|WARN) .*\n", "", self.log.read_text())
 
     def query(self, call):
         return json.loads(self.run(f"mews json-api {call}"))
