@@ -37,6 +37,8 @@ def follow_undo_example(folder, programs):
     page = Page("undo.md")
     with Network(folder, programs, ["home"]) as (home,):
         store_photos(home)
+        # Otherwise, the order of the deletions would vary, and with it the example in the menu.
+        home.run("aws configure set default.s3.max_concurrent_requests 1")
         home.run("mews key create phone --env > phone.env; mews bucket allow photos --key phone --write")
         home.run(f"(. ./phone.env; {AWS} rm s3://photos/2026/garden.jpg)")
         time.sleep(BURST_GAP_SECS)
