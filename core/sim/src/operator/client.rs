@@ -408,7 +408,7 @@ impl Operator<'_> {
     }
 
     /// The network of some seeds keeps breaking connections, and a client repeats a request that
-    /// gets 503.
+    /// gets 503. A download that fails after its head cannot get that status, and is aborted.
     pub(super) fn call_despite_resets(
         &mut self,
         host: usize,
@@ -417,7 +417,8 @@ impl Operator<'_> {
         for _ in 0..RETRIES {
             let resets = self.stress.cluster.world.stats.resets;
             let response = self.stress.call(host, request)?;
-            if response.head.status != 503 || self.stress.cluster.world.stats.resets == resets {
+            let has_failed = response.head.status == 503 || !response.complete;
+            if !has_failed || self.stress.cluster.world.stats.resets == resets {
                 return Ok(response);
             }
             self.wait(SECOND)?;
@@ -461,11 +462,11 @@ impl Operator<'_> {
             let len = response.body.len();
             let is_owed = debt.bodies.iter().any(|body| response.body == body.bytes())
                 || (debt.version.is_none() && self.is_restored_version(&debt.key, &response));
-            if status != 200 || !is_owed {
+            if status != 200 || !response.complete || !is_owed {
                 return Err(format!(
                     "acknowledged data is destroyed: host {host} answers a GET of {debt} with \
-                     {status} and {len} bytes, instead of {:?}",
-                    debt.bodies
+                     {status} and {len} of {} bytes, instead of {:?}",
+                    response.head.len, debt.bodies
                 ));
             }
         }

@@ -261,7 +261,9 @@ impl Operator<'_> {
             let response = self.call_despite_resets(host, &get)?;
             let status = response.head.status;
             let property = match body {
-                Some(body) if status != 200 || response.body != body.bytes() => {
+                Some(body)
+                    if status != 200 || !response.complete || response.body != body.bytes() =>
+                {
                     NAMES_RETURNED_WRITES
                 }
                 None if status != 404 => STAYS_DELETED,
