@@ -554,3 +554,39 @@ fn plan_text_matches_the_golden_file() {
     // 1 GiB stored, of which so many partitions are fetched.
     assert_eq!(plan.bytes_moved(1 << 30), (1 << 22) * plan.copies_moved());
 }
+
+/// Applies a layout in which the nodes 1 to 3 store data, and retires all earlier ones.
+fn settle_on_copies(lineage: &mut Lineage, replication: u16) {
+    let version = lineage.version() + 1;
+    let now = Timestamp(version);
+    for (n, zone) in [(1, "a"), (2, "b"), (3, "c")] {
+        lineage.stage_role(node_id(n), Some(build_role(zone, 1 << 30)), now).expect("staged");
+    }
+    let parameters = Parameters { replication, ..Parameters::default() };
+    lineage.stage_parameters(parameters, now).expect("staged");
+    apply_staged(lineage, version, now).expect("applied");
+    for step in STEPS {
+        for n in 1..=4 {
+            lineage.record_step(step, node_id(n), version);
+        }
+    }
+    lineage.retire_versions();
+    assert_eq!(lineage.active().count(), 1);
+}
+
+#[test]
+fn a_lost_gateway_waits_only_for_the_copies_of_its_last_layout() {
+    let mut lineage = single_node_lineage();
+    let gateway = node_id(4);
+    let role = Role { capacity: None, ..build_role("a", 0) };
+    lineage.stage_role(gateway, Some(role), Timestamp(1)).expect("staged");
+    settle_on_copies(&mut lineage, 3);
+    settle_on_copies(&mut lineage, 2);
+    let recovery = lineage.draft_without(vec![node_id(2), node_id(3), gateway]).expect("a plan");
+    lineage.apply(recovery, CLUSTER, Timestamp(4)).expect("applied");
+    assert!(lineage.lacks_copies_without(gateway), "one of two copies is left");
+
+    settle_on_copies(&mut lineage, 2);
+    assert!(lineage.is_left_out(gateway));
+    assert!(!lineage.lacks_copies_without(gateway));
+}

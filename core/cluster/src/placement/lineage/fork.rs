@@ -96,7 +96,9 @@ impl Lineage {
         forced.map(|(node, _)| *node).filter(|node| self.is_left_out(*node)).collect()
     }
 
-    /// Whether `node` is [left out](Self::is_left_out), and objects have fewer copies than when it last stored some.
+    /// Whether `node` is [left out](Self::is_left_out), and objects have fewer copies than when
+    /// the node last had a role. A gateway's role counts too, because the operator may have chosen
+    /// fewer copies than an older layout had.
     pub fn lacks_copies_without(&self, node: NodeId) -> bool {
         let Some(since) = self.lost_since(node).filter(|_| self.is_left_out(node)) else {
             return false;
@@ -104,8 +106,8 @@ impl Lineage {
         let copies = |layout: &Arc<Layout>| layout.parameters.replication;
         let earlier = self.layouts.range(..since).map(|(_, layout)| layout);
         // A node that has joined the other side of a fork is in none of them.
-        let stored = earlier.clone().rfind(|layout| layout.storage.contains(&node));
-        let before = stored.map(copies).or_else(|| earlier.map(copies).max());
+        let last = earlier.clone().rfind(|layout| layout.roles.contains_key(&node));
+        let before = last.map(copies).or_else(|| earlier.map(copies).max());
         self.active().map(copies).min() < before
     }
 
