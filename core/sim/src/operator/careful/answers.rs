@@ -117,9 +117,16 @@ impl CarefulOperator<'_> {
         let subject = problem.subject.node.as_ref().and_then(|id| self.find_machine(id));
         let Some(subject) = subject else { return };
         let is_running = self.operator.list_running().contains(&subject);
-        if problem.code == code::NODE_DOWN.name && is_running && self.may_have_forked {
+        let may_be_on_other_side = self.may_have_forked || self.sees_fork(subject);
+        if problem.code == code::NODE_DOWN.name && is_running && may_be_on_other_side {
             self.desk = Some(self.node_of(subject));
         }
+    }
+
+    /// A true declaration of a loss makes a fork too, if a node out of reach has other layouts.
+    fn sees_fork(&self, host: usize) -> bool {
+        let cluster = &self.operator.stress.cluster;
+        cluster.hosts[host].status(&cluster.world).is_some_and(|status| status.fork.is_some())
     }
 
     /// How likely the operator gives this answer; 0 if it is not true, or not wanted.
