@@ -118,6 +118,22 @@ fn a_removed_node_is_not_given_away_while_it_is_the_relay_to_a_draining_one() {
 }
 
 #[test]
+fn a_removed_gateway_stays_needed_as_relay_while_no_request_works() {
+    for (open, is_spare) in [(&[3][..], false), (&[3, 0], true)] {
+        let mut status = build_three_copies("abcG");
+        open_ports(&mut status, open);
+        complete_change(&mut status, &remove_node(3));
+        status.nodes[..3].iter_mut().for_each(|node| node.recovering = true);
+        assert!(status.assess_without(&[]).find_outage().is_some());
+        let gateway = cluster::get_status(&status).nodes.remove(3);
+        assert_eq!(
+            (gateway.may_be_switched_off, gateway.is_needed_as_relay),
+            (Some(is_spare), !is_spare)
+        );
+    }
+}
+
+#[test]
 fn only_one_of_two_removed_relays_is_given_away() {
     let mut status = build_three_copies("abcde");
     open_ports(&mut status, &[3, 4]);

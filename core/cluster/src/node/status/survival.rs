@@ -296,24 +296,26 @@ impl Status {
     }
 
     fn can_do_without(&self, off: &[NodeId]) -> bool {
-        self.can_spare(off) && !self.cuts_off_leaving_node(off)
+        self.can_spare(off) && !self.cuts_off_needed_node(off)
     }
 
-    /// Whether a member reaches a node that is still leaving only through the nodes in `off`. The leaving node is in no
-    /// quorum, but may have the only copy of a block.
-    fn cuts_off_leaving_node(&self, off: &[NodeId]) -> bool {
+    /// Whether a member reaches another member, or a node that is still leaving, only through the
+    /// nodes in `off`. The quorums do not always show that: no request can decline while all fail,
+    /// and a leaving node is in no quorum, but may have the only copy of a block.
+    fn cuts_off_needed_node(&self, off: &[NodeId]) -> bool {
         let running: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.up).collect();
         let mut others = running.clone();
         others.retain(|node| !off.contains(&node.id));
         let members = self.lineage.members();
-        let is_cut_from_member = |leaving: &NodeStatus| {
-            others.iter().filter(|node| members.contains(&node.id)).any(|member| {
-                are_connected(leaving, member, &running) && !are_connected(leaving, member, &others)
+        let is_cut_from_member = |node: &NodeStatus| {
+            others.iter().filter(|other| members.contains(&other.id)).any(|member| {
+                are_connected(node, member, &running) && !are_connected(node, member, &others)
             })
         };
-        others
-            .iter()
-            .any(|node| is_cut_from_member(node) && self.has_finished_leaving(node) == Some(false))
+        let is_needed = |node: &NodeStatus| {
+            members.contains(&node.id) || self.has_finished_leaving(node) == Some(false)
+        };
+        others.iter().any(|node| is_cut_from_member(node) && is_needed(node))
     }
 
     /// A node that is down, and without which the data of the queried node would lack a read quorum while that recovers.
