@@ -199,7 +199,8 @@ impl Operator<'_> {
         before: &Remains,
         is_chosen: impl Fn(&str) -> bool,
     ) -> Result<(), String> {
-        let after = self.inspect_disks()?;
+        let mut after = self.inspect_disks()?;
+        after.omit_discarded_versions(before);
         let lost = self.ledger.excuse_destroyed(before, &after, is_chosen);
         self.record(&format!("has no copy left of {lost:?}"));
         self.watch_debts()

@@ -114,6 +114,11 @@ impl HostRemains {
     fn list_rows(&self, name: &str) -> &[StoredObject] {
         self.objects.get(name.as_bytes()).map_or(&[], Vec::as_slice)
     }
+
+    fn holds_version(&self, name: &[u8], version: VersionId) -> bool {
+        let mut rows = self.objects.get(name).into_iter().flatten();
+        rows.any(|it| it.is_held && key::is_version(&it.row_key) && it.row.version == version)
+    }
 }
 
 fn decode_object(row_key: &[u8], value: &[u8]) -> Result<StoredObject, StoreError> {
@@ -154,6 +159,22 @@ impl Remains {
         name: &str,
     ) -> impl Iterator<Item = (Option<NodeId>, &StoredObject)> {
         self.0.iter().flat_map(move |host| host.list_rows(name).iter().map(|it| (host.node, it)))
+    }
+
+    /// Leaves out the current row of each version that its host held back in `before`, and has
+    /// since discarded. If the holders have a newer version, that row is not held back, and stays
+    /// on the disk although nothing can use it.
+    pub(super) fn omit_discarded_versions(&mut self, before: &Self) {
+        for (host, earlier) in self.0.iter_mut().zip(&before.0) {
+            for (name, rows) in &mut host.objects {
+                let versions = rows.iter().filter(|it| key::is_version(&it.row_key));
+                let remaining: Vec<VersionId> = versions.map(|it| it.row.version).collect();
+                rows.retain(|it| {
+                    remaining.contains(&it.row.version)
+                        || !earlier.holds_version(name, it.row.version)
+                });
+            }
+        }
     }
 
     pub(super) fn has_file(&self, block: Hash) -> bool {
