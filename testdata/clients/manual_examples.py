@@ -89,6 +89,8 @@ def follow_disaster_example(folder, programs):
         new.start(join.join_commands().replace("TOKEN", token))
         join.compare(new.read_banner())
         home.wait_for_sample(page.take_sample("Everything is safe"))
+        # The status shows the pause only after the node's next review of it.
+        wait_until("the pause", lambda: "Deleted data is kept" in home.run("mews status"))
         Page("undo.md").take_sample("Deleted data is kept", "text").compare(home.run("mews status"))
 
 
