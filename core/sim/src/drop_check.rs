@@ -116,9 +116,10 @@ impl DropCheck {
         if self.dropped_before_loss.contains(&data) || self.wrongly_dropped.contains(&data) {
             return Ok(());
         }
-        if hosts[at].view().is_some_and(|view| view.is_left_out) {
-            // A job that began before its side yielded drops only this host's copy. The drop stays
-            // unproven, so it is checked if it reaches a present holder.
+        if hosts[at].view().is_some_and(|view| view.is_left_out || view.must_forget_drops) {
+            // A job that began before its side yielded, or before its database turned out to be
+            // old, drops only this host's copy. The drop stays unproven, so it is checked if it
+            // reaches a present holder.
             return Ok(());
         }
         if let Some(referrer) = find_quorum_referrer(hosts, at, data) {
