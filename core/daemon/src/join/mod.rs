@@ -205,21 +205,36 @@ fn is_declared_gone(status: &Status) -> bool {
     sides.any(|side| side.lineage.is_left_out(status.node))
 }
 
+/// A new node has no layout, and takes that of the first node to connect. At the address of a
+/// predecessor, that can be a node from which the inviting one has split.
+pub fn is_split_from(status: &Status, inviter: NodeId) -> bool {
+    let mut other_sides = status.fork.iter().flat_map(|fork| fork.sides.iter().skip(1));
+    other_sides.any(|side| side.nodes.contains(&inviter))
+}
+
+const SPLIT_REASON: &str = "the two nodes are on different sides of a fork. Resolve the fork with \
+                            `mews fix` at the inviting node";
+
 async fn request_role(cx: &Cx, inviter: NodeId, call: AdminCall) -> Result<JoinOutcome, String> {
     let deadline = cx.now().mono.after(STEP_TIMEOUT);
     loop {
-        match cx.call_admin(inviter, call.clone()).await {
+        let error = match cx.call_admin(inviter, call.clone()).await {
             Ok(answer) => {
                 let lines: Vec<String> =
                     serde_json::from_str(&answer?).map_err(|it| it.to_string())?;
                 let lines = lines.iter().map(|line| line.replace(char::is_control, "?"));
                 return Ok(JoinOutcome::Joined(lines.collect()));
             }
-            Err(_) if is_declared_gone(&cx.ask(control::ReadStatus).await) => {
-                return Ok(JoinOutcome::Returned);
-            }
-            Err(error) if cx.now().mono > deadline => return Err(error.to_string()),
-            Err(_) => cx.sleep(RETRY_DELAY, Reason("the inviting node")).await,
+            Err(error) => error,
+        };
+        let status = cx.ask(control::ReadStatus).await;
+        if is_declared_gone(&status) {
+            return Ok(JoinOutcome::Returned);
         }
+        if cx.now().mono > deadline {
+            let is_split = is_split_from(&status, inviter);
+            return Err(if is_split { SPLIT_REASON.to_owned() } else { error.to_string() });
+        }
+        cx.sleep(RETRY_DELAY, Reason("the inviting node")).await;
     }
 }

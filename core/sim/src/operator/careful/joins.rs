@@ -146,6 +146,12 @@ impl CarefulOperator<'_> {
             self.operator.wait(MINUTE)?;
             answer = self.request_role(host, &progress);
         }
+        let cluster = &self.operator.stress.cluster;
+        let status = cluster.hosts[host].status(&cluster.world);
+        if status.is_some_and(|status| join::is_split_from(&status, token.node)) {
+            // The operator goes on with `mews fix`, but only if the error says so.
+            answer = answer.or_else(|it| if it.contains("`mews fix`") { Ok(it) } else { Err(it) });
+        }
         self.operator.record(&format!("reads: {}", answer?.replace('\n', " ")));
         Ok(())
     }
