@@ -455,6 +455,12 @@ impl CarefulOperator<'_> {
                 if [ChoiceKind::Ban, ChoiceKind::RepeatBan].contains(&choice.kind) {
                     self.invitations.iter_mut().for_each(|it| it.is_doubtful = true);
                 }
+                // While some rows stayed held, the holders may have dropped restored rows of a
+                // deleted object, and forgotten that they did. The resumed hand-over then holds
+                // those rows back once more. A second discard would still be reported.
+                if choice.kind == ChoiceKind::Discard {
+                    self.attempts.retain(|it| it.problem != remedy.problem);
+                }
                 step.invitation.iter().for_each(|shown| self.note_invitation(shown, &choice.nodes));
                 self.note_success(status, choice, &plan)?;
                 if choice.kind == ChoiceKind::Grow {
