@@ -467,7 +467,7 @@ impl Node {
         self.jobs.cancel_stale_jobs(now, &mut self.cluster);
         self.jobs.start_sync_early(now, &mut self.cluster);
         self.jobs.start_due_jobs(now, &mut self.cluster, &*self.service);
-        if self.health.problems.is_tracking_due(now) {
+        if self.health.problems.begin_tracking_if_due(now) {
             let status = self.status(now);
             self.health.problems.track(&status);
             self.record_drained_nodes(&status);

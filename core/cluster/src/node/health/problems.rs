@@ -87,18 +87,22 @@ impl Problems {
     pub(in crate::node) fn track(&mut self, status: &Status) {
         let now = status.now;
         let keys = status.list_all_problems().into_iter().map(|problem| problem.key());
-        let Problems { first_seen, tracked_at, .. } = self;
+        let Problems { first_seen, .. } = self;
         let date = |key| {
             let at = first_seen.get(&key).copied().unwrap_or(now.mono);
             (key, at)
         };
         *first_seen = keys.map(date).collect();
-        *tracked_at = Some(now.mono);
     }
 
-    /// Needs no timeout of its own, because jobs wake the node every second.
-    pub(in crate::node) fn is_tracking_due(&self, now: Now) -> bool {
-        self.tracked_at.is_none_or(|at| now.mono >= at.after(TRACKING_INTERVAL))
+    /// Needs no timeout of its own, because jobs wake the node every second. Other reads of the
+    /// status must not postpone the regular look, which also records the drained nodes.
+    pub(in crate::node) fn begin_tracking_if_due(&mut self, now: Now) -> bool {
+        let is_due = self.tracked_at.is_none_or(|at| now.mono >= at.after(TRACKING_INTERVAL));
+        if is_due {
+            self.tracked_at = Some(now.mono);
+        }
+        is_due
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mews_base::time::Now;
+use mews_base::{id::ClusterId, time::Now};
 
-use super::layouts::{apply_layout, start_quickstart_mesh, use_only_version};
+use super::layouts::{apply_layout, role_in_zone, start_quickstart_mesh, use_only_version};
 use crate::{
     effect::EffectId,
     job::{BlockCheck, FetchProgress, Job},
@@ -63,6 +63,30 @@ fn removed_node_is_drained_only_once_all_blocks_are_copied() {
     net.run_for(SECOND * 20);
     let status = net.with_node(3, |node, now| node.status(now));
     assert_eq!(status.copy_progress().unknown, [host_id(2)], "a node that is down says nothing");
+}
+
+#[test]
+fn removed_node_is_recorded_as_gone_while_the_status_is_polled() {
+    let mut net = start_quickstart_mesh(2);
+    let version = apply_layout(&mut net, 0, &[0], 1) + 1;
+    let mut gateway = role_in_zone(1);
+    gateway.capacity = None;
+    let added = net.with_node(0, |node, now| {
+        node.change_layout(now, |lineage| {
+            lineage.stage_role(host_id(1), Some(gateway), now.wall).unwrap();
+            lineage.apply(lineage.draft()?, ClusterId([9; 16]), now.wall)
+        })
+    });
+    added.unwrap();
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1], version));
+    apply_layout(&mut net, 0, &[0], 1);
+    for _ in 0..60 {
+        for host in 0..2 {
+            net.with_node(host, |node, now| node.control(now, control::ReadStatus));
+        }
+        net.run_for(SECOND);
+    }
+    assert!(net.node(0).lineage().is_gone(host_id(1)));
 }
 
 #[test]
