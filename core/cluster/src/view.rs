@@ -190,6 +190,11 @@ impl View {
         node == self.node || self.peers.get(&node).is_some_and(|peer| peer.up)
     }
 
+    /// The members that are down. A job may be [waiting](crate::job::JobOutcome::Waiting) for them.
+    pub(crate) fn iter_absent_members(&self) -> impl Iterator<Item = NodeId> {
+        self.ring.members().iter().copied().filter(|node| !self.is_up(*node))
+    }
+
     /// Whether a node is down, or among the [late ones](Self::late_nodes).
     pub fn is_late(&self, node: NodeId) -> bool {
         !self.is_up(node) || self.late_nodes.contains(&node)

@@ -542,7 +542,12 @@ impl Node {
         let list_trash_inputs =
             |view: &View| (view.ring.version(), view.ring.oldest(), view.recovering, view.level);
         let trash_inputs = list_trash_inputs(self.view());
+        let absent: Vec<NodeId> = self.view().iter_absent_members().collect();
         self.cluster.publish_view(now);
+        // A node has returned, or has left the cluster.
+        if absent.iter().any(|node| self.view().iter_absent_members().all(|it| it != *node)) {
+            self.jobs.schedule.retry_waiting_jobs(now.mono);
+        }
         if list_trash_inputs(self.view()) != trash_inputs {
             self.jobs.schedule.make_due(now.mono, Job::Trash);
         }

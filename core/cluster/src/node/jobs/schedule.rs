@@ -124,6 +124,19 @@ impl Schedule {
         state.status.due = state.status.due.map(|due| due.min(now));
     }
 
+    /// Ends the backoff of the jobs that have waited for a node, because it may have grown to an
+    /// hour. They do not run at once, because a node that has just started refuses reads.
+    pub(in crate::node) fn retry_waiting_jobs(&mut self, now: Instant) {
+        for JobState { timing, interval, retries, status, .. } in &mut self.jobs {
+            let has_waited = *retries > status.failures;
+            if has_waited {
+                *retries = status.failures;
+                let soon = now.after(timing.retry.min(*interval));
+                status.due = status.due.map(|due| due.min(soon));
+            }
+        }
+    }
+
     /// The status of each job.
     pub(in crate::node) fn list_statuses(&self) -> impl Iterator<Item = JobStatus> {
         self.jobs.iter().map(|state| state.status.clone())
@@ -176,5 +189,19 @@ mod tests {
         let waits = [(); 3].map(|()| schedule.end_run(now, Job::Intents, JobOutcome::Waiting));
         assert_eq!(waits, [MINUTE, 2 * MINUTE, 4 * MINUTE]);
         assert!(schedule.list_statuses().all(|job| job.failures == 0 && job.stall.is_none()));
+    }
+
+    #[test]
+    fn the_end_of_an_absence_resets_the_backoff_of_waiting_jobs_only() {
+        let now = Instant::default();
+        let mut schedule = Schedule::new(now, &Config::default());
+        for _ in 0..10 {
+            schedule.end_run(now, Job::Repair, JobOutcome::Waiting);
+            schedule.end_run(now, Job::Orphans, JobOutcome::Failed);
+        }
+        schedule.retry_waiting_jobs(now);
+        let dues = [Job::Repair, Job::Orphans].map(|job| schedule.state_mut(job).status.due);
+        assert_eq!(dues, [Duration::from_secs(5), 60 * MINUTE].map(|wait| Some(now.after(wait))));
+        assert_eq!(schedule.end_run(now, Job::Repair, JobOutcome::Waiting), MINUTE);
     }
 }
