@@ -70,6 +70,29 @@ fn many_later_versions_do_not_hide_the_last_one_of_the_accident() {
 }
 
 #[test]
+fn many_writes_during_the_accident_do_not_hide_the_deleted_version() {
+    for (is_versioned, has_until) in [(false, false), (false, true), (true, true)] {
+        let mut store = Store::with_trash(1);
+        if is_versioned {
+            store.set_versioning("Enabled");
+        }
+        store.mark_time();
+        ["draft", "final"].into_iter().for_each(|body| store.put("key", body));
+        store.cluster.elapse(HOUR / 3600);
+        store.delete("key");
+        // Within one millisecond, a write may first lose against the tombstone, and look deleted.
+        store.cluster.elapse(HOUR / 3600);
+        (0..40).for_each(|number| store.put("key", format!("later {number}")));
+        let until = store.end_accident();
+        let mut request = json!({ "until": has_until.then_some(until), "asDeleted": true });
+        assert_eq!(store.undo(request.clone()), (0, Vec::new()));
+        request["overwrite"] = json!(true);
+        assert_eq!(store.undo(request), (1, Vec::new()));
+        assert_eq!(store.get("/bucket/key"), Some(b"final".to_vec()));
+    }
+}
+
+#[test]
 fn without_a_trash_a_later_deletion_is_named_and_a_public_one_needs_consent() {
     let mut store = Store::new(1);
     publish_bucket(&mut store);

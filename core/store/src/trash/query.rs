@@ -293,6 +293,8 @@ struct EntryClass {
     shard: u16,
     is_current: bool,
     has_contents: bool,
+    /// An undo may ask for the deleted version, however often the key was written around it.
+    is_deleted: bool,
     is_written_before: bool,
     is_changed_before: bool,
 }
@@ -314,6 +316,7 @@ impl KeySelection {
             shard: entry.shard,
             is_current: entry.place == Place::Current,
             has_contents: row.content.meta().is_some(),
+            is_deleted: entry.successor.is_some_and(|successor| successor.is_deletion),
             is_written_before: date_row(&row) < since,
             is_changed_before: changed_at.wall() < since,
         };
