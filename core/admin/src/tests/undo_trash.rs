@@ -216,6 +216,26 @@ fn an_incomplete_version_is_named_and_that_of_the_snapshot_returns() {
 }
 
 #[test]
+fn older_contents_are_no_fallback_if_the_deleted_version_is_complete() {
+    for (nodes, is_synced) in [(1, true), (1, false), (3, true), (3, false)] {
+        let mut store = Store::with_trash(nodes);
+        store.put("key", "original");
+        store.prepare_accident();
+        store.put("key", build_body(1, 3000));
+        store.delete("key");
+        store.collect_garbage();
+        if is_synced {
+            store.put("key", "original");
+        } else {
+            assert_eq!(store.undo(json!({})), (1, Vec::new()));
+        }
+        let page = store.run_page(json!({ "asDeleted": true }));
+        assert_eq!((page.overwritten.objects, page.omitted), (1, Vec::new()), "{nodes} nodes");
+        assert_eq!(store.get("/bucket/key"), Some(b"original".to_vec()));
+    }
+}
+
+#[test]
 fn a_very_large_fallback_continues_on_the_next_page_and_is_named_once() {
     let mut store = Store::with_trash(3);
     let parts: Vec<_> = (0..40).map(|seed| build_body(seed, 200)).collect();

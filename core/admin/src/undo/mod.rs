@@ -4,6 +4,7 @@
 //! an interrupted undo can simply be repeated.
 
 mod bucket;
+mod contents;
 mod coverage;
 mod cursor;
 mod equal_pages;

@@ -22,7 +22,7 @@ use mews_store::table::{
     object::{AttrValues, Meta, ObjectRow, VersionSlot},
 };
 
-use super::{bucket::UndoTarget, cursor::Cursor, overwrite};
+use super::{bucket::UndoTarget, contents::check_contents, cursor::Cursor, overwrite};
 
 /// A further attempt follows only a change of the bucket's rules, or the move of the key to another shard.
 const ATTEMPTS_MAX: usize = 3;
@@ -57,6 +57,9 @@ pub(super) struct WantedObject<'a> {
     pub fallback: Option<Box<Candidate>>,
     /// The fallback has taken that place.
     pub is_fallback: bool,
+    /// The key stays as it is, and the candidate is only checked. See
+    /// [`Choice::may_have_fallen_back`](mews_domain::undo::choice::Choice::may_have_fallen_back).
+    pub may_have_fallen_back: bool,
     /// Why the candidate is not the version that the key had at the time.
     pub shortfall: Option<Omission>,
     /// See [`RestoreAttempt::upload`].
@@ -80,6 +83,10 @@ pub(super) enum ObjectOutcome {
     AlreadyBack,
     /// Another target has these other contents under its key.
     Occupied(Box<Meta>),
+    /// The key keeps older contents, although the candidate could return.
+    Overwritten,
+    /// The key keeps older contents, and the candidate is not known to be complete.
+    FallenBack,
     /// It was created after `since`, and the request leaves such objects out.
     Skipped,
     /// The judgement is against it.
@@ -113,6 +120,14 @@ enum Plan {
 impl ObjectUndo<'_> {
     /// Afterwards, `wanted` has the candidate to which the outcome belongs.
     pub(super) async fn undo_object(&self, wanted: &mut WantedObject<'_>) -> ObjectOutcome {
+        if wanted.may_have_fallen_back {
+            let is_complete = Box::pin(self.is_complete(wanted)).await;
+            return if is_complete {
+                ObjectOutcome::Overwritten
+            } else {
+                ObjectOutcome::FallenBack
+            };
+        }
         let outcome = self.undo_version(wanted).await;
         if let ObjectOutcome::Rejected(Judgement::Omitted(omission))
         | ObjectOutcome::Accepted { progress: Progress::Failed(omission), .. } = &outcome
@@ -125,6 +140,17 @@ impl ObjectUndo<'_> {
             return self.undo_version(wanted).await;
         }
         outcome
+    }
+
+    /// An undo falls back only from an incomplete candidate. No row tells its write from that of a
+    /// sync that has uploaded the older contents again.
+    async fn is_complete(&self, wanted: &WantedObject<'_>) -> bool {
+        let arrival = self.build_arrival(wanted, &self.target.row, None);
+        let judgement = judge_candidate(&wanted.candidate, &arrival);
+        if matches!(judgement, Judgement::Omitted(omission) if omission.is_incomplete()) {
+            return false;
+        }
+        check_contents(&self.build_reader(wanted), &wanted.candidate.sighting.row).await.is_ok()
     }
 
     async fn undo_version(&self, wanted: &WantedObject<'_>) -> ObjectOutcome {
@@ -205,17 +231,7 @@ impl ObjectUndo<'_> {
         if wanted.is_short_lived && self.request.skip_short_lived {
             return Plan::Skip(ObjectOutcome::Skipped);
         }
-        let arrival = Arrival {
-            key: &wanted.record.key,
-            target: bucket,
-            is_foreign: !self.target.is_source() && !self.target.is_new(),
-            audience: self.rule.find_audience_row(&wanted.candidate),
-            hidden_null: state.hidden_null.as_ref(),
-            is_undated: wanted.is_undated,
-            allows_access: self.request.allow_access,
-            config: &self.cx.view().config,
-            now: self.rule.now,
-        };
+        let arrival = self.build_arrival(wanted, bucket, state.hidden_null.as_ref());
         let judgement = judge_candidate(&wanted.candidate, &arrival);
         let Judgement::Accepted { attrs, is_made_private } = judgement else {
             return Plan::Skip(ObjectOutcome::Rejected(judgement));
@@ -234,6 +250,38 @@ impl ObjectUndo<'_> {
         Plan::Write { attrs, is_made_private, seen }
     }
 
+    fn build_arrival<'s>(
+        &'s self,
+        wanted: &'s WantedObject<'_>,
+        bucket: &'s BucketRow,
+        hidden_null: Option<&'s Meta>,
+    ) -> Arrival<'s> {
+        Arrival {
+            key: &wanted.record.key,
+            target: bucket,
+            is_foreign: !self.target.is_source() && !self.target.is_new(),
+            audience: self.rule.find_audience_row(&wanted.candidate),
+            hidden_null,
+            is_undated: wanted.is_undated,
+            allows_access: self.request.allow_access,
+            config: &self.cx.view().config,
+            now: self.rule.now,
+        }
+    }
+
+    fn build_reader<'s>(&'s self, wanted: &'s WantedObject<'_>) -> SourceReader<'s> {
+        let sighting = &wanted.candidate.sighting;
+        SourceReader {
+            cx: self.cx,
+            snapshots: self.rule.snapshots,
+            trashes: &self.trashes,
+            bucket: self.source,
+            key: &wanted.record.key,
+            origin: sighting.origin,
+            position: Position::of_shard(self.source, sighting.shard),
+        }
+    }
+
     /// `None` if the bucket has changed.
     async fn write_object(
         &self,
@@ -242,20 +290,10 @@ impl ObjectUndo<'_> {
         attrs: AttrValues,
         seen: SeenRow,
     ) -> Option<Progress> {
-        let sighting = &wanted.candidate.sighting;
-        let reader = SourceReader {
-            cx: self.cx,
-            snapshots: self.rule.snapshots,
-            trashes: &self.trashes,
-            bucket: self.source,
-            key: &wanted.record.key,
-            origin: sighting.origin,
-            position: Position::of_shard(self.source, sighting.shard),
-        };
         let attempt = RestoreAttempt {
             key: &wanted.record.key,
             candidate: &wanted.candidate,
-            reader,
+            reader: self.build_reader(wanted),
             attrs,
             seen,
             upload: wanted.upload,

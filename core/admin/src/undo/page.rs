@@ -192,7 +192,9 @@ fn find_final_contents<'a>(
         }
         ObjectOutcome::Occupied(contents) => Some(contents),
         ObjectOutcome::Accepted { progress: Progress::Unfinished(_), .. } => None,
-        ObjectOutcome::Skipped
+        ObjectOutcome::Overwritten
+        | ObjectOutcome::FallenBack
+        | ObjectOutcome::Skipped
         | ObjectOutcome::Rejected(_)
         | ObjectOutcome::Accepted { progress: Progress::Failed(_), .. } => {
             wanted.present.as_ref()?.content.meta()
@@ -210,10 +212,10 @@ struct Tally<'a> {
 }
 
 impl Tally<'_> {
-    /// Decides about a key. Counts it at once, unless a version should come back.
+    /// Decides about a key. Counts it at once, unless a version should come back or needs a check.
     fn select_wanted<'r>(&mut self, record: &'r KeyRecord) -> Option<WantedObject<'r>> {
         let undo = self.undo;
-        let Choice { verdict, fallback, shortfall, has_fallen_back, is_undated } =
+        let Choice { verdict, fallback, shortfall, may_have_fallen_back, is_undated } =
             undo.rule.choose_versions(record);
         if let Some(time) = undo.rule.find_rewrite(record, &verdict) {
             self.page.rewritten += 1;
@@ -228,6 +230,7 @@ impl Tally<'_> {
             is_undated,
             fallback,
             is_fallback: false,
+            may_have_fallen_back: false,
             shortfall,
             upload: None,
             deadline: None,
@@ -243,10 +246,9 @@ impl Tally<'_> {
                     ..want(candidate)
                 });
             }
-            Verdict::Overwritten { .. } if has_fallen_back => {
-                let message = "only an older version was restored; use --overwrite to try the \
-                               newer one";
-                self.omit_key(&record.key, Omission::new(OmissionKind::Occupied, message));
+            Verdict::Overwritten { candidate, present, .. } if may_have_fallen_back => {
+                let present = Some(present);
+                return Some(WantedObject { present, may_have_fallen_back, ..want(candidate) });
             }
             Verdict::Overwritten { candidate, .. } => {
                 self.page.overwritten.add_object(candidate.meta().size);
@@ -293,6 +295,14 @@ impl Tally<'_> {
             ObjectOutcome::Occupied(_) => {
                 let message = "a different object with this key exists in the destination bucket; \
                                use --to with a new bucket";
+                self.omit_key(key, Omission::new(OmissionKind::Occupied, message));
+            }
+            ObjectOutcome::Overwritten => {
+                self.page.overwritten.add_object(wanted.candidate.meta().size);
+            }
+            ObjectOutcome::FallenBack => {
+                let message = "only an older version was restored; use --overwrite to try the \
+                               newer one";
                 self.omit_key(key, Omission::new(OmissionKind::Occupied, message));
             }
             ObjectOutcome::Skipped => self.page.skipped.add_object(wanted.candidate.meta().size),
@@ -372,9 +382,11 @@ impl Tally<'_> {
         match outcome {
             ObjectOutcome::Rejected(Judgement::Omitted(_) | Judgement::Exposed(_))
             | ObjectOutcome::Occupied(_)
+            | ObjectOutcome::FallenBack
             | ObjectOutcome::Skipped
             | ObjectOutcome::Accepted { progress: Progress::Failed(_), .. } => return,
-            ObjectOutcome::Rejected(Judgement::Expired | Judgement::Accepted { .. }) => {}
+            ObjectOutcome::Overwritten
+            | ObjectOutcome::Rejected(Judgement::Expired | Judgement::Accepted { .. }) => {}
             ObjectOutcome::AlreadyBack | ObjectOutcome::Accepted { .. } => {
                 shortfall
                     .message

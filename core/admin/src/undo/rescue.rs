@@ -2,16 +2,16 @@
 //!
 //! A dry run would not do: it looks for no block, and the loss may have taken the earlier contents too.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use mews_admin_api::api::{UndoOffer, UndoOffers};
 use mews_base::{
     date,
-    id::{NodeId, Position, VersionId},
+    id::{NodeId, Position},
     level::Feature,
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, flow::BoxFuture, task::Cx};
+use mews_cluster::{flow::BoxFuture, task::Cx};
 use mews_domain::{
     data::{Target, Version},
     undo::{
@@ -22,11 +22,11 @@ use mews_domain::{
         versions::{add_versions, needs_versions},
     },
 };
-use mews_job::{block::lost::find_files, version_name::VersionName};
-use mews_store::table::object::{Content, ObjectRow};
+use mews_job::version_name::VersionName;
 
 use super::{
     bucket::{self, UndoSource},
+    contents::check_contents,
     coverage, gaps,
     listing::{self, KeyPage},
     object::{find_hidden_null, read_live_row},
@@ -176,40 +176,6 @@ async fn is_complete(
         Err(omission) if omission.is_incomplete() => Ok(false),
         Err(omission) => Err(convert_omission(omission)),
     }
-}
-
-async fn check_contents(reader: &SourceReader<'_>, row: &ObjectRow) -> Result<(), Omission> {
-    match &row.content {
-        Content::Inline(meta) => reader.read_payload(row.version, meta.size).await.map(drop),
-        Content::Blocks(meta, list) => check_blocks(reader, list.data, meta.size).await,
-        Content::Parts(meta, manifest) => {
-            for listed in reader.read_parts(meta, manifest).await? {
-                check_blocks(reader, listed.part.data, listed.part.size).await?;
-            }
-            Ok(())
-        }
-        Content::Deleted | Content::Marker => Err(Omission::not_kept()),
-    }
-}
-
-async fn check_blocks(
-    reader: &SourceReader<'_>,
-    data: VersionId,
-    size: u64,
-) -> Result<(), Omission> {
-    let mut offset = 0;
-    while offset < size {
-        let rows = reader.read_blocks(data, offset).await?;
-        offset += rows.iter().map(|row| u64::from(row.len)).sum::<u64>();
-        let blocks = rows.iter().map(|row| row.block).collect();
-        let mut failed_nodes = BTreeSet::new();
-        if !find_files(reader.cx, blocks, &mut failed_nodes).await {
-            let is_certain = failed_nodes.is_empty();
-            let error = if is_certain { PeerError::Missing } else { PeerError::Unreachable };
-            return Err(error.into());
-        }
-    }
-    Ok(())
 }
 
 fn convert_omission(omission: Omission) -> AdminError {

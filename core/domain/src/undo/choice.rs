@@ -16,16 +16,22 @@ pub struct Choice {
     pub fallback: Option<Box<Candidate>>,
     /// The verdict has only that other version, for this reason.
     pub shortfall: Option<Omission>,
-    /// The key was deleted, and now has the contents of that other version. The report of the undo that fell back may never
-    /// have reached the operator.
-    pub has_fallen_back: bool,
+    /// The key was deleted, and now has the contents of that other version. Either a client has
+    /// uploaded them again, or an undo fell back, whose report may never have reached the operator.
+    pub may_have_fallen_back: bool,
     /// No source tells whether the version of the verdict was deleted or overwritten before [`Rule::until`].
     pub is_undated: bool,
 }
 
 impl From<Verdict> for Choice {
     fn from(verdict: Verdict) -> Self {
-        Self { verdict, fallback: None, shortfall: None, has_fallen_back: false, is_undated: false }
+        Self {
+            verdict,
+            fallback: None,
+            shortfall: None,
+            may_have_fallen_back: false,
+            is_undated: false,
+        }
     }
 }
 
@@ -68,7 +74,7 @@ impl Rule<'_> {
         let mut without_trash = record.clone();
         without_trash.sightings.retain(|sighting| sighting.trash().is_none());
         let verdict = self.decide(&without_trash);
-        choice.has_fallen_back = verdict == Verdict::Unchanged
+        choice.may_have_fallen_back = verdict == Verdict::Unchanged
             && matches!(choice.verdict, Verdict::Overwritten { .. })
             && self.was_deleted_since(record);
         let Some(older) = verdict.candidate() else { return choice };

@@ -461,7 +461,7 @@ fn a_fallback_is_recognised_after_a_deletion_during_resharding() {
     ]);
     case.reshard();
     case.record.sightings[2].shard = 1;
-    assert!(case.build_rule().choose_versions(&case.record).has_fallen_back);
+    assert!(case.build_rule().choose_versions(&case.record).may_have_fallen_back);
 }
 
 #[test]
