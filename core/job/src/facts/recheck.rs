@@ -22,6 +22,9 @@ use crate::rows::commit_local;
 /// Long enough for a drop to spread by anti-entropy, and for its cleanup to run.
 const RECHECK_DELAY: Duration = Duration::from_secs(3600);
 
+/// Well within the day for which expiry pauses after a long recovery.
+const RECHECK_DEADLINE: Duration = Duration::from_secs(12 * 3600);
+
 /// The time of the latest recovery, or hand-over after a loss, on any node.
 pub(crate) const LAST_RECOVERY_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::LastRecovery);
 
@@ -54,14 +57,39 @@ pub(crate) async fn follow_peers_op(
     Ok(Some(LAST_RECOVERY_ROW.set_op(&latest)))
 }
 
-pub(crate) async fn request_if_due(cx: &Cx) -> Result<(), PeerError> {
-    let Some(last) = LAST_RECOVERY_ROW.read_sound(cx).await? else { return Ok(()) };
-    if last.after(RECHECK_DELAY).is_pending(read_time(cx), RECHECK_DELAY)
-        || handled_row().read_sound(cx).await? == Some(last)
+/// The time of the recovery whose check this node must now request, if there is one.
+pub(crate) async fn find_due_check(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
+    let Some(last) = LAST_RECOVERY_ROW.read_sound(cx).await? else { return Ok(None) };
+    let is_due = !last.after(RECHECK_DELAY).is_pending(read_time(cx), RECHECK_DELAY)
+        && handled_row().read_sound(cx).await? != Some(last);
+    Ok(is_due.then_some(last))
+}
+
+/// Call only once the pause has been reviewed. A late check may end before the next review, which
+/// would then see no reason to wait for the checks of the other nodes.
+pub(crate) async fn request_check(cx: &Cx, recovery: Timestamp) -> Result<(), PeerError> {
+    commit_local(cx, vec![request_restoration_op(), handled_row().set_op(&recovery)]).await
+}
+
+/// Whether this storage node should long have ended its check, as after an outage that followed
+/// the recovery. The files of a wrong drop may then be overdue.
+pub(crate) async fn is_check_late(cx: &Cx) -> Result<bool, PeerError> {
+    let view = cx.view();
+    let Some(last) = LAST_RECOVERY_ROW.read_sound(cx).await? else { return Ok(false) };
+    if read_time(cx) < last.after(RECHECK_DEADLINE)
+        || !view.ring.list_storage_nodes().contains(&view.node)
     {
-        return Ok(());
+        return Ok(false);
     }
-    commit_local(cx, vec![request_restoration_op(), handled_row().set_op(&last)]).await
+    // A new node adopts the time of an old recovery, but has no file from before its first check.
+    let ended = Repair::Objects.ended_row().read_sound(cx).await?;
+    if ended.is_none_or(|ended| ended >= last.after(RECHECK_DELAY)) {
+        return Ok(false);
+    }
+    // The rows follow each other in this order. None is left of a cancelled check.
+    Ok(handled_row().read_sound(cx).await? != Some(last)
+        || DUE_ROW.exists(cx).await?
+        || Repair::Objects.progress_row().exists(cx).await?)
 }
 
 /// Whether a check has met a wrong drop that no problem reports yet. A dropped reference of listed

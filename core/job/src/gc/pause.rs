@@ -101,8 +101,8 @@ struct Facts {
     now: Option<Timestamp>,
     /// The codes of the problems that put data in doubt.
     problems: Vec<String>,
-    /// See [`OwnFindings::has_open_finding`].
-    has_open_finding: bool,
+    /// See [`OwnFindings::awaits_check`].
+    awaits_check: bool,
     /// The dates of the reported losses.
     loss_dates: Vec<Timestamp>,
     /// `None` before the first layout.
@@ -211,7 +211,7 @@ impl PauseRow {
         self.loss_version = facts.loss_version.or(self.loss_version);
         let has_ended_long_recovery = self.follow_recovery(facts);
         let is_in_doubt =
-            !facts.problems.is_empty() || facts.has_open_finding || self.is_recovery_long;
+            !facts.problems.is_empty() || facts.awaits_check || self.is_recovery_long;
         let has_new_doubt = match &self.doubt {
             Some(doubt) => doubt.has_new_loss(facts),
             None => is_in_doubt,
@@ -264,8 +264,8 @@ struct PauseMemory {
 pub(crate) struct OwnFindings<'a> {
     pub problems: &'a [Problem],
     pub held_rows: u64,
-    /// A repair has met a wrong drop that is no problem yet.
-    pub has_open_finding: bool,
+    /// The check after a recovery is late, or has met a wrong drop that is no problem yet.
+    pub awaits_check: bool,
 }
 
 pub(crate) struct PauseReview {
@@ -367,7 +367,7 @@ fn collect_facts(
     Facts {
         now,
         problems,
-        has_open_finding: own.has_open_finding,
+        awaits_check: own.awaits_check,
         loss_dates: losses.filter_map(|loss| loss.since).collect(),
         loss_version: if has_layout { Some(status.lineage.last_loss_version()) } else { None },
         is_recovering,

@@ -36,7 +36,7 @@ use unclaimed::{SearchRow, StepError};
 
 use crate::{
     JobOutcome,
-    facts::{damage::read_damage_count, recheck, repairs::PROGRESS_ROWS},
+    facts::{damage::read_damage_count, repairs::PROGRESS_ROWS},
     outcome::{choose_level, judge_error},
     pacing::{TimeSlice, yield_to_requests},
     pass::PassMemory,
@@ -166,7 +166,6 @@ fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<
 /// Continues the launched repairs in turn, until one has used up its time slice.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     launch_due(cx).await?;
-    recheck::request_if_due(cx).await?;
     missing_refs::launch_requested_pass(cx).await?;
     counts::launch_due_recount(cx).await?;
     if read_damage_count(cx).await? == Some(0) {

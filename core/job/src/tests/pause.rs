@@ -79,6 +79,27 @@ fn nothing_expires_by_a_time_at_which_nobody_has_looked_for_doubts() {
 }
 
 #[test]
+fn outage_before_the_check_of_a_recovery_keeps_deleted_data_for_a_day_after_the_check() {
+    for (has_checked_in_time, blocks_left) in [(true, 0), (false, 3)] {
+        let mut host = host_with_holds_and_trash(2);
+        let check = |host: &mut Host| {
+            host.run(Job::Watch);
+            while host.run(Job::Repair) == JobOutcome::Paused {}
+        };
+        check(&mut host);
+        host.apply_ops(vec![facts::recheck::LAST_RECOVERY_ROW.set_op(&host.now.wall)]);
+        if has_checked_in_time {
+            host.elapse(2 * HOUR);
+            check(&mut host);
+        }
+        host.elapse(7 * DAY);
+        check(&mut host);
+        assert_eq!(pass_time(&mut host, MINUTE).1, blocks_left);
+        assert_eq!(pass_time(&mut host, DAY + HOUR).1, 0);
+    }
+}
+
+#[test]
 fn doubt_or_recovery_of_another_node_keeps_deleted_data() {
     type Report = fn(&mut NodeStatus, Timestamp);
     let reports: [Report; 4] = [

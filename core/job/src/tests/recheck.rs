@@ -29,6 +29,7 @@ fn cluster_with_object() -> Cluster {
 fn count_reports(cluster: &mut Cluster) -> usize {
     for at in cluster.list_up_nodes() {
         cluster.run(at, Job::Sync);
+        cluster.run(at, Job::Watch);
         finish_repairs(cluster, at);
     }
     list_unreadable(cluster).len()

@@ -112,14 +112,19 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let held_rows = doubtful_rows::count_rows(cx).await?;
     notices.doubt = assess_doubt(cx, held_rows).await?;
     notices.snapshots = earlier::describe_snapshots(cx).await?;
-    let has_open_finding = recheck::has_open_finding(cx).await?;
-    let findings = OwnFindings { problems: &problems, held_rows, has_open_finding };
+    let due_check = recheck::find_due_check(cx).await?;
+    let awaits_check = recheck::is_check_late(cx).await? || recheck::has_open_finding(cx).await?;
+    let findings = OwnFindings { problems: &problems, held_rows, awaits_check };
     // A failure must not hide the other findings.
     let holds = review_holds(cx, findings).await;
     notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();
     cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
     // A failure must not keep the other steps from running.
     let marked = store_ban_mark(cx).await;
+    let requested = match due_check.filter(|_| holds.is_ok()) {
+        Some(recovery) => recheck::request_check(cx, recovery).await,
+        None => Ok(()),
+    };
     let ended = async { holds?.end_withdrawn(cx).await }.await;
     let stored = disks::store_errors(cx).await;
     let adopted = variables::adopt_shared_values(cx).await;
@@ -127,7 +132,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     access::check_if_due(cx).await;
     // Last, because a sleeping disk may take seconds to answer.
     let checked = unreadable::check_files(cx).await.and(earlier::search_if_due(cx).await);
-    stored.and(adopted).and(marked).and(ended).and(recorded).and(checked)?;
+    stored.and(adopted).and(marked).and(requested).and(ended).and(recorded).and(checked)?;
     Ok(JobOutcome::Done)
 }
 
