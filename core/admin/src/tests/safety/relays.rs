@@ -175,6 +175,30 @@ fn a_node_that_never_had_a_role_is_not_given_away_while_it_is_the_relay_to_a_dra
 }
 
 #[test]
+fn the_only_relay_to_a_member_that_is_down_is_not_released() {
+    let mut status = build_three_copies("aabG");
+    open_ports(&mut status, &[3]);
+    complete_change(&mut status, &remove_node(3));
+    status.nodes[2].up = false;
+    assert!(!status.can_release(id(3)));
+    open_ports(&mut status, &[0, 3]);
+    assert!(status.can_release(id(3)));
+}
+
+#[test]
+fn a_draining_node_that_reaches_no_member_releases_no_gateway() {
+    let mut status = build_three_copies("abcdG");
+    complete_change(&mut status, &remove_node(0));
+    complete_change(&mut status, &remove_node(4));
+    status.nodes[0].handed_over = None;
+    assert!(status.can_release(id(4)));
+    for member in &mut status.nodes[1..4] {
+        member.up = false;
+    }
+    assert!(!status.can_release(id(4)));
+}
+
+#[test]
 fn a_dead_relay_is_the_cause_of_the_absences_behind_it() {
     for (zones, relay, has_restarted) in [("abcG", 3, false), ("abcG", 3, true), ("abc", 2, false)]
     {

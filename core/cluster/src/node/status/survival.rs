@@ -302,20 +302,26 @@ impl Status {
     /// Whether a member reaches another member, or a node that is still leaving, only through the
     /// nodes in `off`. The quorums do not always show that: no request can decline while all fail,
     /// and a leaving node is in no quorum, but may have the only copy of a block.
+    ///
+    /// A node that seems to be down may be connecting just now, so its last lines count too.
     fn cuts_off_needed_node(&self, off: &[NodeId]) -> bool {
         let running: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.up).collect();
-        let mut others = running.clone();
-        others.retain(|node| !off.contains(&node.id));
+        let mut relays = running.clone();
+        relays.retain(|node| !off.contains(&node.id));
+        let remaining = || self.nodes.iter().filter(|node| !off.contains(&node.id));
         let members = self.lineage.members();
+        let is_member = |node: &NodeStatus| members.contains(&node.id);
+        let is_leaving = |node: &NodeStatus| self.has_finished_leaving(node) == Some(false);
+        if !running.iter().any(|node| is_member(node)) {
+            // Nothing shows yet which relay a leaving node will need, as just after a fork.
+            return relays.iter().any(|node| is_leaving(node));
+        }
         let is_cut_from_member = |node: &NodeStatus| {
-            others.iter().filter(|other| members.contains(&other.id)).any(|member| {
-                are_connected(node, member, &running) && !are_connected(node, member, &others)
+            remaining().filter(|other| is_member(other)).any(|member| {
+                are_connected(node, member, &running) && !are_connected(node, member, &relays)
             })
         };
-        let is_needed = |node: &NodeStatus| {
-            members.contains(&node.id) || self.has_finished_leaving(node) == Some(false)
-        };
-        others.iter().any(|node| is_cut_from_member(node) && is_needed(node))
+        remaining().any(|node| is_cut_from_member(node) && (is_member(node) || is_leaving(node)))
     }
 
     /// A node that is down, and without which the data of the queried node would lack a read quorum while that recovers.
