@@ -23,7 +23,8 @@ fn find_fork(status: &Status) -> Option<Problem> {
     };
     let described: Vec<String> = fork.sides.iter().map(describe).collect();
     let cause = if fork.list_undisputed_losses().is_empty() {
-        "`mews layout recover` has removed nodes that are running"
+        "Groups of nodes have conflicting layouts, as after `mews layout recover` has removed \
+         nodes that are running"
     } else {
         "Some nodes have yet to accept that others are gone for good"
     };
