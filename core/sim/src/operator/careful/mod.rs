@@ -6,6 +6,7 @@
 //! tries out what the status promises (`promises`).
 
 mod answers;
+mod attempts;
 mod cure;
 mod joins;
 mod machines;
@@ -17,7 +18,7 @@ mod wish;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cure::Attempt;
+use attempts::Attempt;
 use joins::Invitation;
 use machines::Machine;
 use mews_core::{admin_api::call::Call, id::NodeId, time::Instant};
