@@ -5,6 +5,7 @@ pub(crate) mod commit_timer;
 pub(crate) mod file;
 pub(crate) mod journal;
 mod overlay;
+pub(crate) mod restore;
 pub(crate) mod rows;
 pub(crate) mod salvage;
 pub(crate) mod snapshot_reader;

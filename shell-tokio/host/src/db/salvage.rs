@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use crate::{
     db::{
         file::{DatabaseFile, measure_allocated},
-        snapshots,
+        restore,
     },
     disk::{self, if_found},
     host::Host,
@@ -63,7 +63,7 @@ pub(crate) fn replace_database(
     let salvaged = copy_readable_rows(dir, &database, &fresh, options);
     if salvaged.is_ok() {
         let kept = dir.meta.join(name_kept_file(options));
-        snapshots::replace_database(&fresh, &database, &kept)?;
+        restore::replace_database(&fresh, &database, &kept)?;
         remove(&dir.meta.join(plan::DAMAGE_MARKER))?;
     } else {
         remove(&fresh)?;

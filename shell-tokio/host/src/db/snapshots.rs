@@ -1,4 +1,4 @@
-//! Snapshots of the database, and restoring them.
+//! Takes, finds and removes snapshots of the database.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -20,20 +20,13 @@ use mews_core::{
     },
     effect::{PeerError, SnapshotCommand, SnapshotId, SnapshotListing},
     id::Hash,
-    store::{
-        self, Answer, copy,
-        redb::{Db, OpenError},
-    },
-    table::origin::RestoredRow,
+    store::{self, Answer, copy, redb::Db},
     time::Timestamp,
 };
 use redb::backends::FileBackend;
 
 use super::{file::measure_allocated, snapshot_reader::SnapshotReader};
-use crate::{
-    disk::{self, if_found, monitor::measure_spare},
-    start::store_dir::startup_error,
-};
+use crate::disk::{self, if_found, monitor::measure_spare};
 
 /// The longest pause between two pieces of a copy.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -485,7 +478,7 @@ fn remove_dir_if_exists(path: &Path) -> io::Result<()> {
     if_found(fs::remove_dir_all(path)).map(drop)
 }
 
-fn sync_all(paths: &[&Path]) -> io::Result<()> {
+pub(super) fn sync_all(paths: &[&Path]) -> io::Result<()> {
     paths.iter().try_for_each(|path| File::open(path)?.sync_all())
 }
 
@@ -517,62 +510,6 @@ fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
 /// Empty if it is not UTF-8, which no name of a snapshot is.
 fn to_file_name(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
-}
-
-/// Copies the database in `from` to a file beside the one that it will replace. Repairs the copy if it was not closed
-/// cleanly, and marks it as a copy.
-pub(crate) fn prepare_restore(
-    from: &Path,
-    database: &Path,
-    restored: Option<&RestoredRow>,
-) -> Result<PathBuf, StartupError> {
-    let path = database.with_extension("restored");
-    let made = copy_privately(from, &path).map_err(startup_error(&path)).and_then(|()| {
-        verify_and_mark_copy(&path, restored).map_err(|reason| {
-            let from = from.display().to_string();
-            StartupError::Snapshot { from, reason }
-        })?;
-        sync_all(&[&path]).map_err(startup_error(&path))
-    });
-    if made.is_err()
-        && let Err(error) = if_found(fs::remove_file(&path))
-    {
-        log::warn!("cannot remove {}: {error}", path.display());
-    }
-    made.map(|()| path)
-}
-
-/// Unlike `fs::copy`, this sets the mode only by creating the file, because some shares refuse
-/// `chmod`.
-fn copy_privately(from: &Path, to: &Path) -> io::Result<()> {
-    let mut source = File::open(from)?;
-    // The file of an interrupted restore may have another mode.
-    if_found(fs::remove_file(to))?;
-    let mut copy = File::options().write(true).create_new(true).mode(plan::SECRET_MODE).open(to)?;
-    io::copy(&mut source, &mut copy).map(drop)
-}
-
-/// Replaces `database` by a copy. Keeps the old one as `aside`, and returns whether it existed.
-pub(crate) fn replace_database(
-    copy: &Path,
-    database: &Path,
-    aside: &Path,
-) -> Result<bool, StartupError> {
-    // A link, so that there is a database at any time. Some file systems have none.
-    let link = fs::hard_link(database, aside).or_else(|_| fs::rename(database, aside));
-    let kept = if_found(link).map_err(startup_error(database))?.is_some();
-    fs::rename(copy, database).map_err(startup_error(database))?;
-    let dir = disk::parent_dir(database);
-    sync_all(&[dir]).map_err(startup_error(dir))?;
-    Ok(kept)
-}
-
-/// Fails if the file is damaged or foreign.
-fn verify_and_mark_copy(path: &Path, restored: Option<&RestoredRow>) -> Result<(), String> {
-    let file = OpenOptions::new().read(true).write(true).open(path);
-    let file = file.map_err(|error| error.to_string())?;
-    let backend = FileBackend::new(file).map_err(|error| error.to_string())?;
-    copy::adopt_as_copy(backend, restored).map_err(|error: OpenError| error.to_string())
 }
 
 #[cfg(test)]

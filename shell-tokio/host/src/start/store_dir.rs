@@ -40,11 +40,7 @@ use rustix::fs::FlockOperation;
 
 use crate::{
     clock::Clock,
-    db::{
-        file::PageCacheMisses,
-        journal,
-        snapshots::{self, Snapshots},
-    },
+    db::{file::PageCacheMisses, journal, restore, snapshots::Snapshots},
     disk::{self, StdDisk, ballast::Ballast, if_found, state_files::StateFiles, warn_of_fuse},
     mutex::Mutex,
     start::{
@@ -293,9 +289,9 @@ impl StoreDir {
                 "the replaced database lacks its latest changes, which stay in its journal: {error}"
             );
         }
-        let copy = snapshots::prepare_restore(&file, &database, restored.as_ref())?;
+        let copy = restore::prepare_restore(&file, &database, restored.as_ref())?;
         let aside = store_dir.meta.join(plan::database_backup_name(now));
-        let kept = snapshots::replace_database(&copy, &database, &aside)?;
+        let kept = restore::replace_database(&copy, &database, &aside)?;
         let kept = kept.then(|| aside.display().to_string());
         Ok(messages::restored_message(&file.display().to_string(), kept.as_deref()))
     }
