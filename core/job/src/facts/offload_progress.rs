@@ -326,10 +326,12 @@ pub(crate) async fn owes_references(cx: &Cx) -> Result<bool, PeerError> {
 pub(crate) async fn assess_doubt(cx: &Cx, held: u64) -> Result<DoubtState, PeerError> {
     // After an ordinary change of the layout, the holders have each acknowledged row, and no search is worth a report.
     let forced = cx.view().ring.forced_version();
-    let expects_held_rows = held > 0 || (forced > 0 && forced > read_clean_version(cx).await?);
+    let row = load_progress(cx).await?;
+    // Restored rows are no longer held, but clients get them only after their hand-over.
+    let expects_held_rows = held > 0 || forced > row.clean_version || row.has_restored();
     if expects_held_rows && has_unjudged_rows(cx).await? {
         Ok(DoubtState::Growing)
-    } else if held > 0 && load_progress(cx).await?.unrestorable == held {
+    } else if held > 0 && row.unrestorable == held {
         Ok(DoubtState::Unrestorable)
     } else {
         Ok(DoubtState::Open)

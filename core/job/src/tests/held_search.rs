@@ -8,6 +8,7 @@ use super::{
     tombstones::{blocks_content, merge_op},
     *,
 };
+use crate::facts::offload_progress::{OffloadRow, PROGRESS_ROW};
 
 const OBJECTS: u8 = 20;
 
@@ -68,6 +69,17 @@ fn search_is_reported_before_it_has_found_a_row() {
     let mut cluster = return_with_objects();
     assert_eq!(cluster.count_held(0), 0);
     assert_eq!(read_doubt(&mut cluster), DoubtState::Growing);
+}
+
+#[test]
+fn restored_rows_are_reported_until_their_hand_over_without_a_forced_layout() {
+    let mut cluster = return_with_objects();
+    let clean_version = cluster.hosts[0].view_mut().ring.version();
+    for (restore, doubt) in [(false, DoubtState::Open), (true, DoubtState::Growing)] {
+        let row = OffloadRow { clean_version, restore, ..OffloadRow::default() };
+        cluster.hosts[0].apply_ops(vec![PROGRESS_ROW.set_op(&row)]);
+        assert_eq!(read_doubt(&mut cluster), doubt);
+    }
 }
 
 /// The holders lose a delivered row during `outage`, while the pass waits at a later one.

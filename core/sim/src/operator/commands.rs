@@ -249,6 +249,7 @@ impl Operator<'_> {
                 !node.is_up || node.recovering || node.may_lack_writes || node.unconfirmed_rows > 0
             };
             if !status.waiting_for.is_empty()
+                || status.problems.iter().any(|it| it.code == code::PENDING_SEARCH.name)
                 || status.nodes.iter().any(is_busy)
                 || status.copying.blocks > status.copying.failed
                 || versions[0] != status.layout_version
