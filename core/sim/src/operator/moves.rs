@@ -188,6 +188,8 @@ impl Operator<'_> {
             Move::Start => self.start_all()?,
             Move::Recover => _ = self.recover_layout(host),
             Move::Skip => self.skip_dead_nodes(host),
+            // A first layout at a wiped node would create a second store, which shares nothing.
+            Move::Replace | Move::Grow if !self.has_layout(host) => {}
             Move::Replace => self.replace_node(host),
             Move::Grow => _ = self.assign_all(host),
             Move::ChoosePrimary => self.choose_primary_zone(host),
@@ -227,6 +229,10 @@ impl Operator<'_> {
             Move::DeleteLost => self.delete_lost_objects()?,
         }
         Ok(())
+    }
+
+    fn has_layout(&self, host: usize) -> bool {
+        self.stress.cluster.hosts[host].view().is_some_and(|view| view.ring.version() > 0)
     }
 
     /// Some hosts, but not all of them.
