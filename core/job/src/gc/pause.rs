@@ -210,8 +210,7 @@ impl PauseRow {
         let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
         self.loss_version = facts.loss_version.or(self.loss_version);
         let has_ended_long_recovery = self.follow_recovery(facts);
-        let is_in_doubt =
-            !facts.problems.is_empty() || facts.awaits_check || self.is_recovery_long;
+        let is_in_doubt = !facts.problems.is_empty() || facts.awaits_check || self.is_recovery_long;
         let has_new_doubt = match &self.doubt {
             Some(doubt) => doubt.has_new_loss(facts),
             None => is_in_doubt,

@@ -231,7 +231,7 @@ impl HandOver<'_> {
                         let wanted = data.map(|(position, data)| Guard::Wanted { position, data });
                         batch.guards.extend(wanted);
                         batch.ops.push(op);
-                        batch.ops.extend(row.plan_delete_marker(table));
+                        batch.ops.extend(row.plan_version_row(table));
                         sent.push(at);
                     }
                     SendDecision::Never => {}

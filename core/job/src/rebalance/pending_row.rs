@@ -8,10 +8,7 @@ use mews_base::{
 };
 use mews_store::{
     Guard, Op, Stored, Table, digest,
-    table::{
-        self, key, merge,
-        object::{Content, ObjectRow},
-    },
+    table::{self, key, merge, object::ObjectRow},
 };
 
 use crate::{
@@ -202,25 +199,23 @@ impl PendingRow {
         SendDecision::Send(unchanged, Op::Merge { table, key, value, inline })
     }
 
-    /// The delete marker that must accompany an old tombstone of an object with versions. The
-    /// holders lack the marker's own row, so that row counts as deleted and is never sent. Without
-    /// the marker, they would list a latest version that no GET finds.
-    pub(super) fn plan_delete_marker(&self, table: Table) -> Option<Op> {
+    /// The version or delete marker that must accompany an old row of an object with versions. The
+    /// holders lack the version's own row, so that row counts as deleted and is never sent. Without
+    /// the version, a GET and the list of versions would disagree about the latest one.
+    pub(super) fn plan_version_row(&self, table: Table) -> Option<Op> {
         if table != Table::Object || !self.may_be_deleted {
             return None;
         }
         let row: ObjectRow = table::decode(table, &self.value).ok()?;
-        if row.content != Content::Deleted {
-            return None;
-        }
-        let (key, marker) = row.to_version_row(&self.key, false)?;
-        Some(Op::Merge { table, key, value: table::encode(&marker), inline: None })
+        let (key, version) = row.to_version_row(&self.key, false)?;
+        // An inline payload arrives with the object's row.
+        Some(Op::Merge { table, key, value: table::encode(&version), inline: None })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use mews_store::table::object::Meta;
+    use mews_store::table::object::{Content, Meta};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use mews_base::id::BucketId;
 use mews_cluster::placement::layout::Layout;
 use mews_store::table::{
     access::{AliasRow, Lww},
-    object::{BlockListRef, Content, Meta, ObjectRow},
+    object::{BlockListRef, Content, Meta, ObjectRow, VersionSlot},
 };
 
 use super::{
@@ -114,6 +114,35 @@ fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
     }
     let sound = [0, 1, 2, 3, 4].map(|index| cluster.hosts[index].is_block_intact(block.hash()));
     assert_eq!(sound, [false, false, true, true, true]);
+}
+
+#[test]
+fn an_old_object_that_replaces_that_of_the_holders_brings_its_version() {
+    let mut cluster = Cluster::with_old_layout();
+    let [earlier, later] = [1, 2].map(|number| version_now(&cluster, number));
+    for index in [2, 3, 4] {
+        cluster.hosts[index].apply_ops(vec![object_op(b"key", earlier, inline_content())]);
+    }
+    let row_key = key::object(BUCKET, 0, b"key");
+    let row = ObjectRow { slot: Some(VersionSlot::Id), ..ObjectRow::new(later, inline_content()) };
+    let (version_key, version) = row.to_version_row(&row_key, false).unwrap();
+    let merge_op = |key: &[u8], row: &ObjectRow| Op::Merge {
+        table: Table::Object,
+        key: key.to_vec(),
+        value: table::encode(row),
+        inline: Some(b"x".to_vec().into()),
+    };
+    cluster.write_to_old_quorum(&[merge_op(&row_key, &row), merge_op(&version_key, &version)]);
+    cluster.elapse(7 * DAY);
+    cluster.apply_forced_layout();
+    cluster.run(0, Job::Offload);
+    for index in [2, 3, 4] {
+        let version_key = version_key.clone();
+        let found = cluster.run_flow(index, |cx| async move {
+            crate::rows::get_value(&cx, Table::Object, &version_key).await
+        });
+        assert!(found.unwrap().is_some(), "node {index}");
+    }
 }
 
 /// A write that reached only a node that was about to leave the layout, and was never acknowledged: the new holders knew of
