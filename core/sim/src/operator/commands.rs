@@ -194,8 +194,10 @@ impl Operator<'_> {
 
     /// Gives any answer to each remedy of a host, whether it is true or not. Deletes only held rows that cannot be
     /// restored. That excuses no key, because the status has said that their data is gone already.
-    pub(super) fn follow_advice(&mut self, host: usize) -> Result<(), String> {
-        let Some(status) = self.read_status(host) else { return Ok(()) };
+    /// Returns whether it has begun a restoration.
+    pub(super) fn follow_advice(&mut self, host: usize) -> Result<bool, String> {
+        let Some(status) = self.read_status(host) else { return Ok(false) };
+        let mut is_restoring = false;
         for problem in status.problems {
             let Some(remedy) = problem.remedy else { continue };
             // No address changes here.
@@ -220,11 +222,12 @@ impl Operator<'_> {
                     self.expect_answer_about_held_rows(host, &remedy, choice)?;
                 }
                 self.expect_choice(choice, &plan)?;
-                _ = self.take_step(&plan);
+                let is_taken = self.take_step(&plan).is_ok();
+                is_restoring |= is_taken && choice.kind == ChoiceKind::Restore;
                 self.follow_fire()?;
             }
         }
-        Ok(())
+        Ok(is_restoring)
     }
 
     /// `mews node ban --keep` for all nodes, at each host that locks one out: no machine was really stolen.

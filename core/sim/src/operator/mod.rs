@@ -291,12 +291,15 @@ impl<'a> Operator<'a> {
             }
             self.lift_bans();
             self.wait(3 * MINUTE)?;
+            let mut is_restoring = false;
             for host in self.list_hosts() {
-                self.follow_advice(host)?;
+                is_restoring |= self.follow_advice(host)?;
             }
             match self.find_obstacle()? {
                 Some(found) => obstacle = found,
                 None if self.assign_all(0) => {}
+                // A restored version that a promotion has hidden becomes current a minute later.
+                None if is_restoring => obstacle = "objects are being restored".to_owned(),
                 None => match self.find_failed_fetch()? {
                     Some(found) => obstacle = found,
                     None => return Ok(()),

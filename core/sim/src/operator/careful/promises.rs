@@ -311,6 +311,11 @@ impl CarefulOperator<'_> {
         if self.count_open_sites() == Some(1) {
             expected.push(code::ONLY_RELAY);
         }
+        if self.check_silence(&expected).is_ok() {
+            return Ok(());
+        }
+        // The machines may have been suspended between a new connection and its gossip.
+        self.operator.wait(2 * SECOND)?;
         self.check_silence(&expected)
     }
 
