@@ -81,15 +81,19 @@ pub(crate) async fn is_check_late(cx: &Cx) -> Result<bool, PeerError> {
     {
         return Ok(false);
     }
-    // A new node adopts the time of an old recovery, but has no file from before its first check.
-    let ended = Repair::Objects.ended_row().read_sound(cx).await?;
-    if ended.is_none_or(|ended| ended >= last.after(RECHECK_DELAY)) {
-        return Ok(false);
+    // Read in the order of the stages, so that no step falls between two reads: the check is not
+    // yet requested, is requested, or runs. A cancelled check is in none of them.
+    let is_to_begin =
+        handled_row().read_sound(cx).await? != Some(last) || DUE_ROW.exists(cx).await?;
+    for repair in [Repair::References, Repair::Objects] {
+        let is_pending = is_to_begin || repair.progress_row().exists(cx).await?;
+        // A new node adopts the time of an old recovery, but has no file from that time.
+        let ended = repair.ended_row().read_sound(cx).await?;
+        if is_pending && ended.is_some_and(|ended| ended < last.after(RECHECK_DELAY)) {
+            return Ok(true);
+        }
     }
-    // The rows follow each other in this order. None is left of a cancelled check.
-    Ok(handled_row().read_sound(cx).await? != Some(last)
-        || DUE_ROW.exists(cx).await?
-        || Repair::Objects.progress_row().exists(cx).await?)
+    Ok(false)
 }
 
 /// Whether a check has met a wrong drop that no problem reports yet. A dropped reference of listed

@@ -70,6 +70,9 @@ pub struct PauseRow {
     /// That recovery or hand-over was still seen after [`SHORT_RECOVERY_MAX`].
     #[serde(rename = "l")]
     is_recovery_long: bool,
+    /// The last review has found the check after a recovery late.
+    #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
+    is_check_late: bool,
 }
 
 mews_store::impl_decode!(PauseRow);
@@ -101,8 +104,10 @@ struct Facts {
     now: Option<Timestamp>,
     /// The codes of the problems that put data in doubt.
     problems: Vec<String>,
-    /// See [`OwnFindings::awaits_check`].
-    awaits_check: bool,
+    /// See [`OwnFindings::has_open_finding`].
+    has_open_finding: bool,
+    /// See [`OwnFindings::is_check_late`].
+    is_check_late: bool,
     /// The dates of the reported losses.
     loss_dates: Vec<Timestamp>,
     /// `None` before the first layout.
@@ -210,12 +215,16 @@ impl PauseRow {
         let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
         self.loss_version = facts.loss_version.or(self.loss_version);
         let has_ended_long_recovery = self.follow_recovery(facts);
-        let is_in_doubt = !facts.problems.is_empty() || facts.awaits_check || self.is_recovery_long;
+        let has_begun_late_check = self.follow_check(facts);
+        let is_in_doubt = !facts.problems.is_empty()
+            || facts.has_open_finding
+            || self.is_recovery_long
+            || self.is_check_late;
         let has_new_doubt = match &self.doubt {
             Some(doubt) => doubt.has_new_loss(facts),
             None => is_in_doubt,
         };
-        if has_lost_nodes || has_ended_long_recovery || has_new_doubt {
+        if has_lost_nodes || has_ended_long_recovery || has_begun_late_check || has_new_doubt {
             self.doubt = Some(DoubtPeriod::default());
             self.skips_wait = false;
         }
@@ -238,8 +247,18 @@ impl PauseRow {
             return false;
         }
         self.recovery_since = None;
-        let is_cut_short = self.doubt.as_ref().is_some_and(|doubt| doubt.is_cut_short);
-        std::mem::take(&mut self.is_recovery_long) && !is_cut_short
+        std::mem::take(&mut self.is_recovery_long) && !self.is_cut_short()
+    }
+
+    /// Returns whether the check after a recovery has just turned out to be late. It needs a period
+    /// of its own, because the outage that has delayed it may have outlasted the present pause.
+    fn follow_check(&mut self, facts: &Facts) -> bool {
+        let was_late = std::mem::replace(&mut self.is_check_late, facts.is_check_late);
+        facts.is_check_late && !was_late && !self.is_cut_short()
+    }
+
+    fn is_cut_short(&self) -> bool {
+        self.doubt.as_ref().is_some_and(|doubt| doubt.is_cut_short)
     }
 
     fn summarize_pause(&self, facts: &Facts) -> Option<PauseSummary> {
@@ -263,8 +282,10 @@ struct PauseMemory {
 pub(crate) struct OwnFindings<'a> {
     pub problems: &'a [Problem],
     pub held_rows: u64,
-    /// The check after a recovery is late, or has met a wrong drop that is no problem yet.
-    pub awaits_check: bool,
+    /// A repair has met a wrong drop that is no problem yet.
+    pub has_open_finding: bool,
+    /// The check after a recovery should long have ended.
+    pub is_check_late: bool,
 }
 
 pub(crate) struct PauseReview {
@@ -366,7 +387,8 @@ fn collect_facts(
     Facts {
         now,
         problems,
-        awaits_check: own.awaits_check,
+        has_open_finding: own.has_open_finding,
+        is_check_late: own.is_check_late,
         loss_dates: losses.filter_map(|loss| loss.since).collect(),
         loss_version: if has_layout { Some(status.lineage.last_loss_version()) } else { None },
         is_recovering,

@@ -80,7 +80,8 @@ fn nothing_expires_by_a_time_at_which_nobody_has_looked_for_doubts() {
 
 #[test]
 fn outage_before_the_check_of_a_recovery_keeps_deleted_data_for_a_day_after_the_check() {
-    for (has_checked_in_time, blocks_left) in [(true, 0), (false, 3)] {
+    // The last snapshot before the outage holds one block for four more days.
+    for (has_checked_in_time, blocks_left) in [(true, 1), (false, 3)] {
         let mut host = host_with_holds_and_trash(2);
         let check = |host: &mut Host| {
             host.run(Job::Watch);
@@ -95,7 +96,7 @@ fn outage_before_the_check_of_a_recovery_keeps_deleted_data_for_a_day_after_the_
         host.elapse(7 * DAY);
         check(&mut host);
         assert_eq!(pass_time(&mut host, MINUTE).1, blocks_left);
-        assert_eq!(pass_time(&mut host, DAY + HOUR).1, 0);
+        assert_eq!(pass_time(&mut host, DAY + HOUR).1, 1);
     }
 }
 

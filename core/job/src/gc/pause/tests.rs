@@ -127,6 +127,19 @@ fn short_recovery_adds_no_time_even_before_an_outage() {
 }
 
 #[test]
+fn late_check_keeps_data_although_an_outage_has_outlasted_the_pause() {
+    let late = |number| Facts { is_check_late: true, ..clear(number) };
+    check_reviews(&[
+        (doubt(0), false),
+        (clear(0), false),
+        (Facts { now: None, ..late(20) }, false),
+        (late(20), false),
+        (clear(20), false),
+        (clear(21), true),
+    ]);
+}
+
+#[test]
 fn restart_does_not_forget_the_age_of_a_recovery() {
     let started = Facts { is_recovering: true, ..clear(3) };
     check_reviews(&[
