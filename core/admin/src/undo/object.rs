@@ -85,7 +85,7 @@ pub(super) enum ObjectOutcome {
     Occupied(Box<Meta>),
     /// The key keeps older contents, although the candidate could return.
     Overwritten,
-    /// The key keeps older contents, and the candidate is not known to be complete.
+    /// The key keeps older contents, and the candidate is incomplete.
     FallenBack,
     /// It was created after `since`, and the request leaves such objects out.
     Skipped,
@@ -121,11 +121,11 @@ impl ObjectUndo<'_> {
     /// Afterwards, `wanted` has the candidate to which the outcome belongs.
     pub(super) async fn undo_object(&self, wanted: &mut WantedObject<'_>) -> ObjectOutcome {
         if wanted.may_have_fallen_back {
-            let is_complete = Box::pin(self.is_complete(wanted)).await;
-            return if is_complete {
-                ObjectOutcome::Overwritten
-            } else {
-                ObjectOutcome::FallenBack
+            return match Box::pin(self.check_candidate(wanted)).await {
+                Ok(()) => ObjectOutcome::Overwritten,
+                Err(omission) if omission.is_incomplete() => ObjectOutcome::FallenBack,
+                // A timeout proves no fallback, and `--overwrite` might bring ciphertext back.
+                Err(omission) => ObjectOutcome::Rejected(Judgement::Omitted(omission)),
             };
         }
         let outcome = self.undo_version(wanted).await;
@@ -144,13 +144,14 @@ impl ObjectUndo<'_> {
 
     /// An undo falls back only from an incomplete candidate. No row tells its write from that of a
     /// sync that has uploaded the older contents again.
-    async fn is_complete(&self, wanted: &WantedObject<'_>) -> bool {
+    async fn check_candidate(&self, wanted: &WantedObject<'_>) -> Result<(), Omission> {
         let arrival = self.build_arrival(wanted, &self.target.row, None);
-        let judgement = judge_candidate(&wanted.candidate, &arrival);
-        if matches!(judgement, Judgement::Omitted(omission) if omission.is_incomplete()) {
-            return false;
+        if let Judgement::Omitted(omission) = judge_candidate(&wanted.candidate, &arrival)
+            && omission.is_incomplete()
+        {
+            return Err(omission);
         }
-        check_contents(&self.build_reader(wanted), &wanted.candidate.sighting.row).await.is_ok()
+        check_contents(&self.build_reader(wanted), &wanted.candidate.sighting.row).await
     }
 
     async fn undo_version(&self, wanted: &WantedObject<'_>) -> ObjectOutcome {
