@@ -14,7 +14,8 @@ use mews_store::{
 use super::{
     hand_over::{HandOver, has_write_quorum},
     pending_row::{
-        HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row, mark_unreferenced,
+        HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row,
+        mark_foreign_promotions, mark_unreferenced,
     },
 };
 use crate::{
@@ -51,6 +52,9 @@ impl HandOver<'_> {
             Box::pin(self.mark_unpublished(table, &mut full_rows)).await?;
         }
         mark_unreferenced(table, &mut full_rows, &answers);
+        if table == Table::Object {
+            mark_foreign_promotions(&mut full_rows, &answers);
+        }
         self.mark_dropped(sets, &mut full_rows).await;
         if table == Table::BlockRef {
             self.mark_listed(&mut full_rows, &answers).await?;

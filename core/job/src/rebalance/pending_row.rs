@@ -8,7 +8,10 @@ use mews_base::{
 };
 use mews_store::{
     Guard, Op, Stored, Table, digest,
-    table::{self, key, merge, object::ObjectRow},
+    table::{
+        self, key, merge,
+        object::{Content, ObjectRow},
+    },
 };
 
 use crate::{
@@ -88,6 +91,24 @@ pub(super) fn mark_unreferenced(
                 // A damaged row may have named it.
                 Err(_) => true,
             });
+        }
+    }
+}
+
+/// Marks old promotions of inline objects as incomplete, unless a holder has made the same version
+/// current. Clients may have deleted that version on the holders, which promote for themselves.
+/// For an object with blocks, [`mark_unreferenced`] has the same effect.
+pub(super) fn mark_foreign_promotions(
+    rows: &mut [Option<PendingRow>],
+    answers: &BTreeMap<NodeId, Testimony>,
+) {
+    for (at, row) in rows.iter_mut().enumerate() {
+        let Some(row) = row.as_mut().filter(|row| row.may_be_deleted) else { continue };
+        let Ok(ours) = table::decode::<ObjectRow>(Table::Object, &row.value) else { continue };
+        if ours.is_promoted() && matches!(ours.content, Content::Inline(_)) {
+            let theirs = answers.values().filter_map(|answer| answer.values.get(at)?.as_ref());
+            let mut theirs = theirs.flat_map(|it| table::decode::<ObjectRow>(Table::Object, it));
+            row.is_complete &= theirs.any(|theirs| theirs.version == ours.version);
         }
     }
 }
@@ -215,7 +236,7 @@ impl PendingRow {
 
 #[cfg(test)]
 mod tests {
-    use mews_store::table::object::{Content, Meta};
+    use mews_store::table::object::Meta;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use mews_base::id::BucketId;
 use mews_cluster::placement::layout::Layout;
 use mews_store::table::{
     access::{AliasRow, Lww},
-    object::{BlockListRef, Content, Meta, ObjectRow, VersionSlot},
+    object::{BlockListRef, Content, Meta, ObjectRow, VersionPlace, VersionSlot},
 };
 
 use super::{
@@ -116,15 +116,17 @@ fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
     assert_eq!(sound, [false, false, true, true, true]);
 }
 
-#[test]
-fn an_old_object_that_replaces_that_of_the_holders_brings_its_version() {
+/// Hands over a week-old inline object with versioning, which is later than that of the holders.
+/// Returns the number of holders that then have the row of its version.
+fn count_handed_over_versions(promoted: Option<Box<VersionPlace>>) -> usize {
     let mut cluster = Cluster::with_old_layout();
     let [earlier, later] = [1, 2].map(|number| version_now(&cluster, number));
     for index in [2, 3, 4] {
         cluster.hosts[index].apply_ops(vec![object_op(b"key", earlier, inline_content())]);
     }
     let row_key = key::object(BUCKET, 0, b"key");
-    let row = ObjectRow { slot: Some(VersionSlot::Id), ..ObjectRow::new(later, inline_content()) };
+    let slot = Some(VersionSlot::Id);
+    let row = ObjectRow { slot, promoted, ..ObjectRow::new(later, inline_content()) };
     let (version_key, version) = row.to_version_row(&row_key, false).unwrap();
     let merge_op = |key: &[u8], row: &ObjectRow| Op::Merge {
         table: Table::Object,
@@ -136,13 +138,24 @@ fn an_old_object_that_replaces_that_of_the_holders_brings_its_version() {
     cluster.elapse(7 * DAY);
     cluster.apply_forced_layout();
     cluster.run(0, Job::Offload);
-    for index in [2, 3, 4] {
+    let has_version = |index: &usize| {
         let version_key = version_key.clone();
-        let found = cluster.run_flow(index, |cx| async move {
+        let found = cluster.run_flow(*index, |cx| async move {
             crate::rows::get_value(&cx, Table::Object, &version_key).await
         });
-        assert!(found.unwrap().is_some(), "node {index}");
-    }
+        found.unwrap().is_some()
+    };
+    (2..5).filter(has_version).count()
+}
+
+#[test]
+fn an_old_object_that_replaces_that_of_the_holders_brings_its_version() {
+    assert_eq!(count_handed_over_versions(None), 3);
+}
+
+#[test]
+fn an_old_promotion_revives_no_version_that_the_holders_lack() {
+    assert_eq!(count_handed_over_versions(Some(Box::default())), 0);
 }
 
 /// A write that reached only a node that was about to leave the layout, and was never acknowledged: the new holders knew of
