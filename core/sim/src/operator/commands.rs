@@ -8,6 +8,8 @@ use mews_core::{
         call::Call,
     },
     problem::code,
+    store::Table,
+    table::{decode, queue::QueueItem},
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -194,10 +196,8 @@ impl Operator<'_> {
 
     /// Gives any answer to each remedy of a host, whether it is true or not. Deletes only held rows that cannot be
     /// restored. That excuses no key, because the status has said that their data is gone already.
-    /// Returns whether it has begun a restoration.
-    pub(super) fn follow_advice(&mut self, host: usize) -> Result<bool, String> {
-        let Some(status) = self.read_status(host) else { return Ok(false) };
-        let mut is_restoring = false;
+    pub(super) fn follow_advice(&mut self, host: usize) -> Result<(), String> {
+        let Some(status) = self.read_status(host) else { return Ok(()) };
         for problem in status.problems {
             let Some(remedy) = problem.remedy else { continue };
             // No address changes here.
@@ -222,12 +222,11 @@ impl Operator<'_> {
                     self.expect_answer_about_held_rows(host, &remedy, choice)?;
                 }
                 self.expect_choice(choice, &plan)?;
-                let is_taken = self.take_step(&plan).is_ok();
-                is_restoring |= is_taken && choice.kind == ChoiceKind::Restore;
+                _ = self.take_step(&plan);
                 self.follow_fire()?;
             }
         }
-        Ok(is_restoring)
+        Ok(())
     }
 
     /// `mews node ban --keep` for all nodes, at each host that locks one out: no machine was really stolen.
@@ -240,6 +239,18 @@ impl Operator<'_> {
                 self.command(host, Call::BanNodes, &json!({ "nodes": [], "members": members }));
             }
         }
+    }
+
+    /// A restored version that a promotion has hidden becomes current only a minute later.
+    pub(super) fn has_queued_promotion(&self) -> Result<bool, String> {
+        let is_promotion =
+            |job: &Vec<u8>| matches!(decode(Table::Queue, job), Ok(QueueItem::Promote { .. }));
+        for host in &self.stress.cluster.hosts {
+            if host.read_rows(Table::Queue)?.values().any(is_promotion) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The reason why the cluster has not settled, if there is one.

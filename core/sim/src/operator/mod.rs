@@ -291,15 +291,15 @@ impl<'a> Operator<'a> {
             }
             self.lift_bans();
             self.wait(3 * MINUTE)?;
-            let mut is_restoring = false;
             for host in self.list_hosts() {
-                is_restoring |= self.follow_advice(host)?;
+                self.follow_advice(host)?;
             }
             match self.find_obstacle()? {
                 Some(found) => obstacle = found,
                 None if self.assign_all(0) => {}
-                // A restored version that a promotion has hidden becomes current a minute later.
-                None if is_restoring => obstacle = "objects are being restored".to_owned(),
+                None if self.has_queued_promotion()? => {
+                    obstacle = "a promotion is queued".to_owned();
+                }
                 None => match self.find_failed_fetch()? {
                     Some(found) => obstacle = found,
                     None => return Ok(()),

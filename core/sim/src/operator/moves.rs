@@ -193,7 +193,7 @@ impl Operator<'_> {
             Move::Replace => self.replace_node(host),
             Move::Grow => _ = self.assign_all(host),
             Move::ChoosePrimary => self.choose_primary_zone(host),
-            Move::FollowAdvice => _ = self.follow_advice(host)?,
+            Move::FollowAdvice => self.follow_advice(host)?,
             Move::WipeDrained => self.wipe_drained(host)?,
             Move::Discard => self.discard_held_rows(host)?,
             Move::BackUp => self.back_up()?,

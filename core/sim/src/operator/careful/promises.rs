@@ -314,7 +314,8 @@ impl CarefulOperator<'_> {
         if self.check_silence(&expected).is_ok() {
             return Ok(());
         }
-        // The machines may have been suspended between a new connection and its gossip.
+        // The machines may have been suspended between a new direct connection and its gossip.
+        self.check_silence(&[&expected[..], &[code::RELAYED_IN_ZONE]].concat())?;
         self.operator.wait(2 * SECOND)?;
         self.check_silence(&expected)
     }
