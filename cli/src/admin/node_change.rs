@@ -170,7 +170,11 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
     if node.role.is_some() {
         return WaitStatus::Failed(format!("{name} was put to use again; keep it running"));
     }
-    if node.is_needed_as_relay {
+    let down = list_down_nodes(status);
+    // The return of a node decides whether it still needs the relay.
+    let awaits_node = list_causes(status)
+        .any(|it| it.problem.subject.node.iter().any(|node| down.contains(node)));
+    if node.is_needed_as_relay && !awaits_node {
         return WaitStatus::Failed(format!(
             "{name} has handed over its data, but other nodes reach each other only through it. Keep \
              it running; `mews status` says how to end that"
@@ -180,7 +184,6 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
     if node.may_be_switched_off.unwrap_or(!node.draining) {
         return WaitStatus::Complete(advise_switching_off(name));
     }
-    let down = list_down_nodes(status);
     let may_delay = |node: &String| node == id || down.contains(node);
     let obstacle = list_causes(status).find(|it| {
         it.problem.subject.node.iter().any(may_delay) || it.problem.code == code::DISK_FULL.name

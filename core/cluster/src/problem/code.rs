@@ -308,7 +308,7 @@ codes! {
         way: Ask(Question::MachineOrWait, "Keep all nodes running.");
     PENDING_SEARCH = "pending-search": Warning, Hours, Outage, Sound,
         meaning: "After a recovery, a node has yet to check whether it holds objects that exist on \
-            no other node.",
+            no other node, or to hand over those that you have restored.",
         summary: "{node} is searching for objects that are no longer in the store.",
         way: Wait("Keep all nodes running.");
     NODE_REFUSED = "node-refused": Warning, Soon, Separation, Sound,
@@ -319,8 +319,8 @@ codes! {
 
     // Forks.
     FORK = "fork": Critical, Soon, Separation, InDoubt,
-        meaning: "Split brain: nodes that you declared destroyed are running as a second group and \
-            serving different data.",
+        meaning: "Split brain: two groups of nodes have conflicting layouts and serve different \
+            data, usually because nodes that you declared destroyed are running.",
         summary: "Two groups of nodes have been running separately and are not exchanging data.",
         way: Ask(Question::Fork, "Start all machines that still exist, then run `mews fix`.");
     DUPLICATE_NODE = "duplicate-node": Error, Soon, Separation, Sound,

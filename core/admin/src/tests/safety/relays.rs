@@ -175,6 +175,17 @@ fn a_node_that_never_had_a_role_is_not_given_away_while_it_is_the_relay_to_a_dra
 }
 
 #[test]
+fn the_status_names_a_removed_relay_that_only_a_draining_node_needs() {
+    let mut status = build_three_copies("aaabG");
+    open_ports(&mut status, &[4]);
+    complete_change(&mut status, &remove_node(3));
+    complete_change(&mut status, &remove_node(4));
+    status.nodes[3].handed_over = None;
+    assert!(!status.can_release(id(4)));
+    assert!(status.list_problems().iter().any(|problem| problem.code == "only-relay"));
+}
+
+#[test]
 fn the_only_relay_to_a_member_that_is_down_is_not_released() {
     let mut status = build_three_copies("aabG");
     open_ports(&mut status, &[3]);

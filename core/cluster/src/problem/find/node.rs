@@ -115,7 +115,10 @@ impl CheckedNode<'_> {
         if !self.is_searching() || self.node.unconfirmed_rows > 0 {
             return None;
         }
-        let seen = format!("{} is searching for objects that exist on no other node.", self.name);
+        let seen = format!(
+            "{} is searching for objects that exist on no other node, or handing them over.",
+            self.name
+        );
         Some(code::PENDING_SEARCH.report(Subject::Node, seen))
     }
 

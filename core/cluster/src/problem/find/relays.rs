@@ -43,6 +43,14 @@ fn find_only_relay(status: &Status) -> Option<Problem> {
         sentences.push(sentence);
         extents.push(relays.list_names().join(", "));
     }
+    // No request may need such a relay, and yet the status does not release it.
+    let mut leaving = status.list_leaving_relays();
+    leaving.retain(|node| !relays.nodes.contains(node));
+    for name in leaving.into_iter().map(format_id) {
+        sentences
+            .push(format!("{name} has left, but some nodes reach each other only through it."));
+        extents.push(name);
+    }
     let mut after_moves = status.find_needed_after_moves();
     after_moves.nodes.retain(|node| !relays.nodes.contains(node));
     after_moves.zones.retain(|zone| !relays.zones.contains(zone));
