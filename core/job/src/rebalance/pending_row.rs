@@ -97,7 +97,8 @@ pub(super) fn mark_unreferenced(
 
 /// Marks old promotions of inline objects as incomplete, unless a holder has made the same version
 /// current. Clients may have deleted that version on the holders, which promote for themselves.
-/// For an object with blocks, [`mark_unreferenced`] has the same effect.
+/// For an object with blocks, [`mark_unreferenced`] has the same effect. A promoted delete marker
+/// stays complete unless a holder has a later version, because only this node may have the marker.
 pub(super) fn mark_foreign_promotions(
     rows: &mut [Option<PendingRow>],
     answers: &BTreeMap<NodeId, Testimony>,
@@ -105,11 +106,16 @@ pub(super) fn mark_foreign_promotions(
     for (at, row) in rows.iter_mut().enumerate() {
         let Some(row) = row.as_mut().filter(|row| row.may_be_deleted) else { continue };
         let Ok(ours) = table::decode::<ObjectRow>(Table::Object, &row.value) else { continue };
-        if ours.is_promoted() && matches!(ours.content, Content::Inline(_)) {
-            let theirs = answers.values().filter_map(|answer| answer.values.get(at)?.as_ref());
-            let mut theirs = theirs.flat_map(|it| table::decode::<ObjectRow>(Table::Object, it));
-            row.is_complete &= theirs.any(|theirs| theirs.version == ours.version);
+        if !ours.is_promoted() {
+            continue;
         }
+        let theirs = answers.values().filter_map(|answer| answer.values.get(at)?.as_ref());
+        let mut theirs = theirs.flat_map(|it| table::decode::<ObjectRow>(Table::Object, it));
+        row.is_complete &= match ours.content {
+            Content::Inline(_) => theirs.any(|theirs| theirs.version == ours.version),
+            Content::Deleted => theirs.all(|theirs| theirs.version <= ours.version),
+            _ => true,
+        };
     }
 }
 

@@ -5,7 +5,7 @@ use mews_base::id::BucketId;
 use mews_cluster::placement::layout::Layout;
 use mews_store::table::{
     access::{AliasRow, Lww},
-    object::{BlockListRef, Content, Meta, ObjectRow, VersionPlace, VersionSlot},
+    object::{BlockListRef, Content, Meta, ObjectRow, VersionSlot},
 };
 
 use super::{
@@ -116,23 +116,32 @@ fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
     assert_eq!(sound, [false, false, true, true, true]);
 }
 
-/// Hands over a week-old inline object with versioning, which is later than that of the holders.
-/// Returns the number of holders that then have the row of its version.
-fn count_handed_over_versions(promoted: Option<Box<VersionPlace>>) -> usize {
+fn build_version(version: VersionId, content: Content) -> ObjectRow {
+    ObjectRow { slot: Some(VersionSlot::Id), ..ObjectRow::new(version, content) }
+}
+
+/// The row that makes `kept` current after the deletion of the version `deleted`.
+fn build_promotion(kept: ObjectRow, deleted: VersionId, ballot: VersionId) -> ObjectRow {
+    let base = build_version(deleted, inline_content());
+    ObjectRow::promotion(kept, Some(&base), ballot, Timestamp(0))
+}
+
+/// Hands over a week-old row, which `build_row` makes from five ascending versions. The holders
+/// have the second version. Returns the number of holders that then have the row's version.
+fn count_handed_over_versions(build_row: impl Fn([VersionId; 5]) -> ObjectRow) -> usize {
     let mut cluster = Cluster::with_old_layout();
-    let [earlier, later] = [1, 2].map(|number| version_now(&cluster, number));
+    let versions = [1, 2, 3, 4, 5].map(|number| version_now(&cluster, number));
     for index in [2, 3, 4] {
-        cluster.hosts[index].apply_ops(vec![object_op(b"key", earlier, inline_content())]);
+        cluster.hosts[index].apply_ops(vec![object_op(b"key", versions[1], inline_content())]);
     }
     let row_key = key::object(BUCKET, 0, b"key");
-    let slot = Some(VersionSlot::Id);
-    let row = ObjectRow { slot, promoted, ..ObjectRow::new(later, inline_content()) };
+    let row = build_row(versions);
     let (version_key, version) = row.to_version_row(&row_key, false).unwrap();
     let merge_op = |key: &[u8], row: &ObjectRow| Op::Merge {
         table: Table::Object,
         key: key.to_vec(),
         value: table::encode(row),
-        inline: Some(b"x".to_vec().into()),
+        inline: matches!(row.content, Content::Inline(_)).then(|| b"x".to_vec().into()),
     };
     cluster.write_to_old_quorum(&[merge_op(&row_key, &row), merge_op(&version_key, &version)]);
     cluster.elapse(7 * DAY);
@@ -150,12 +159,25 @@ fn count_handed_over_versions(promoted: Option<Box<VersionPlace>>) -> usize {
 
 #[test]
 fn an_old_object_that_replaces_that_of_the_holders_brings_its_version() {
-    assert_eq!(count_handed_over_versions(None), 3);
+    assert_eq!(count_handed_over_versions(|ids| build_version(ids[2], inline_content())), 3);
 }
 
 #[test]
 fn an_old_promotion_revives_no_version_that_the_holders_lack() {
-    assert_eq!(count_handed_over_versions(Some(Box::default())), 0);
+    for content in [inline_content(), Content::Marker] {
+        let promote = |ids: [VersionId; 5]| {
+            build_promotion(build_version(ids[0], content.clone()), ids[1], ids[2])
+        };
+        assert_eq!(count_handed_over_versions(promote), 0, "{content:?}");
+    }
+}
+
+#[test]
+fn a_promoted_delete_marker_that_the_holders_never_had_stays_in_force() {
+    let promote = |ids: [VersionId; 5]| {
+        build_promotion(build_version(ids[2], Content::Marker), ids[3], ids[4])
+    };
+    assert_eq!(count_handed_over_versions(promote), 3);
 }
 
 /// A write that reached only a node that was about to leave the layout, and was never acknowledged: the new holders knew of
