@@ -70,9 +70,10 @@ pub struct PauseRow {
     /// That recovery or hand-over was still seen after [`SHORT_RECOVERY_MAX`].
     #[serde(rename = "l")]
     is_recovery_long: bool,
-    /// The last review has found the check after a recovery late.
-    #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
-    is_check_late: bool,
+    /// The period of a late check after a recovery. An outage may have used up the pause of
+    /// `doubt`, and renewing that pause would give an unanswered warning another 14 days.
+    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
+    late_check: Option<DoubtPeriod>,
 }
 
 mews_store::impl_decode!(PauseRow);
@@ -139,9 +140,13 @@ impl DoubtPeriod {
         has_later_date || (is_first_finding && !self.is_pausing(facts.now))
     }
 
+    fn record_dates(&mut self, now: Option<Timestamp>, is_in_doubt: bool) {
+        self.since = self.since.or(now);
+        self.clear_since = if is_in_doubt { None } else { self.clear_since.or(now) };
+    }
+
     fn record_facts(&mut self, facts: &Facts, is_in_doubt: bool) {
-        self.since = self.since.or(facts.now);
-        self.clear_since = if is_in_doubt { None } else { self.clear_since.or(facts.now) };
+        self.record_dates(facts.now, is_in_doubt);
         for problem in &facts.problems {
             if !self.problems.contains(problem) {
                 self.problems.push(problem.clone());
@@ -174,20 +179,22 @@ impl PauseRow {
     /// Ends the present pause and the present wait.
     pub fn cut_short(&mut self) {
         self.skips_wait = true;
-        if let Some(doubt) = &mut self.doubt {
-            doubt.is_cut_short = true;
+        for period in [&mut self.doubt, &mut self.late_check].into_iter().flatten() {
+            period.is_cut_short = true;
         }
     }
 
     /// Returns whether deleted data may expire by the time of these facts.
     fn advance(&mut self, facts: &Facts) -> bool {
+        self.forget_ended_periods(facts.now);
         self.advance_doubt(facts);
+        self.follow_check(facts);
         // A wait is not stored, so a restart adds no time. A peer's pause binds only a node that
         // has missed the doubt, so a node that has learned of it late extends no other pause.
         let must_wait = facts.is_recovering || (facts.is_peer_paused && self.doubt.is_none());
         let Some(now) = facts.now else { return false };
         self.skips_wait &= must_wait;
-        let is_paused = self.doubt.as_ref().is_some_and(|doubt| doubt.is_pausing(facts.now));
+        let is_paused = self.find_longest_pause(facts.now).is_some();
         if is_paused || (must_wait && !self.skips_wait) {
             self.expiry_bound = self.expiry_bound.min(now);
             return false;
@@ -198,33 +205,35 @@ impl PauseRow {
         true
     }
 
-    fn advance_doubt(&mut self, facts: &Facts) {
-        if let (Some(doubt), Some(now)) = (&mut self.doubt, facts.now) {
+    fn forget_ended_periods(&mut self, now: Option<Timestamp>) {
+        let Some(now) = now else { return };
+        for slot in [&mut self.doubt, &mut self.late_check] {
+            let Some(period) = slot else { continue };
             // Dates from clocks that were ahead would prolong the pause.
-            for date in [&mut doubt.since, &mut doubt.clear_since].into_iter().flatten() {
+            for date in [&mut period.since, &mut period.clear_since].into_iter().flatten() {
                 if date.is_ahead_of(now) {
                     *date = now;
                 }
             }
-            if doubt.clear_since.is_some_and(|clear| clear.after(AFTER_DOUBT) <= now) {
-                self.doubt = None;
+            if period.clear_since.is_some_and(|clear| clear.after(AFTER_DOUBT) <= now) {
+                *slot = None;
             }
         }
+    }
+
+    fn advance_doubt(&mut self, facts: &Facts) {
         // The layout that declares nodes lost can bring the agreed time back, and it may arrive
         // long before the problem, which only the declaring node reports.
         let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
         self.loss_version = facts.loss_version.or(self.loss_version);
         let has_ended_long_recovery = self.follow_recovery(facts);
-        let has_begun_late_check = self.follow_check(facts);
-        let is_in_doubt = !facts.problems.is_empty()
-            || facts.has_open_finding
-            || self.is_recovery_long
-            || self.is_check_late;
+        let is_in_doubt =
+            !facts.problems.is_empty() || facts.has_open_finding || self.is_recovery_long;
         let has_new_doubt = match &self.doubt {
             Some(doubt) => doubt.has_new_loss(facts),
             None => is_in_doubt,
         };
-        if has_lost_nodes || has_ended_long_recovery || has_begun_late_check || has_new_doubt {
+        if has_lost_nodes || has_ended_long_recovery || has_new_doubt {
             self.doubt = Some(DoubtPeriod::default());
             self.skips_wait = false;
         }
@@ -250,11 +259,22 @@ impl PauseRow {
         std::mem::take(&mut self.is_recovery_long) && !self.is_cut_short()
     }
 
-    /// Returns whether the check after a recovery has just turned out to be late. It needs a period
-    /// of its own, because the outage that has delayed it may have outlasted the present pause.
-    fn follow_check(&mut self, facts: &Facts) -> bool {
-        let was_late = std::mem::replace(&mut self.is_check_late, facts.is_check_late);
-        facts.is_check_late && !was_late && !self.is_cut_short()
+    /// Keeps the period of a late check open until the check has ended, and its findings are
+    /// repaired or reported. A pause that the operator has ended stays so.
+    fn follow_check(&mut self, facts: &Facts) {
+        if facts.is_check_late && self.late_check.is_none() {
+            let is_cut_short = self.is_cut_short();
+            self.late_check = Some(DoubtPeriod { is_cut_short, ..DoubtPeriod::default() });
+        }
+        if let Some(period) = &mut self.late_check {
+            period.record_dates(facts.now, facts.is_check_late || facts.has_open_finding);
+        }
+    }
+
+    fn find_longest_pause(&self, now: Option<Timestamp>) -> Option<&DoubtPeriod> {
+        let periods = self.late_check.iter().chain(&self.doubt);
+        let pausing = periods.filter(|period| period.is_pausing(now));
+        pausing.max_by_key(|period| period.find_pause_end())
     }
 
     fn is_cut_short(&self) -> bool {
@@ -262,7 +282,7 @@ impl PauseRow {
     }
 
     fn summarize_pause(&self, facts: &Facts) -> Option<PauseSummary> {
-        let doubt = self.doubt.as_ref().filter(|doubt| doubt.is_pausing(facts.now))?;
+        let doubt = self.find_longest_pause(facts.now)?;
         let problem = facts.problems.first().or(doubt.problems.first()).cloned();
         Some(PauseSummary { until: doubt.find_pause_end(), problem })
     }

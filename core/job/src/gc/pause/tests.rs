@@ -140,6 +140,14 @@ fn late_check_keeps_data_although_an_outage_has_outlasted_the_pause() {
 }
 
 #[test]
+fn late_check_does_not_renew_the_pause_of_an_unanswered_warning() {
+    let late = |number| Facts { is_check_late: true, ..doubt(number) };
+    check_reviews(&[(doubt(0), false), (late(5), false), (doubt(13), false), (doubt(14), true)]);
+    check_reviews(&[(doubt(0), false), (late(20), false), (doubt(20), false), (doubt(21), true)]);
+    check_reviews(&[(late(0), false), (late(13), false), (late(14), true)]);
+}
+
+#[test]
 fn restart_does_not_forget_the_age_of_a_recovery() {
     let started = Facts { is_recovering: true, ..clear(3) };
     check_reviews(&[
