@@ -85,8 +85,8 @@ codes! {
         way: Restart("Correct the MTU or enable MSS clamping in the router or VPN, then restart \
             {node}.");
     ONLY_RELAY = "only-relay": Warning, Soon, Own, Sound,
-        meaning: "The nodes depend on a single node or zone to reach each other, and requests \
-            would fail without it.",
+        meaning: "The nodes depend on a single node or zone to reach each other. Without \
+            it, requests would fail, or a node that is leaving or down would be cut off.",
         way: Ask(Question::Weakness, "Forward the port for other nodes (usually 3901) in at least \
             two zones, or add a gateway. Each home that forwards a port needs a host name or a \
             fixed IP address: give it to its node with `mewsd join --address`, or as \

@@ -144,6 +144,7 @@ fn only_one_of_two_removed_relays_is_given_away() {
     let nodes = cluster::get_status(&status).nodes;
     let verdicts = [3, 4].map(|at| (nodes[at].may_be_switched_off, nodes[at].is_needed_as_relay));
     assert_eq!(verdicts, [(Some(true), false), (Some(false), true)]);
+    assert!(status.list_problems().iter().any(|problem| problem.code == "only-relay"));
 }
 
 #[test]

@@ -285,11 +285,11 @@ impl Status {
         released
     }
 
-    /// The running nodes that have finished leaving, but alone connect nodes that need each other.
+    /// The running nodes that have finished leaving, but are not released, because others need them.
     pub(crate) fn list_leaving_relays(&self) -> Vec<NodeId> {
         let running = self.nodes.iter().filter(|node| node.up);
         let finished = running.filter(|node| self.has_finished_leaving(node) == Some(true));
-        finished.map(|node| node.id).filter(|node| self.cuts_off_needed_node(&[*node])).collect()
+        finished.map(|node| node.id).filter(|node| !self.can_release(*node)).collect()
     }
 
     /// The order in which nodes are released. All nodes agree on it. A node that was removed earlier keeps its release,

@@ -48,7 +48,7 @@ fn find_only_relay(status: &Status) -> Option<Problem> {
     leaving.retain(|node| !relays.nodes.contains(node));
     for name in leaving.into_iter().map(format_id) {
         sentences
-            .push(format!("{name} has left, but some nodes reach each other only through it."));
+            .push(format!("{name} has left, but some nodes still need it to reach each other."));
         extents.push(name);
     }
     let mut after_moves = status.find_needed_after_moves();
