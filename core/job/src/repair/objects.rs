@@ -16,9 +16,10 @@ use mews_domain::{
         slices::{BlockSlices, DataSource},
     },
     pager::{PAGE_ROWS, Pager},
+    version::read_row,
 };
 use mews_store::{
-    Op, Read, StoreError, Stored, Table,
+    Batch, Op, Read, StoreError, Stored, Table,
     key_use::{self, KeyId},
     table::{
         self,
@@ -85,6 +86,8 @@ impl RepairRun<'_> {
 
     async fn check_objects(&mut self, objects: &[(Vec<u8>, ObjectRow)]) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
+        let restored = restore_version_rows(cx, objects).await?;
+        self.row.repaired += restored.len() as u64;
         // The newest version of each object on this page.
         let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
         for (row_key, row) in objects {
@@ -97,7 +100,7 @@ impl RepairRun<'_> {
             {
                 let known = newest.entry(current).or_insert(row);
                 *known = if row.version > known.version { row } else { known };
-            } else if row.slot.is_some() {
+            } else if row.slot.is_some() && !restored.contains(&row_key) {
                 // The row that keeps this version is checked.
                 continue;
             }
@@ -136,6 +139,59 @@ async fn forget_unused_keys(cx: &Cx) -> Result<(), PeerError> {
         commit_if(cx, vec![row.remove_op()], row.guard(&false)).await?;
     }
     Ok(())
+}
+
+/// Writes the missing rows of the current versions among these objects, and returns the keys of the
+/// objects. Without such a row, neither the list of versions nor `mews lost` finds the object.
+async fn restore_version_rows<'a>(
+    cx: &Cx,
+    objects: &'a [(Vec<u8>, ObjectRow)],
+) -> Result<BTreeSet<&'a Vec<u8>>, PeerError> {
+    let mut current = Vec::new();
+    let mut lookups = Vec::new();
+    for (row_key, row) in objects.iter().filter(|(_, row)| row.content.meta().is_some()) {
+        let Some((version_key, _)) = row.to_version_row(row_key, false) else { continue };
+        let position = parse_position(Table::Object, row_key)?;
+        if must_check(cx.view(), position) {
+            current.push((position, row_key));
+            lookups.push((Table::Object, version_key));
+        }
+    }
+    let mut restored = BTreeSet::new();
+    if lookups.is_empty() {
+        return Ok(restored);
+    }
+    let local = quorum::get_local(cx, lookups).await?;
+    for ((position, row_key), version) in current.into_iter().zip(local) {
+        if version.is_none()
+            && name_version(cx, Table::Object, row_key).await?.is_some()
+            && Box::pin(restore_version_row(&cx.for_deletion(), position, row_key)).await?
+        {
+            restored.insert(row_key);
+        }
+    }
+    Ok(restored)
+}
+
+/// Returns whether a quorum lacked the row of the object's current version. This node may only lag.
+async fn restore_version_row(
+    cx: &Cx,
+    position: Position,
+    row_key: &[u8],
+) -> Result<bool, PeerError> {
+    let read = Read::Object { key: row_key.to_vec(), payload: true };
+    let Some(found) = quorum::read(cx, position, read).await?.into_object() else {
+        return Ok(false);
+    };
+    let row: ObjectRow = table::decode(Table::Object, &found.row)?;
+    let version = row.to_version_row(row_key, false).filter(|_| row.content.meta().is_some());
+    let Some((version_key, _)) = version else { return Ok(false) };
+    if read_row(cx, position, version_key, false).await?.is_some() {
+        return Ok(false);
+    }
+    let ops = quorum::build_object_ops(cx, position, row_key, &found).await?;
+    quorum::write(cx, position, Batch::new(cx.now().wall, ops)).await?;
+    Ok(true)
 }
 
 /// Queues a promotion for those of these objects that have a version and no object row. Returns their number.

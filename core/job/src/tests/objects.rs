@@ -95,3 +95,37 @@ fn object_repair_completes_interrupted_undelete() {
     assert_eq!(cluster.send(0, Req::get("/bucket/undeleted")).text(), "data");
     assert_eq!(cluster.send(0, Req::get("/bucket/deleted")).status, 404);
 }
+
+#[test]
+fn object_repair_restores_the_lost_row_of_a_current_version() {
+    for body in [vec![7; 10], vec![7; 9000]] {
+        let mut cluster = Cluster::replicated(3);
+        send_expecting_success(&mut cluster, Req::put("/bucket?versioning", ENABLE_VERSIONING));
+        let id = send_expecting_success(&mut cluster, Req::put("/bucket/key", body.clone()));
+        let id = id.expect("an ID");
+        let is_listed = |cluster: &mut Cluster| {
+            cluster.send(0, Req::get("/bucket?versions")).text().contains(&id)
+        };
+        forget_version_rows(&mut cluster);
+        assert!(!is_listed(&mut cluster));
+        (0..3).for_each(|at| finish_repairs(&mut cluster, at));
+        assert!(is_listed(&mut cluster));
+        assert_eq!(cluster.send(0, Req::get(&format!("/bucket/key?versionId={id}"))).body, body);
+    }
+}
+
+#[test]
+fn unreadable_object_is_reported_although_the_row_of_its_version_is_lost() {
+    let mut cluster = Cluster::replicated(3);
+    send_expecting_success(&mut cluster, Req::put("/bucket?versioning", ENABLE_VERSIONING));
+    send_expecting_success(&mut cluster, Req::put("/bucket/lost", vec![7; 9000]));
+    forget_version_rows(&mut cluster);
+    lose_rows(&mut cluster, Table::BlockList, |_, _| true);
+    (0..3).for_each(|at| finish_repairs(&mut cluster, at));
+    let [problem] = &list_unreadable(&mut cluster)[..] else { panic!("one node names it") };
+    assert!(problem.contains("bucket/lost"), "{problem}");
+}
+
+fn forget_version_rows(cluster: &mut Cluster) {
+    lose_rows(cluster, Table::Object, |row_key, _| key::is_version(row_key));
+}
