@@ -429,7 +429,7 @@ impl Operator<'_> {
     /// Whether the nodes have written an earlier version's contents again, under an ID of their
     /// own. They do so from kept data after a loss of nodes, and that write is later than the
     /// versions that return. Those are still owed by their IDs.
-    fn is_restored_version(&self, key: &str, response: &HttpResponse) -> bool {
+    pub(super) fn is_restored_version(&self, key: &str, response: &HttpResponse) -> bool {
         let cluster = &self.stress.cluster;
         let mut statuses = cluster.hosts.iter().filter_map(|host| host.status(&cluster.world));
         let version = response.header("x-amz-version-id");

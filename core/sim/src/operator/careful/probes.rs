@@ -70,7 +70,8 @@ impl CarefulOperator<'_> {
     pub(super) fn read_object(&mut self, host: usize, key: &str, contents: &[Body]) -> Outcome {
         match self.operator.stress.call(host, &ClientRequest::Get(key.to_owned())) {
             Ok(response) if response.head.status < 500 && response.complete => {
-                let is_served = contents.iter().any(|content| response.body == content.bytes());
+                let is_served = contents.iter().any(|content| response.body == content.bytes())
+                    || self.operator.is_restored_version(key, &response);
                 if is_served { Outcome::Served } else { Outcome::Differs }
             }
             Ok(_) | Err(_) => {
