@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use super::{get_object, put_object, test_bytes};
+use super::{
+    get_object,
+    multipart::{complete_upload, create_upload, expect_etag, upload_part},
+    put_object, test_bytes,
+};
 use crate::{
     effect::PeerError,
-    store::{Op, StoreError, Table},
+    store::{Op, StoreError, Table, Writer},
     table::{object::is_live, upload::IntentRow},
     testing::{
         CommitFault, Req,
@@ -75,6 +79,45 @@ fn reads_stay_monotonic_if_replica_fails_during_head() {
     let read = get_object(&mut cluster, 1, "k");
     assert!(reply.status == 503 || read == Ok(test_bytes(5)), "{} and then {read:?}", reply.status);
     assert_eq!(get_object(&mut cluster, 0, "k"), read);
+}
+
+/// The node that is asked has missed the object, and one of the other two has lost its payload.
+#[test]
+fn read_repair_takes_a_damaged_payload_from_another_replica() {
+    let head = || Req::new("HEAD", "/bucket/k");
+    let put = || Req::put("/bucket/k", test_bytes(1000));
+    let create = || Req::put("/bucket/k", "new").header("if-none-match", "*");
+    let requests: [(fn() -> Req, u16); 3] = [(head, 200), (put, 200), (create, 412)];
+    for (build_request, status) in requests {
+        for damaged in [1, 2] {
+            let mut cluster = Cluster::replicated(3);
+            cluster.set_down(&[0]);
+            put_object(&mut cluster, 1, "k", "old");
+            cluster.set_down(&[]);
+            let store = &mut cluster.hosts[damaged].store;
+            let key = store.rows(Table::Inline).next().unwrap().0.to_vec();
+            store.delete(Table::Inline, &key).unwrap();
+            let reply = cluster.send(0, build_request());
+            assert_eq!(reply.status, status, "{damaged}: {}", reply.text());
+        }
+    }
+}
+
+#[test]
+fn repair_of_an_upload_asks_for_a_retry_if_its_object_is_damaged() {
+    let mut cluster = Cluster::replicated(3);
+    let id = create_upload(&mut cluster, 1);
+    let etag = expect_etag(&upload_part(&mut cluster, 1, &id, 1, test_bytes(1000)));
+    cluster.set_down(&[0]);
+    assert_eq!(complete_upload(&mut cluster, 1, &id, &[etag]).outcome(), "200");
+    let store = &mut cluster.hosts[1].store;
+    let key = store.rows(Table::Object).next().unwrap().0.to_vec();
+    store.put(Table::Object, &key, b"").unwrap();
+    let list_parts = || Req::get(&format!("/bucket/big?uploadId={id}"));
+    cluster.set_down(&[2]);
+    assert_eq!(cluster.send(0, list_parts()).outcome(), "503 ServiceUnavailable");
+    cluster.set_down(&[1]);
+    assert_eq!(cluster.send(0, list_parts()).outcome(), "404 NoSuchUpload");
 }
 
 /// One of the other two has never had the object, and the other one still has it.

@@ -109,7 +109,7 @@ pub async fn read_from_nearest(
 pub(super) async fn read_and_repair(
     cx: &Cx,
     position: Position,
-    read: Read,
+    mut read: Read,
     need: usize,
     guards: &[Guard],
 ) -> Result<Option<Answer>, PeerError> {
@@ -170,6 +170,16 @@ pub(super) async fn read_and_repair(
             RepairOutcome::Replaced => {}
             RepairOutcome::Refused => return Ok(None),
             RepairOutcome::MaybeCollected => old = true,
+            RepairOutcome::SourceDamaged => {
+                // Only that replica may know the object of a completed upload, so the client waits
+                // for the repair of tables.
+                let Read::Object { payload, .. } = &mut read else {
+                    return Err(PeerError::Syncing);
+                };
+                // Now that replica fails, so others answer in its place, and restore its payload.
+                *payload = true;
+                plan = DigestPlan::without_digests(&read);
+            }
         }
     }
     Err(PeerError::Busy)

@@ -20,6 +20,7 @@ use super::{
     hedged::PendingCalls,
     latest_write::{LatestWrite, write_back_objects},
     read::check_answer,
+    restore::is_damaged_row_error,
     timer::WriteTimer,
     write::write_to_sets,
 };
@@ -35,6 +36,8 @@ pub(super) enum RepairOutcome {
     /// The row is so old that the tombstone which replaced it may already be collected. The read starts again, with
     /// [`CollectedCounts`].
     MaybeCollected,
+    /// The replica that should supply the object has its row or payload damaged.
+    SourceDamaged,
     Refused,
 }
 
@@ -98,14 +101,19 @@ pub(super) async fn repair_sharded(
 ) -> Result<RepairOutcome, PeerError> {
     let is_object = matches!(read, Read::Object { .. });
     let ops = if is_object {
-        plan_object_repair(cx, position, read, responses, merged, collected).await?
+        plan_object_repair(cx, position, read, responses, merged, collected).await
     } else {
-        plan_upload_repair(cx, position, read, responses, merged, collected).await?
+        plan_upload_repair(cx, position, read, responses, merged, collected).await
     };
     let ops = match ops {
-        Ok(ops) if ops.is_empty() => return Ok(RepairOutcome::Done),
-        Ok(ops) => ops,
-        Err(repaired) => return Ok(repaired),
+        Ok(Ok(ops)) if ops.is_empty() => return Ok(RepairOutcome::Done),
+        Ok(Ok(ops)) => ops,
+        Ok(Err(repaired)) => return Ok(repaired),
+        Err(error) if is_damaged_row_error(&error) => {
+            log::debug!("a replica cannot supply a read repair: {error}");
+            return Ok(RepairOutcome::SourceDamaged);
+        }
+        Err(error) => return Err(error),
     };
     let guards = if is_object && !is_deleted(merged)? { guards } else { &[] };
     let batch = Batch { guards: guards.to_vec(), ..Batch::new(cx.now().wall, ops) };
