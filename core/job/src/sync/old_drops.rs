@@ -3,8 +3,8 @@
 //! A dropped intent would refuse the fetched rows under its ID, and a queued drop would write that
 //! intent again without a check. The fetch brings back the drops that other nodes have.
 //!
-//! The local rows of a queued drop go only if the other holders lack them too. Otherwise, a repair
-//! would restore their references, and report rightly deleted blocks as lost.
+//! The local rows of a forgotten drop go only if the other holders lack them too. Otherwise, a
+//! repair would restore their references, and report rightly deleted blocks as lost.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ use crate::{
     rows::{commit_local, remove_op},
 };
 
-/// Queued drops whose rows are judged concurrently.
+/// Drops whose rows are judged concurrently.
 const CONCURRENT_CHECKS: usize = 16;
 
 /// Needs no other node to answer.
@@ -41,6 +41,11 @@ pub(super) async fn forget_all(cx: &Cx) -> Result<(), PeerError> {
     for table in [Table::Intent, Table::BlockRef] {
         let mut pager = Pager::local(cx, table, key::ALL);
         while let Some(rows) = pager.next_page().await? {
+            if table == Table::Intent {
+                // A salvage may have lost the queued cleanup.
+                let checks = list_dropped(cx, &rows).map(ForgottenDrop::remove_erased_data);
+                run_concurrently(CONCURRENT_CHECKS, checks.collect()).await?;
+            }
             count += rows.len();
             count -= forget_drops(cx, table, rows).await?.len();
             rest_after_page(&pager, WorkKind::Recovery).await;
@@ -85,19 +90,20 @@ async fn forget_queued_drops(cx: &Cx) -> Result<usize, PeerError> {
 /// lists that their cleanup has not reached, and that no holder has. A hand-over would send such a
 /// list without its intent, and the holders would report the blocks of a failed write as lost.
 pub(crate) async fn remove_dropped_lists(cx: &Cx, intents: &Rows) -> Result<(), PeerError> {
-    let mut checks = Vec::new();
-    for (row_key, value) in intents {
-        if matches!(table::decode(Table::Intent, value), Ok(IntentRow::Dropped))
-            && let Some((position, id)) = key::parse_intent(row_key)
-        {
-            checks.push(ForgottenDrop { cx, position, id }.remove_erased_list());
-        }
-    }
-    run_concurrently(CONCURRENT_CHECKS, checks).await?;
+    let checks = list_dropped(cx, intents).map(ForgottenDrop::remove_erased_list);
+    run_concurrently(CONCURRENT_CHECKS, checks.collect()).await?;
     Ok(())
 }
 
-/// Data or an upload whose cleanup was queued.
+fn list_dropped<'a>(cx: &'a Cx, intents: &Rows) -> impl Iterator<Item = ForgottenDrop<'a>> {
+    intents
+        .iter()
+        .filter(|(_, value)| matches!(table::decode(Table::Intent, value), Ok(IntentRow::Dropped)))
+        .filter_map(|(row_key, _)| key::parse_intent(row_key))
+        .map(move |(position, id)| ForgottenDrop { cx, position, id })
+}
+
+/// Data or an upload whose cleanup may not have ended.
 #[derive(Clone, Copy)]
 struct ForgottenDrop<'a> {
     cx: &'a Cx,

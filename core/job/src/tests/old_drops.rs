@@ -148,6 +148,26 @@ fn rows_of_a_pending_cleanup_go_if_the_other_holders_have_erased_them() {
     }
 }
 
+/// A salvage has lost the queued cleanup of a write that had reached no other node.
+#[test]
+fn rows_of_a_drop_without_a_queued_cleanup_go_unless_another_holder_has_them() {
+    for (ops, number) in [(vec![], 5), (completed_upload_ops()[..1].to_vec(), 3)] {
+        for (writers, list_rows) in [(2..3, 0), (1..3, 2)] {
+            let mut cluster = three_replicas();
+            writers.for_each(|at| cluster.hosts[at].apply_ops([data_ops(5), ops.clone()].concat()));
+            let host = &mut cluster.hosts[2];
+            host.apply_ops(vec![intent_op(shard_position(), test_id(number), IntentRow::Dropped)]);
+            let queued = host.store.rows(Table::Queue);
+            let removals = queued.map(|(key, _)| remove_op(Table::Queue, key.to_vec())).collect();
+            host.apply_ops(removals);
+            recover(&mut cluster, 2);
+            assert_eq!(cluster.hosts[2].count(Table::BlockList), list_rows);
+            cluster.sync_all();
+            cluster.assert_rows(Table::BlockList, list_rows);
+        }
+    }
+}
+
 #[test]
 fn rows_of_a_forgotten_drop_stay_while_no_other_holder_answers() {
     let one_copy = Cluster::without_rows(3, &build_layout(1, 3, |_| vec![2]));
