@@ -168,9 +168,10 @@ pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
     let counts = quorum::read_local(cx, counts).await?.into_counts();
     let [queued, errors] = counts[..] else { panic!("two counts were asked for: {counts:?}") };
     let moved = if errors > 0 { count_moved(cx).await? } else { 0 };
-    let is_countable = errors > moved && (queued == 0 || errors <= ERRORS_READ_OFTEN_MAX);
-    let given_up = if is_countable { count_given_up(cx).await? } else { 0 };
-    let errors = errors.saturating_sub(moved + given_up);
+    // Only an estimate, because the offload may remove rows between the two counts.
+    let held = errors.saturating_sub(moved);
+    let is_countable = held > 0 && (queued == 0 || held <= ERRORS_READ_OFTEN_MAX);
+    let errors = if is_countable { count_failed_blocks(cx).await? } else { held };
     let FetchedRow { since, checked, fetched, bytes } = fetch::load_progress(cx).await?;
     let extrapolate = |of: u64| (u128::from(of) * u128::from(queued)).checked_div(checked.into());
     let bytes_left =
@@ -193,19 +194,17 @@ pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
 
 /// Whether this node has failed to fetch a block that it still needs.
 pub(crate) async fn has_failed_blocks(cx: &Cx) -> Result<bool, PeerError> {
-    let errors = quorum::read_local(cx, Read::Count(vec![Table::BlockError])).await?;
-    let errors: u64 = errors.into_counts().into_iter().sum();
-    Ok(errors > 0 && errors > count_moved(cx).await? + count_given_up(cx).await?)
+    Ok(count_failed_blocks(cx).await? > 0)
 }
 
-/// The blocks of this node that were [given up](give_up).
-async fn count_given_up(cx: &Cx) -> Result<u64, PeerError> {
+/// The failed blocks in this node's partitions, without those that were [given up](give_up).
+async fn count_failed_blocks(cx: &Cx) -> Result<u64, PeerError> {
     let mut count = 0;
     let mut pager = Pager::local(cx, Table::BlockError, key::ALL);
     while let Some((row_key, value)) = pager.next_row().await? {
         // A damaged row counts as an error.
         let row = table::decode::<BlockErrorRow>(Table::BlockError, &value);
-        if row.is_ok_and(|row| fetch::is_given_up(&row)) {
+        if !row.is_ok_and(|row| fetch::is_given_up(&row)) {
             count += u64::from(is_held(cx.view(), parse_block(Table::BlockError, &row_key)?));
         }
     }
