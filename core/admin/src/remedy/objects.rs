@@ -176,6 +176,12 @@ pub(super) async fn plan_decision(
             if frees_data {
                 lines.extend(snapshots::warn_of_acceptance(status));
             }
+            let problems = status.list_problems();
+            if problems.iter().any(|it| it.is(code::UNREADABLE_OBJECTS) && it.node == Some(node)) {
+                let reminder = "Until you delete or replace the unreadable objects, each check of \
+                    the objects reports them again.";
+                lines.push(reminder.to_owned());
+            }
             let plan = build_plan(lines, confirm(api::Warning::Loss), "The warning is cleared.");
             Plan { loses_data: frees_data, ..plan }
         }

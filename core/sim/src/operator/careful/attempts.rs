@@ -11,6 +11,7 @@ use mews_core::{
     placement::layout::Layout,
     problem::code,
     store::Table,
+    table::names::MetaPrefix,
     time::Instant,
 };
 
@@ -41,6 +42,8 @@ pub(super) struct Attempt {
     has_deleted_objects: bool,
     /// See [`CarefulOperator::list_failed_blocks`], at the time of the plan.
     failed_blocks: BTreeSet<Vec<u8>>,
+    /// See [`CarefulOperator::read_end_of_check`], just after the step.
+    end_of_check: Option<Vec<u8>>,
     /// When the deletion was first advised again although its node had no failed block left.
     outdated_since: Option<Instant>,
     host: usize,
@@ -90,11 +93,15 @@ impl CarefulOperator<'_> {
         }
         // A node finds its missing blocks one by one, and a deletion covers only those that it has found.
         let failed_blocks = self.list_failed_blocks(choice)?;
+        // The plan says that each check reports the remaining unreadable objects again.
+        let is_checked_again = problem.code == code::UNREADABLE_OBJECTS.name;
+        let end_of_check = self.read_end_of_check(choice)?;
         let index = self.attempts.iter().position(|it| {
             is_same(it)
                 && it.choice == choice.id
                 && it.nodes == choice.nodes
                 && failed_blocks.is_subset(&it.failed_blocks)
+                && !(is_checked_again && it.end_of_check != end_of_check)
         });
         let Some(index) = index else { return Ok(false) };
         let attempt = &mut self.attempts[index];
@@ -119,6 +126,17 @@ impl CarefulOperator<'_> {
         }
         let errors = self.operator.stress.cluster.hosts[host].read_rows(Table::BlockError)?;
         Ok(errors.into_keys().collect())
+    }
+
+    /// The stored time at which the node that accepts a loss last ended its repair `objects`.
+    /// `None` for any other choice.
+    fn read_end_of_check(&self, choice: &ChoiceResp) -> Result<Option<Vec<u8>>, String> {
+        let host = choice.nodes.first().and_then(|node| self.find_machine(node));
+        let Some(host) = host.filter(|_| choice.kind == ChoiceKind::AcceptLoss) else {
+            return Ok(None);
+        };
+        let mut rows = self.operator.stress.cluster.hosts[host].read_rows(Table::Meta)?;
+        Ok(rows.remove(&[MetaPrefix::Repaired.bytes(), b"objects"].concat()))
     }
 
     /// A read that fails may find a further lost object, about which no earlier deletion has asked.
@@ -223,6 +241,7 @@ impl CarefulOperator<'_> {
             Err(refused) => Some(refused.message),
         };
         let problem = remedy.problem.clone();
+        let end_of_check = self.read_end_of_check(choice)?;
         let at = self.operator.stress.cluster.world.now;
         self.attempts.push(Attempt {
             problem,
@@ -230,6 +249,7 @@ impl CarefulOperator<'_> {
             nodes: choice.nodes.clone(),
             has_deleted_objects,
             failed_blocks,
+            end_of_check,
             outdated_since: None,
             host,
             at,
