@@ -109,11 +109,12 @@ async fn handle_request(
             }
             let wanted = find_synced_rows(&read);
             let table = wanted.as_ref().map(|(table, _)| *table);
+            let dropped_lists = own_drops::find_dropped_lists(cx, wanted.as_ref()).await?;
             let mut answer = cx.read(at, read).await?;
             record_sent(cx, wanted, &answer).await?;
             if let (Some(table), Answer::Compared(CompareResult::Rows(rows))) = (table, &mut answer)
             {
-                own_drops::hide_drops(cx, table, rows);
+                own_drops::hide_drops(cx, table, rows, &dropped_lists);
             }
             Reply::Answer(answer)
         }

@@ -7,9 +7,9 @@
 
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
-    Encoded, Op, Rows, Table,
-    digest::FullRow,
-    table::{self, block::BlockRefRow, upload::IntentRow},
+    Encoded, Op, Read, Rows, Table,
+    digest::{FullRow, RowKey},
+    table::{self, block::BlockRefRow, key, upload::IntentRow},
 };
 
 use crate::rows::commit_local;
@@ -23,15 +23,37 @@ pub(crate) async fn forget_drops(cx: &Cx, table: Table, rows: Rows) -> Result<Ro
     Ok(others)
 }
 
-/// Takes the drops out of an answer to a peer's sync, if this node has yet to forget them.
+/// The indexes of the requested rows that belong to the list of a [hidden drop](hide_drops). A peer
+/// that fetched such a list without its intent would report the blocks of a failed write as lost.
+///
+/// Call this before the rows are read, because a list is removed before its drop is forgotten.
+pub async fn find_dropped_lists(
+    cx: &Cx,
+    wanted: Option<&(Table, Vec<RowKey>)>,
+) -> Result<Vec<usize>, PeerError> {
+    let Some((Table::BlockList, keys)) = wanted.filter(|_| is_hiding_drops(cx)) else {
+        return Ok(Vec::new());
+    };
+    let intents = keys.iter().map(|row_key| key::intent_of(row_key).unwrap_or_default());
+    let read = Read::Get(intents.map(|intent| (Table::Intent, intent.to_vec())).collect());
+    let intents = cx.read(cx.view().node, read).await?.into_values().into_iter().enumerate();
+    Ok(intents.filter_map(|(at, intent)| is_drop(Table::Intent, &intent?).then_some(at)).collect())
+}
+
+/// Takes the drops and [their lists](find_dropped_lists) out of an answer to a peer's sync, if this
+/// node has yet to forget them.
 /// Recovering nodes fetch from each other, and a peer may know of a new role before this node does.
-pub fn hide_drops(cx: &Cx, table: Table, rows: &mut [Option<FullRow>]) {
-    if !cx.view().must_forget_drops && !cx.view().is_left_out {
+pub fn hide_drops(cx: &Cx, table: Table, rows: &mut [Option<FullRow>], dropped_lists: &[usize]) {
+    if !is_hiding_drops(cx) {
         return;
     }
-    for row in rows {
-        row.take_if(|(value, _)| is_drop(table, &value[..]));
+    for (at, row) in rows.iter_mut().enumerate() {
+        row.take_if(|(value, _)| is_drop(table, &value[..]) || dropped_lists.contains(&at));
     }
+}
+
+fn is_hiding_drops(cx: &Cx) -> bool {
+    cx.view().must_forget_drops || cx.view().is_left_out
 }
 
 /// Done intents and closed uploads are tombstones too, but they must stay. So do rows that do not

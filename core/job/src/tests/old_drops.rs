@@ -102,6 +102,23 @@ fn a_recovering_node_fetches_no_drop_that_its_peer_has_yet_to_forget() {
     assert_data_stays(&mut cluster);
 }
 
+/// A write has failed during a cut, and its cleanup could not reach the holders of the blocks.
+#[test]
+fn a_recovering_node_fetches_no_list_of_a_drop_that_its_peer_has_yet_to_forget() {
+    let mut cluster = three_replicas();
+    let position = shard_position();
+    let [failed, written] = [5, 6].map(test_id);
+    cluster.hosts[2].apply_ops(vec![
+        block_list_op(position, failed, 0, &test_block(7)),
+        block_list_op(position, written, 0, &test_block(7)),
+        intent_op(position, failed, IntentRow::Dropped),
+    ]);
+    begin_recovery(&mut cluster, 2);
+    recover(&mut cluster, 1);
+    let lists = cluster.hosts[1].store.rows(Table::BlockList);
+    assert_eq!(Vec::from_iter(lists.map(|(row_key, _)| key::data_of(row_key))), [Some(written)]);
+}
+
 #[test]
 fn a_recovery_fetches_the_drops_that_the_others_have() {
     let mut cluster = three_replicas();
