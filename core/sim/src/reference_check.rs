@@ -77,6 +77,26 @@ pub(crate) fn list_missing_references(cluster: &Cluster) -> Result<Vec<MissingRe
     Ok(missing)
 }
 
+/// Whether the reference of a listed block is dropped, even if no object names that list.
+pub(crate) fn has_listed_tombstone(cluster: &Cluster) -> Result<bool, String> {
+    let hosts: Vec<usize> = cluster.hosts.iter().map(|host| host.number).collect();
+    let references = read_at_holders(cluster, &hosts, Table::BlockRef)?;
+    let is_dropped =
+        |value: &Vec<u8>| decode(Table::BlockRef, value).is_ok_and(|it: BlockRefRow| !it.is_live());
+    for (row_key, values) in read_at_holders(cluster, &hosts, Table::BlockList)? {
+        let data = key::data_of(&row_key).ok_or("a block list has a malformed key")?;
+        for value in &values {
+            let row: BlockListRow =
+                decode(Table::BlockList, value).map_err(|error| error.to_string())?;
+            let reference = references.get(&key::block_ref(row.block, data));
+            if reference.is_some_and(|values| values.iter().any(is_dropped)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
 /// Groups the numbers of the hosts whose layouts share a node. Sides without a common node exchange no rows, so a
 /// deletion on one side says nothing about an object on the other.
 fn list_sides(cluster: &Cluster) -> BTreeSet<Vec<usize>> {

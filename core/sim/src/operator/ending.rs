@@ -6,7 +6,10 @@ use std::time::Duration;
 use mews_core::{id::Hash, store::Table};
 
 use super::{DAY, MINUTE, Operator};
-use crate::{consistency, convergence, copies, host::Host, planted::CONVERGES_AFTER_REMEDIES};
+use crate::{
+    consistency, convergence, copies, host::Host, planted::CONVERGES_AFTER_REMEDIES,
+    reference_check,
+};
 
 /// Some rounds of anti-entropy, and an hourly retry.
 const CONVERGE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
@@ -33,7 +36,8 @@ pub(super) enum Convergence {
 
 impl Operator<'_> {
     pub(super) fn converge(&mut self, queues: Queues) -> Result<Convergence, String> {
-        let began = self.stress.cluster.world.now;
+        let mut began = self.stress.cluster.world.now;
+        let mut has_awaited_collection = false;
         while let Some(difference) = self.find_difference(queues)? {
             if self.are_rows_held() {
                 return Ok(Convergence::AwaitsOperator);
@@ -48,6 +52,14 @@ impl Operator<'_> {
                 // The days that the machines have slept through count as a tombstone's wait, so
                 // its next retry is a day away. Only that retry finds the tombstone collected.
                 self.wait(DAY)?;
+            } else if !has_awaited_collection
+                && reference_check::has_listed_tombstone(&self.stress.cluster)?
+            {
+                // A node that has restored rows keeps all its rows until this reference is back.
+                // That needs the collection of the tombstone, whose next retry may be a day away.
+                self.wait(DAY)?;
+                has_awaited_collection = true;
+                began = self.stress.cluster.world.now;
             } else {
                 return Err(format!("{CONVERGES_AFTER_REMEDIES}: {difference}"));
             }
