@@ -62,6 +62,8 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
             "How do you want to proceed?",
             vec![
                 (Kind::Grow, "Redistribute the copies across {node}"),
+                (Kind::Apply, "Apply the pending change to fill the gap"),
+                (Kind::Revert, "Discard the pending change"),
                 (Kind::Invite, "Invite a new machine to fill the gap"),
                 TAKE_BACK,
                 (Kind::Accept, "Accept it and stop warning"),

@@ -7,7 +7,7 @@ use mews_cluster::{
         layouts::{growth, spare},
         status::Status,
     },
-    placement::lineage::Change,
+    placement::lineage::{Change, Draft},
     problem::{Problem, Question, format_ids},
 };
 
@@ -152,23 +152,30 @@ fn offer_nodes(kind: ChoiceKind, change: Change) -> Offer {
 pub(super) fn ask_about_zones(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
     let lineage = &status.lineage;
     let gap = lineage.current().and_then(|layout| layout.find_zone_gap());
-    let narrows_gap = |change: &Change| {
-        let draft = lineage.draft_change(change).ok();
-        gap.as_ref().zip(draft).is_some_and(|(gap, draft)| gap.is_narrowed_by(&draft.layout))
-    };
+    let is_narrower =
+        |draft: Draft| gap.as_ref().is_some_and(|it| it.is_narrowed_by(&draft.layout));
+    let narrows_gap = |change: &Change| lineage.draft_change(change).is_ok_and(is_narrower);
     let with_spare = Change { roles: spare::list_spare_nodes(status), ..Change::default() };
     let mut with_leaving = with_spare.clone();
     with_leaving.roles.extend(spare::list_leaving_nodes(status));
     let mut offers = Vec::from_iter(Offer::accept_problem(problem));
     let away = find_away_member(status);
-    if narrows_gap(&with_spare) {
+    let spare_nodes_help = narrows_gap(&with_spare);
+    // A staged move occupies the vacancy, so an invited machine would get another zone.
+    let staged_changes_help =
+        !growth::has_only_newcomers_staged(lineage) && lineage.draft().is_ok_and(is_narrower);
+    if spare_nodes_help || staged_changes_help {
         if let Some(node) = away {
             return ask_about_machine(status, node);
         }
         if !can_take_change(status) {
             return wait_for_changes(texts);
         }
-        offers.push(offer_nodes(ChoiceKind::Grow, with_spare));
+        if spare_nodes_help {
+            offers.push(offer_nodes(ChoiceKind::Grow, with_spare));
+        } else {
+            offers.extend(offer_staged(status));
+        }
         return offer_answers(Question::Zones, texts, None, offers);
     }
     if is_ban_unconfirmed(status) {

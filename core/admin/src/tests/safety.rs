@@ -313,6 +313,20 @@ fn a_staged_node_that_is_down_does_not_occupy_a_lost_zone() {
 }
 
 #[test]
+fn a_staged_move_that_fills_the_primary_zone_is_offered_instead_of_an_invitation() {
+    let chosen = Parameters { primary_zone: Some("a".to_owned()), ..Parameters::default() };
+    for (zone, choices) in
+        [("a", &["apply", "revert", "accept", "leave"][..]), ("d", &["invite", "accept", "leave"])]
+    {
+        let mut status = build_cluster("aabc", chosen.clone());
+        complete_change(&mut status, &lose_node(1));
+        let role = Role { zone: zone.to_owned(), capacity: Some(1 << 40), tags: Vec::new() };
+        change_lineage(&mut status, |it| it.stage_role(id(2), Some(role), Timestamp(9)).unwrap());
+        assert_eq!(list_choices(&find_remedy_of(&status, "missing-zones")), choices);
+    }
+}
+
+#[test]
 fn a_successor_inherits_the_zone_and_takes_the_share_directly() {
     for zones in ["aab", "aabc"] {
         let mut status = build_three_copies(zones);
