@@ -58,8 +58,7 @@ pub(crate) const RECOVERY_DURING_A_CUT: Script =
 
 fn recover_during_a_cut(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 0, 0)?;
-    partition_hosts(stress, SIDES[0], SIDES[1]);
-    run_for(stress, MINUTE)?;
+    cut_sides_apart(stress)?;
     recover_alone(stress)?;
     put_object(stress, 0, 1)?;
     stress.cluster.net.heal(&mut stress.cluster.world);
@@ -68,6 +67,7 @@ fn recover_during_a_cut(stress: &mut Stress) -> Result<(), String> {
 
 fn return_together(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 0, 0)?;
+    stress.wait_for_access_key()?;
     stress.stop_host(2, Crash::Power);
     put_object(stress, 0, 1)?;
     SIDES[0].iter().for_each(|host| stress.stop_host(*host, Crash::Power));
@@ -83,8 +83,7 @@ fn return_together(stress: &mut Stress) -> Result<(), String> {
 
 /// The references of an old object reach the side that continues before its block list does. The operator repairs then.
 fn repair_during_hand_over(stress: &mut Stress) -> Result<(), String> {
-    partition_hosts(stress, SIDES[0], SIDES[1]);
-    run_for(stress, MINUTE)?;
+    cut_sides_apart(stress)?;
     recover_alone(stress)?;
     put_object(stress, 0, 1)?;
     stress.cluster.skip_time(3 * DAY);
@@ -161,8 +160,7 @@ fn restore_held_rows_partly(stress: &mut Stress) -> Result<(), String> {
 /// Only the side that yields has objects 0 and 1. The other side has dropped the data of object 0.
 fn end_fork_with_dropped_data(stress: &mut Stress) -> Result<(), String> {
     stress.cluster.world.is_split_brain = true;
-    partition_hosts(stress, SIDES[0], SIDES[1]);
-    run_for(stress, MINUTE)?;
+    cut_sides_apart(stress)?;
     recover_alone(stress)?;
     put_object(stress, 0, 0)?;
     put_object(stress, 0, 1)?;
@@ -189,8 +187,7 @@ fn discard_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
 fn yield_with_queued_drop(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 0, 0)?;
     run_for(stress, MINUTE)?;
-    partition_hosts(stress, SIDES[0], SIDES[1]);
-    run_for(stress, MINUTE)?;
+    cut_sides_apart(stress)?;
     recover_alone(stress)?;
     stress.cluster.net.heal(&mut stress.cluster.world);
     run_for(stress, 5 * MINUTE)?;
@@ -211,8 +208,7 @@ fn overwrite_on_chosen_side(stress: &mut Stress) -> Result<(), String> {
     stress.cluster.world.is_split_brain = true;
     put_object(stress, 0, 0)?;
     run_for(stress, 25 * MINUTE)?;
-    partition_hosts(stress, SIDES[0], SIDES[1]);
-    run_for(stress, MINUTE)?;
+    cut_sides_apart(stress)?;
     put_object(stress, 0, 1)?;
     recover_alone(stress)?;
     for number in 0..2 {
@@ -237,6 +233,13 @@ fn find_first_object(stress: &Stress) -> Result<RawRow, String> {
     let mut rows = stress.cluster.hosts[0].read_rows(Table::Object)?.into_iter();
     let found = rows.find(|(row_key, _)| key::parse_object_key(row_key) == b"fork/0");
     found.ok_or_else(|| "no row".to_owned())
+}
+
+/// Host 2 will serve alone, so it needs the access key. Its creation waits only for a quorum.
+fn cut_sides_apart(stress: &mut Stress) -> Result<(), String> {
+    stress.wait_for_access_key()?;
+    partition_hosts(stress, SIDES[0], SIDES[1]);
+    run_for(stress, MINUTE)
 }
 
 /// Host 2 continues without the others, and takes a write.

@@ -166,7 +166,7 @@ impl Stress {
 
     /// Waits until all hosts have the access key. The rows of an attempt that failed may be on host 0 alone, where the next
     /// attempt finds them.
-    fn wait_for_access_key(&mut self) -> Result<(), String> {
+    pub(crate) fn wait_for_access_key(&mut self) -> Result<(), String> {
         let lacks = |host: &&Host| {
             host.peek(|rows| rows.get(Table::AccessKey, access_key().id.as_bytes())) == Some(None)
         };
