@@ -114,7 +114,7 @@ pub(super) fn mark_foreign_promotions(
         row.is_complete &= match ours.content {
             Content::Inline(_) => theirs.any(|theirs| theirs.version == ours.version),
             Content::Deleted => theirs.all(|theirs| theirs.version <= ours.version),
-            _ => true,
+            Content::Marker | Content::Blocks(..) | Content::Parts(..) => true,
         };
     }
 }
