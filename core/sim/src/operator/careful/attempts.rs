@@ -11,7 +11,7 @@ use mews_core::{
     placement::layout::Layout,
     problem::code,
     store::Table,
-    table::names::MetaPrefix,
+    table::{key, names::MetaPrefix},
     time::Instant,
 };
 
@@ -42,6 +42,8 @@ pub(super) struct Attempt {
     has_deleted_objects: bool,
     /// See [`CarefulOperator::list_failed_blocks`], at the time of the plan.
     failed_blocks: BTreeSet<Vec<u8>>,
+    /// See [`CarefulOperator::list_held_rows`], at the time of the plan.
+    held_rows: BTreeSet<Vec<u8>>,
     /// See [`CarefulOperator::read_end_of_check`], just after the step.
     end_of_check: Option<Vec<u8>>,
     /// When the deletion was first advised again although its node had no failed block left.
@@ -93,6 +95,8 @@ impl CarefulOperator<'_> {
         }
         // A node finds its missing blocks one by one, and a deletion covers only those that it has found.
         let failed_blocks = self.list_failed_blocks(choice)?;
+        // The hand-over after a restoration holds further old rows back for a question of their own.
+        let held_rows = self.list_held_rows(choice)?;
         // The plan says that each check reports the remaining unreadable objects again.
         let is_checked_again = problem.code == code::UNREADABLE_OBJECTS.name;
         let end_of_check = self.read_end_of_check(choice)?;
@@ -101,6 +105,7 @@ impl CarefulOperator<'_> {
                 && it.choice == choice.id
                 && it.nodes == choice.nodes
                 && failed_blocks.is_subset(&it.failed_blocks)
+                && held_rows.is_subset(&it.held_rows)
                 && !(is_checked_again && it.end_of_check != end_of_check)
         });
         let Some(index) = index else { return Ok(false) };
@@ -126,6 +131,16 @@ impl CarefulOperator<'_> {
         }
         let errors = self.operator.stress.cluster.hosts[host].read_rows(Table::BlockError)?;
         Ok(errors.into_keys().collect())
+    }
+
+    /// The keys of the held rows that a restoration is about. Empty for any other choice.
+    fn list_held_rows(&self, choice: &ChoiceResp) -> Result<BTreeSet<Vec<u8>>, String> {
+        let host = choice.nodes.first().and_then(|node| self.find_machine(node));
+        let Some(host) = host.filter(|_| choice.kind == ChoiceKind::Restore) else {
+            return Ok(BTreeSet::new());
+        };
+        let rows = self.operator.stress.cluster.hosts[host].read_rows(Table::Meta)?;
+        Ok(rows.into_keys().filter(|row_key| key::parse_held_row(row_key).is_some()).collect())
     }
 
     /// The stored time at which the node that accepts a loss last ended its repair `objects`.
@@ -175,6 +190,7 @@ impl CarefulOperator<'_> {
         let node = self.node_of(host);
         let is_free = FREE_CHOICES.contains(&choice.kind);
         let failed_blocks = self.list_failed_blocks(choice)?;
+        let held_rows = self.list_held_rows(choice)?;
         let mut was_early = self.awaits_admission(host);
         let outcome = match self.operator.plan_choice(host, remedy, choice) {
             Ok(mut plan) => {
@@ -249,6 +265,7 @@ impl CarefulOperator<'_> {
             nodes: choice.nodes.clone(),
             has_deleted_objects,
             failed_blocks,
+            held_rows,
             end_of_check,
             outdated_since: None,
             host,
