@@ -17,6 +17,10 @@
 //!
 //! An object or upload that is in doubt is [held back](super::doubtful_rows) for the operator.
 //!
+//! The judge knows only the history of this database, but recovering nodes fetch each other's rows.
+//! So an object is also held back if another holder holds it back, or does not answer and may yet
+//! do so. Removing the object would drop its data on that holder too.
+//!
 //! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
 //! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
 
@@ -82,7 +86,7 @@ const SUSPECT_BYTES_MAX: usize = 16 << 20;
 struct SuspectVerdicts<'s> {
     /// Deleted, or never acknowledged.
     deleted: Vec<&'s SuspectRow>,
-    /// The keys of deleted rows at which other holders have earlier ones.
+    /// The keys of the rows that leave their table, at which other holders have earlier ones.
     earlier: BTreeMap<NodeId, Vec<RowKey>>,
     /// Deleted, or the only copies.
     doubtful: Vec<&'s SuspectRow>,
@@ -293,10 +297,14 @@ impl SyncRun<'_> {
             return Ok(judged);
         };
         let ring = &self.cx.view().ring;
-        let read = Testimony::ask_about(table, rows.iter().map(|row| row.key.clone()));
+        // One read, because a row moves between its table and the held rows.
+        let keys = rows.iter().map(|row| (table, row.key.clone()));
+        let held_keys = rows.iter().map(|row| (Table::Meta, key::held_row(table, &row.key)));
+        let read = Testimony::ask_about_rows(keys.chain(held_keys));
         let holders =
             ring.holders(position).into_iter().filter(|node| *node != self.cx.view().node);
         let calls: Vec<_> = holders.map(|node| (node, self.cx.read(node, read.clone()))).collect();
+        let other_holders = calls.len();
         let mut answers = BTreeMap::new();
         for (node, call) in calls {
             let answer = match call.await {
@@ -342,7 +350,16 @@ impl SyncRun<'_> {
                 {
                     continue;
                 }
-                judged.deleted.push(row);
+                let lacks_held_row = |answer: &Testimony| {
+                    answer.values.get(rows.len() + at).is_some_and(Option::is_none)
+                };
+                let may_be_held_elsewhere =
+                    answers.len() < other_holders || !answers.values().all(lacks_held_row);
+                if holds && table == Table::Object && may_be_held_elsewhere {
+                    judged.doubtful.push(row);
+                } else {
+                    judged.deleted.push(row);
+                }
                 for node in earlier.into_iter().filter(|_| holds) {
                     judged.earlier.entry(node).or_default().push(row.key.clone().into());
                 }

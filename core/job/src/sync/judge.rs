@@ -44,7 +44,11 @@ pub(crate) struct Testimony {
 impl Testimony {
     /// The question to a holder. It is one read, so the witness record is that of these rows.
     pub fn ask_about(table: Table, keys: impl Iterator<Item = Vec<u8>>) -> Read {
-        let keys = keys.map(|key| (table, key));
+        Self::ask_about_rows(keys.map(|key| (table, key)))
+    }
+
+    /// [`Self::ask_about`] for keys of several tables.
+    pub fn ask_about_rows(keys: impl Iterator<Item = (Table, Vec<u8>)>) -> Read {
         Read::Get([(Table::Meta, WITNESS_KEY.to_vec())].into_iter().chain(keys).collect())
     }
 

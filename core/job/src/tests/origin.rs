@@ -27,7 +27,10 @@ fn forget_origin(host: &mut Host) {
 
 /// Three nodes with empty databases, some days after [`take_snapshot`] began.
 fn found_cluster() -> Cluster {
-    let layout = layout_held_by(1, &[0, 1, 2]);
+    found_cluster_with(layout_held_by(1, &[0, 1, 2]))
+}
+
+fn found_cluster_with(layout: Layout) -> Cluster {
     let mut cluster = Cluster::without_rows(6, &layout);
     cluster.elapse(Duration::from_secs(3 * 24 * 3600));
     for host in &mut cluster.hosts {
@@ -212,5 +215,41 @@ fn write_that_a_restored_image_has_acknowledged_alone_is_kept() {
         }
         cluster.sync_all();
         cluster.assert_rows(Table::Object, 1);
+    }
+}
+
+/// Nodes 0 and 2 join the only holder at once. Node 2 fetches the foreign rows of node 0, and has
+/// no such rows of its own. Node 0 is still recovering when node 2 judges them, or has ended.
+#[test]
+fn rows_fetched_from_a_recovering_node_keep_their_data_for_its_verdict() {
+    for has_source_ended in [false, true] {
+        let single = layout_held_by(1, &[1]);
+        let grown = layout_held_by(2, &[0, 1, 2]);
+        let mut cluster = found_cluster_with(single.clone());
+        cluster.set_layouts(&[&single, &grown], 1);
+        cluster.hosts[0].store = take_snapshot();
+        cluster.set_recovering(&[0, 2]);
+        if has_source_ended {
+            // The first attempt of node 2 fetches the rows, but lacks the only witness.
+            cluster.down.insert(1);
+            cluster.run(2, Job::Sync);
+            cluster.down.clear();
+            assert!(matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. }));
+            cluster.set_recovering(&[2]);
+        }
+        assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+        if !has_source_ended {
+            cluster.set_recovering(&[0]);
+            assert!(matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. }));
+        }
+        cluster.set_recovering(&[]);
+        cluster.sync_all();
+        cluster.activate_layouts(&[grown]);
+        cluster.run_jobs_for_days();
+        cluster.publish_held(0);
+        cluster.sync_all();
+        for table in [Table::Object, Table::BlockList] {
+            cluster.assert_rows(table, 2);
+        }
     }
 }
