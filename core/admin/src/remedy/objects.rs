@@ -179,7 +179,8 @@ pub(super) async fn plan_decision(
             let problems = status.list_problems();
             if problems.iter().any(|it| it.is(code::UNREADABLE_OBJECTS) && it.node == Some(node)) {
                 let reminder = "Until you delete or replace the unreadable objects, each check of \
-                    the objects reports them again.";
+                    the objects reports them again. With versioning, delete the versions that \
+                    `mews lost` lists.";
                 lines.push(reminder.to_owned());
             }
             let plan = build_plan(lines, confirm(api::Warning::Loss), "The warning is cleared.");
