@@ -142,14 +142,15 @@ async fn forget_unused_keys(cx: &Cx) -> Result<(), PeerError> {
 }
 
 /// Writes the missing rows of the current versions among these objects, and returns the keys of the
-/// objects. Without such a row, neither the list of versions nor `mews lost` finds the object.
+/// objects. Without such a row, neither the list of versions nor `mews lost` finds the object, and
+/// a delete marker ends with its tombstone.
 async fn restore_version_rows<'a>(
     cx: &Cx,
     objects: &'a [(Vec<u8>, ObjectRow)],
 ) -> Result<BTreeSet<&'a Vec<u8>>, PeerError> {
     let mut current = Vec::new();
     let mut lookups = Vec::new();
-    for (row_key, row) in objects.iter().filter(|(_, row)| row.content.meta().is_some()) {
+    for (row_key, row) in objects {
         let Some((version_key, _)) = row.to_version_row(row_key, false) else { continue };
         let position = parse_position(Table::Object, row_key)?;
         if must_check(cx.view(), position) {
@@ -184,8 +185,7 @@ async fn restore_version_row(
         return Ok(false);
     };
     let row: ObjectRow = table::decode(Table::Object, &found.row)?;
-    let version = row.to_version_row(row_key, false).filter(|_| row.content.meta().is_some());
-    let Some((version_key, _)) = version else { return Ok(false) };
+    let Some((version_key, _)) = row.to_version_row(row_key, false) else { return Ok(false) };
     if read_row(cx, position, version_key, false).await?.is_some() {
         return Ok(false);
     }

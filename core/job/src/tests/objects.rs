@@ -115,6 +115,18 @@ fn object_repair_restores_the_lost_row_of_a_current_version() {
 }
 
 #[test]
+fn object_repair_restores_the_lost_row_of_a_current_delete_marker() {
+    let mut cluster = Cluster::replicated(3);
+    send_expecting_success(&mut cluster, Req::put("/bucket?versioning", ENABLE_VERSIONING));
+    send_expecting_success(&mut cluster, Req::put("/bucket/key", vec![7; 10]));
+    let id =
+        send_expecting_success(&mut cluster, Req::new("DELETE", "/bucket/key")).expect("an ID");
+    forget_version_rows(&mut cluster);
+    (0..3).for_each(|at| finish_repairs(&mut cluster, at));
+    assert!(cluster.send(0, Req::get("/bucket?versions")).text().contains(&id));
+}
+
+#[test]
 fn unreadable_object_is_reported_although_the_row_of_its_version_is_lost() {
     let mut cluster = Cluster::replicated(3);
     send_expecting_success(&mut cluster, Req::put("/bucket?versioning", ENABLE_VERSIONING));
