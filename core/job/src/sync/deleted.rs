@@ -18,8 +18,8 @@
 //! An object or upload that is in doubt is [held back](super::doubtful_rows) for the operator.
 //!
 //! The judge knows only the history of this database, but recovering nodes fetch each other's rows.
-//! So an object is also held back if another holder holds it back, or does not answer and may yet
-//! do so. Removing the object would drop its data on that holder too.
+//! After such a fetch, an object is also held back if another holder holds it back, or does not
+//! answer and may yet do so. Removing the object would drop its data on that holder too.
 //!
 //! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
 //! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
@@ -319,6 +319,8 @@ impl SyncRun<'_> {
             answers.insert(node, Testimony::from_answer(answer));
         }
         let holds = ring.holds(self.cx.view().node, position);
+        let may_drop_fetched_data =
+            holds && table == Table::Object && origin::UNJUDGED_ROWS.exists(self.cx).await?;
         let is_dangerous = self.cx.view().config.consistency == Consistency::Dangerous;
         let replicas = ring.replicas(position);
         let reports = answers.keys().filter(|node| replicas.nodes.contains(node)).count();
@@ -355,7 +357,7 @@ impl SyncRun<'_> {
                 };
                 let may_be_held_elsewhere =
                     answers.len() < other_holders || !answers.values().all(lacks_held_row);
-                if holds && table == Table::Object && may_be_held_elsewhere {
+                if may_drop_fetched_data && may_be_held_elsewhere {
                     judged.doubtful.push(row);
                 } else {
                     judged.deleted.push(row);

@@ -13,13 +13,14 @@ use mews_domain::{
     pager::{Pager, RowPage},
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Rows, Stored, Table,
+    Batch, Guard, Op, Outcome, Read, Rows, StoreError, Stored, Table,
     digest::{self, CompareQuery, RowKey},
     table::{
         self,
         access::BucketRow,
-        key,
+        key, merge,
         names::{MetaKey, MetaPrefix},
+        object::ObjectRow,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -110,7 +111,9 @@ pub(crate) async fn hold_back(
         for (((row_key, value), row), held) in rows.iter().zip(found).zip(held) {
             let Some(row) = row.filter(|(stored, _)| stored[..] == **value) else { continue };
             total += u64::from(held.is_none());
-            batch.ops.push(meta::HELD_ROWS.at(key::held_row(table, row_key)).set_op(&row));
+            if !held.is_some_and(|held| is_later_version(table, &held, value)) {
+                batch.ops.push(meta::HELD_ROWS.at(key::held_row(table, row_key)).set_op(&row));
+            }
             if table != Table::BlockRef {
                 batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
             }
@@ -125,6 +128,19 @@ pub(crate) async fn hold_back(
         count.commit(cx, batch, total).await?;
     }
     Ok(())
+}
+
+/// Whether a held object is another version than this row, and would win a merge. A repeated
+/// recovery may fetch an earlier version from another restored node, because the table has none.
+fn is_later_version(table: Table, held: &Stored, value: &[u8]) -> bool {
+    let decode = |value: &[u8]| table::decode::<ObjectRow>(table, value).map(|row| row.version);
+    let compare = || -> Result<bool, StoreError> {
+        let (held, _) = meta::HELD_ROWS.decode(held)?;
+        let winner = decode(&merge::merge_encoded(table, held.into_vec(), value.to_vec())?)?;
+        Ok(winner != decode(value)?)
+    };
+    // A sound row replaces a damaged one.
+    table == Table::Object && compare().unwrap_or(false)
 }
 
 pub async fn count_rows(cx: &Cx) -> Result<u64, PeerError> {

@@ -305,7 +305,12 @@ impl<'a> SyncRun<'a> {
         // Ask this before fetching rows: a peer that is complete later may have lacked some of the requested rows.
         let pulled = match self.is_peer_complete(peer).await {
             Ok(false) if !self.cx.view().recovering => return Ok(()),
-            Ok(whole) => Box::pin(self.pull_ranges(peer, ranges)).await.map(|()| whole),
+            Ok(whole) => {
+                if !whole && ranges.iter().any(|(table, ..)| *table == Table::Object) {
+                    origin::mark_unjudged_rows(self.cx).await?;
+                }
+                Box::pin(self.pull_ranges(peer, ranges)).await.map(|()| whole)
+            }
             Err(error) => Err(SyncError::Peer(error)),
         };
         match pulled {

@@ -6,8 +6,11 @@
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, node::control, task::Cx};
-use mews_domain::meta;
-use mews_store::{Op, ROWS_LOST, SYNCED_LAYOUT_KEY, Stored, Table, table::origin::OriginRow};
+use mews_domain::meta::{self, MetaRow};
+use mews_store::{
+    Op, ROWS_LOST, SYNCED_LAYOUT_KEY, Stored, Table,
+    table::{names::MetaKey, origin::OriginRow},
+};
 
 use crate::{
     facts::{
@@ -18,6 +21,18 @@ use crate::{
 
 const LOSS_CAUSE: &str = "the database was restored from a snapshot of an earlier cluster. Writes \
      made since that snapshot may be missing";
+
+/// Exists if this recovery has fetched from a node that had yet to judge its own rows. It is stored,
+/// because that node may be down when a later run judges them here.
+pub(super) const UNJUDGED_ROWS: MetaRow<()> = MetaRow::new(MetaKey::UnjudgedRows);
+
+/// Call before fetching objects from a recovering node.
+pub(super) async fn mark_unjudged_rows(cx: &Cx) -> Result<(), PeerError> {
+    if UNJUDGED_ROWS.exists(cx).await? {
+        return Ok(());
+    }
+    UNJUDGED_ROWS.save(cx, &()).await
+}
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
 async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {

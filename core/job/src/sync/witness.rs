@@ -74,6 +74,7 @@ impl SyncRun<'_> {
         let mut ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
         ops.extend(self.request_restoration_after_loss(witness).await?);
         ops.extend(self.schedule_recheck().await?);
+        ops.extend(self.cx.view().recovering.then(|| origin::UNJUDGED_ROWS.remove_op()));
         commit_local(self.cx, ops).await
     }
 

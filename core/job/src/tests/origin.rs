@@ -7,7 +7,7 @@ use mews_store::table::{access::BucketRow, origin::OriginRow};
 
 use super::{
     returning_node::{cluster_with_old_object, inline_object_op},
-    tombstones::{BUCKET, object_op},
+    tombstones::{BUCKET, blocks_content, object_op},
     *,
 };
 use crate::repair::Repair;
@@ -251,5 +251,40 @@ fn rows_fetched_from_a_recovering_node_keep_their_data_for_its_verdict() {
         for table in [Table::Object, Table::BlockList] {
             cluster.assert_rows(table, 2);
         }
+    }
+}
+
+#[test]
+fn a_dead_holder_keeps_no_returning_node_from_removing_deleted_objects() {
+    let mut cluster = cluster_with_old_object();
+    let database = cluster.hosts[2].store.clone();
+    cluster.apply_on_replicas(vec![object_op(2, Content::Deleted)]);
+    cluster.run_jobs_for_days();
+    cluster.hosts[3].store = database;
+    cluster.down.insert(2);
+    cluster.activate_layouts(&[layout_held_by(1, &[0, 1, 2]), layout_held_by(2, &[0, 1, 3])]);
+    cluster.set_recovering(&[3]);
+    cluster.run(3, Job::Sync);
+    assert_eq!((cluster.hosts[3].count(Table::Object), cluster.count_held(3)), (0, 0));
+}
+
+#[test]
+fn an_earlier_version_does_not_replace_a_held_one() {
+    for versions in [[1, 2], [2, 1]] {
+        let mut cluster = found_cluster();
+        let build_row = |version| ObjectRow::new(test_id(version), blocks_content(version));
+        let row_key = key::object(BUCKET, 0, b"key");
+        for version in versions {
+            cluster.hosts[2].apply_ops(vec![Op::merge(row_key.clone(), &build_row(version))]);
+            let (row_key, value) = (row_key.clone(), table::encode(&build_row(version)));
+            let held = cluster.run_flow(2, |cx| async move {
+                doubtful_rows::hold_back(&cx, Table::Object, &[(&row_key, &value)]).await
+            });
+            held.unwrap();
+        }
+        assert_eq!((cluster.hosts[2].count(Table::Object), cluster.count_held(2)), (0, 1));
+        let held = meta::HELD_ROWS.at(key::held_row(Table::Object, &row_key));
+        let held = cluster.run_flow(2, |cx| async move { held.get(&cx).await });
+        assert_eq!(held.unwrap().unwrap().0[..], table::encode(&build_row(2)), "{versions:?}");
     }
 }

@@ -75,6 +75,8 @@ key_table! {
         Publish = "publish",
         /// The cluster from which the rows are.
         Origin = "origin",
+        /// Exists from a recovery's first fetch from another recovering node until its end.
+        UnjudgedRows = "unjudged",
         /// The snapshot of another cluster from which the database was restored.
         Restored = "restored",
         /// The mark of the last ban that this node has known.
