@@ -26,6 +26,28 @@ fn list_ids(
     status.nodes.iter().filter(|node| is_wanted(node)).map(|node| node.id.clone()).collect()
 }
 
+/// What shows in a status that the cluster has not settled on this layout version.
+fn list_obstacles(status: &GetClusterStatusResponse, version: u64) -> Vec<String> {
+    let is_searching = status.problems.iter().any(|it| it.code == code::PENDING_SEARCH.name);
+    let of_cluster = [
+        (!status.waiting_for.is_empty(), "a layout change is waiting"),
+        (is_searching, "a search is pending"),
+        (status.copying.blocks > status.copying.failed, "blocks are being copied"),
+        (status.layout_version != version, "the layout version is not that of the first host"),
+    ];
+    let of_nodes = status.nodes.iter().flat_map(|node| {
+        let states = [
+            (!node.is_up, "is down"),
+            (node.recovering, "is recovering"),
+            (node.may_lack_writes, "may lack writes"),
+            (node.unconfirmed_rows > 0, "has unconfirmed rows"),
+        ];
+        states.map(|(holds, state)| holds.then(|| format!("{} {state}", node.display_name)))
+    });
+    let of_cluster = of_cluster.map(|(holds, text)| holds.then(|| text.to_owned()));
+    of_cluster.into_iter().chain(of_nodes).flatten().collect()
+}
+
 impl Operator<'_> {
     /// Makes a call with this query at a host. `None` if it is refused.
     pub(super) fn call<T: DeserializeOwned>(
@@ -230,12 +252,18 @@ impl Operator<'_> {
     }
 
     /// `mews node ban --keep` for all nodes, at each host that locks one out: no machine was really stolen.
+    /// Also at each host that has started between rival bans, as its remedy says: it has no ban of
+    /// its own, and obeys nobody even after the others have united theirs.
     pub(super) fn lift_bans(&mut self) {
         let nodes: Vec<_> = self.stress.cluster.hosts.iter().map(|host| host.node).collect();
         let members: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         for host in self.list_running() {
-            let keyring = self.stress.cluster.hosts[host].keyring();
-            if keyring.is_some_and(|it| nodes.iter().any(|node| it.locks_out(*node))) {
+            let cluster = &self.stress.cluster;
+            let keyring = cluster.hosts[host].keyring();
+            let status = cluster.hosts[host].status(&cluster.world);
+            if keyring.is_some_and(|it| nodes.iter().any(|node| it.locks_out(*node)))
+                || status.is_some_and(|it| !it.undecided_rivals.is_empty())
+            {
                 self.command(host, Call::BanNodes, &json!({ "nodes": [], "members": members }));
             }
         }
@@ -259,17 +287,15 @@ impl Operator<'_> {
         for host in self.list_hosts() {
             let status = self.read_status(host).ok_or(format!("host {host} has no status"))?;
             versions.push(status.layout_version);
-            let is_busy = |node: &NodeResp| {
-                !node.is_up || node.recovering || node.may_lack_writes || node.unconfirmed_rows > 0
-            };
-            if !status.waiting_for.is_empty()
-                || status.problems.iter().any(|it| it.code == code::PENDING_SEARCH.name)
-                || status.nodes.iter().any(is_busy)
-                || status.copying.blocks > status.copying.failed
-                || versions[0] != status.layout_version
-            {
-                let advice: Vec<String> = status.advice.into_iter().map(|it| it.text).collect();
-                return Ok(Some(format!("host {host} says: {}", advice.join("\n"))));
+            let obstacles = list_obstacles(&status, versions[0]);
+            if !obstacles.is_empty() {
+                let problems = Vec::from_iter(status.problems.iter().map(|it| it.code.as_str()));
+                let advice = Vec::from_iter(status.advice.iter().map(|it| it.text.as_str()));
+                return Ok(Some(format!(
+                    "at host {host}, {}. It has the problems {problems:?}, and says: {}",
+                    obstacles.join(", "),
+                    advice.join("\n")
+                )));
             }
         }
         Ok(None)
