@@ -96,7 +96,13 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
         ),
         Question::FirstNodes => (
             "Are all nodes connected?",
-            vec![GROW, APPLY, REVERT, (Kind::Leave, "No: I will start the others")],
+            vec![
+                GROW,
+                APPLY,
+                REVERT,
+                // The others may all be running, while the only address that this node has is dead.
+                (Kind::Leave, "No: I will start the others, or run `mews node connect HOST:PORT`"),
+            ],
         ),
         Question::Staged => ("Apply this change?", vec![APPLY, REVERT, LATER]),
         Question::Conflict => (

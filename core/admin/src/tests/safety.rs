@@ -458,6 +458,15 @@ fn a_node_without_a_role_that_reaches_no_member_does_not_ask_to_give_them_up() {
 }
 
 #[test]
+fn a_node_without_a_layout_says_how_to_reach_the_others() {
+    let (_, mut status) = single_node();
+    status.lineage = Lineage::default().into();
+    let remedy = find_remedy_of(&status, "no-layout");
+    let leave = remedy.choices.iter().find(|it| it.kind == ChoiceKind::Leave).expect("an answer");
+    assert!(leave.label.contains("`mews node connect HOST:PORT`"), "{}", leave.label);
+}
+
+#[test]
 fn the_maintenance_check_refuses_a_node_that_is_needed() {
     let ask = |status: &Status| {
         let mut host = mews_core::testing::Host::new();

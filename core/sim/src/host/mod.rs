@@ -301,6 +301,10 @@ impl Host {
         self.installation = installation;
     }
 
+    pub fn contact(&self) -> Option<usize> {
+        self.contact
+    }
+
     pub fn set_contact(&mut self, host: Option<usize>) {
         self.contact = host;
     }

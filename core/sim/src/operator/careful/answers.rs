@@ -5,7 +5,7 @@ use mews_core::{
     problem::code,
 };
 
-use super::{CarefulOperator, promises::NOTICE_TIME};
+use super::{CarefulOperator, Machine, promises::NOTICE_TIME};
 
 /// What the operator does about a problem.
 pub(super) enum Answer<'a> {
@@ -33,29 +33,33 @@ impl CarefulOperator<'_> {
         if self.remove_cause(problem)? {
             return Ok(Answer::Acted);
         }
+        let absences = [code::NODE_DOWN, code::RELAY_DOWN, code::NODE_BANNED];
+        let is_absence = absences.iter().any(|code| code.name == problem.code);
         match problem.subject.node.as_ref().and_then(|id| self.find_machine(id)) {
             Some(subject) if self.bring_back(subject, host)? => Ok(Answer::Acted),
             None if !self.is_whole() => self.bring_all_back().map(|()| Answer::Acted),
-            Some(_) | None => self.connect_stranded_node(host, problem),
+            Some(_) | None if is_absence => self.connect_stranded_node(host),
+            Some(_) | None => Ok(Answer::Wait),
         }
     }
 
-    /// Gives a node without a role the address of a member, if its remedy for an absence is that step.
-    fn connect_stranded_node<'a>(
-        &mut self,
-        host: usize,
-        problem: &ProblemResp,
-    ) -> Result<Answer<'a>, String> {
-        let absences = [code::NODE_DOWN, code::RELAY_DOWN, code::NODE_BANNED];
+    /// Gives a node without a role the address of a member.
+    fn connect_stranded_node<'a>(&mut self, host: usize) -> Result<Answer<'a>, String> {
         let members = self.operator.list_serving();
-        let is_absence = absences.iter().any(|code| code.name == problem.code);
-        if !is_absence || members.is_empty() || members.contains(&host) || !self.is_quiet() {
+        if members.is_empty() || members.contains(&host) || !self.is_quiet() {
             return Ok(Answer::Wait);
         }
         let member = self.operator.rng.pick(&members);
         self.forward_port(member);
         self.connect(host, member);
         self.operator.wait(NOTICE_TIME).map(|()| Answer::Acted)
+    }
+
+    /// Whether the machine that a host was set up to dial is gone for good. While that machine
+    /// exists, the host must connect without help.
+    fn has_lost_contact(&self, host: usize) -> bool {
+        let contact = self.operator.stress.cluster.hosts[host].contact();
+        contact.is_some_and(|it| !matches!(self.machines[it], Machine::Running | Machine::Off))
     }
 
     /// Does what the step of a problem with lines or disks says. Returns whether there was anything to do.
@@ -92,6 +96,13 @@ impl CarefulOperator<'_> {
     ) -> Result<Answer<'a>, String> {
         if self.operator.rng.one_in(2) && self.remove_cause(problem)? {
             return Ok(Answer::Acted);
+        }
+        if problem.code == code::NO_LAYOUT.name
+            && self.is_whole()
+            && self.has_lost_contact(host)
+            && remedy.choices.iter().any(|it| it.label.contains("mews node connect"))
+        {
+            return self.connect_stranded_node(host);
         }
         for id in remedy.choices.iter().flat_map(|choice| &choice.nodes) {
             if let Some(machine) = self.find_machine(id)
