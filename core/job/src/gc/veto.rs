@@ -362,7 +362,7 @@ async fn has_rows_at(cx: &Cx, node: NodeId, position: Position) -> Result<bool, 
 }
 
 /// The connected nodes without a role that have rows to hand over.
-async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
+pub(crate) async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
     let view = cx.view();
     let is_outside = |node: &NodeId| view.is_up(*node) && !view.ring.members().contains(node);
     if !view.peers.keys().any(is_outside) {

@@ -5,6 +5,7 @@ use mews_store::table::object::BlockListRef;
 
 use super::{
     hand_over::{BUCKET, DAY, HandingOver, inline_content, object_op, version_now},
+    offload::Offloading,
     *,
 };
 
@@ -161,4 +162,33 @@ fn held_rows_do_not_delay_the_hand_over_of_young_ones() {
     cluster.set_layouts(&[&build_layout(3, 5, |_| vec![2, 3, 4])], 3);
     assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
     assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([1; 5], 2));
+}
+
+/// Node 0 gave up its reference before the block's holders were destroyed. It still has the file,
+/// and the object, whose list gives the new holders their reference only after the hand-over.
+#[test]
+fn released_file_stays_until_the_references_of_a_hand_over_are_restored() {
+    let mut cluster = Cluster::with_old_layout();
+    let data = version_now(&cluster, 1);
+    let block = test_block(7);
+    let content =
+        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
+    let list = block_list_op(Position::of_shard(BUCKET, 0), data, 0, &block);
+    assert_eq!(cluster.hosts[0].files.store(std::slice::from_ref(&block)), [Ok(())]);
+    cluster.hosts[0].apply_ops(vec![ref_row(data, &block), list, object_op(b"key", data, content)]);
+    let key = key::block_ref(block.hash(), data);
+    cluster.hosts[0].apply_ops(vec![Op::Forget { table: Table::BlockRef, key }]);
+    cluster.apply_forced_layout();
+    cluster.elapse(Duration::from_secs(3600));
+    cluster.sync_all();
+    for index in 0..5 {
+        cluster.run_to_end(index, Job::Repair);
+    }
+    for job in [Job::Queue, Job::Offload, Job::Queue] {
+        cluster.run(0, job);
+        assert_eq!(cluster.list_sound_copies(block.hash()), [0], "{job:?}");
+        cluster.elapse(Duration::from_secs(3600));
+    }
+    cluster.run_jobs_for_hours(6);
+    assert_eq!(cluster.list_sound_copies(block.hash()), [2, 3, 4]);
 }

@@ -11,7 +11,9 @@ use mews_store::{
 };
 
 use crate::{
+    facts::{offload_progress::has_unjudged_rows, references::is_restoring_anywhere},
     file_presence::ask_for_files,
+    gc::veto::list_leaving_nodes,
     rows::{commit_local, malformed_key},
 };
 
@@ -25,7 +27,7 @@ struct ReleasedBlock {
     reference_keys: Vec<Vec<u8>>,
     /// Holders that need the block.
     needed_by: Vec<NodeId>,
-    /// Whether a holder has not answered, or needs the block and lacks a sound file.
+    /// Whether a holder has not answered, or may need the block and lacks a sound file.
     must_stay: bool,
     /// Whether a holder needs the block and has a file.
     has_other_file: bool,
@@ -93,12 +95,31 @@ pub(super) async fn select_last_copies(
 ) -> Result<BTreeSet<Hash>, PeerError> {
     let view = cx.view();
     let released = hashes.filter(|hash| !view.ring.holds(view.node, Position::of_block(*hash)));
-    let mut blocks = released.map(|hash| (hash, ReleasedBlock::default())).collect();
+    let released = Vec::from_iter(released);
+    // Before the holders are asked, so that they have each reference whose wait ends in between.
+    let must_stay = !released.is_empty()
+        && may_regain_references(cx).await.unwrap_or_else(|error| {
+            log::debug!("cannot tell whether references are being restored: {error}");
+            true
+        });
+    let unasked = || ReleasedBlock { must_stay, ..ReleasedBlock::default() };
+    let mut blocks = released.into_iter().map(|hash| (hash, unasked())).collect();
     ask_holders(cx, &mut blocks).await;
     blocks.retain(|_, block| !block.has_other_file);
     release_absent_blocks(cx, &mut blocks).await?;
     blocks.retain(|_, block| block.must_stay);
     Ok(blocks.into_keys().collect())
+}
+
+/// Whether the holders may yet restore references that were lost with destroyed nodes. They do so
+/// from block lists, some of which arrive only with a hand-over.
+async fn may_regain_references(cx: &Cx) -> Result<bool, PeerError> {
+    if cx.view().ring.forced_version() == 0 {
+        return Ok(false);
+    }
+    Ok(has_unjudged_rows(cx).await?
+        || !list_leaving_nodes(cx).await.is_empty()
+        || is_restoring_anywhere(cx).await?)
 }
 
 /// Asks each holder once about all its blocks.
