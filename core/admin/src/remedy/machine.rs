@@ -4,6 +4,7 @@ use mews_admin_api::api::{ChoiceKind, RemedyKind};
 use mews_base::{id::NodeId, level::Feature, span};
 use mews_cluster::{
     node::status::Status,
+    placement::trackers::Step,
     problem::{Problem, Question, code, format_duration, format_id, format_ids},
 };
 
@@ -30,9 +31,21 @@ fn reaches_no_member(status: &Status) -> bool {
 
 /// Whether the queried node has never had a role, and reaches no node that has one. No layout change waits for such a node,
 /// so the cluster may have replaced all nodes that it knows.
+///
+/// Roles do not count if no earlier member has acknowledged their layout. Nodes that are cut off
+/// may have applied it among themselves, and then nobody else waits for them either.
 fn is_stranded(status: &Status) -> bool {
-    status.lineage.find_last_role(status.node).is_none()
-        && status.lineage.members().iter().all(|node| !removal::is_running(status, *node))
+    let lineage = &status.lineage;
+    let earlier = lineage.active().take(1).flat_map(|layout| layout.roles.keys());
+    let acknowledged = earlier.map(|node| lineage.trackers().get(Step::Ack, *node));
+    // After a declared loss, the operator has already chosen to go on with the remaining nodes.
+    let known = acknowledged.fold(lineage.oldest().max(lineage.last_loss_version()), u64::max);
+    let has_had_role = |node: NodeId| {
+        let mut layouts = lineage.retired().chain(lineage.active());
+        layouts.any(|layout| layout.version <= known && layout.roles.contains_key(&node))
+    };
+    let is_reached = |node: NodeId| has_had_role(node) && removal::is_running(status, node);
+    !has_had_role(status.node) && !lineage.members().into_iter().any(is_reached)
 }
 
 /// Replaces the question at a stranded node, where "it is destroyed" would found a second, empty store.

@@ -10,7 +10,7 @@ use mews_cluster::{
         gossip::Line,
         layouts::growth::{Growth, Newcomer, plan_join},
     },
-    placement::{layout::Redundancy, lineage::Change},
+    placement::{layout::Redundancy, lineage::Change, trackers::Step},
     problem::format_id,
 };
 
@@ -455,6 +455,26 @@ fn a_node_without_a_role_that_reaches_no_member_does_not_ask_to_give_them_up() {
     let remedy = find_remedy_of(&status, "node-down");
     assert_eq!(remedy.kind, api::RemedyKind::Outside);
     assert!(remedy.step.contains("`mews node connect HOST:PORT`"), "{}", remedy.step);
+}
+
+#[test]
+fn roles_that_no_earlier_member_knows_leave_a_node_stranded() {
+    let mut status = build_three_copies("abc");
+    status.nodes.iter_mut().for_each(|node| node.up = false);
+    status.nodes.extend([build_node(3), build_node(4)]);
+    status.node = id(3);
+    change_lineage(&mut status, |lineage| {
+        for node in [id(3), id(4)] {
+            let role = Role { zone: "d".to_owned(), capacity: Some(1 << 40), tags: Vec::new() };
+            lineage.stage_role(node, Some(role), Timestamp(1)).unwrap();
+        }
+        lineage.apply(lineage.draft().unwrap(), ClusterId::default(), Timestamp(2)).unwrap();
+        lineage.record_step(Step::Ack, id(3), 2);
+        lineage.record_step(Step::Ack, id(4), 2);
+    });
+    assert_eq!(find_remedy_of(&status, "node-down").kind, api::RemedyKind::Outside);
+    change_lineage(&mut status, |lineage| assert!(lineage.record_step(Step::Ack, id(0), 2)));
+    assert_eq!(find_remedy_of(&status, "node-down").kind, api::RemedyKind::Question);
 }
 
 #[test]

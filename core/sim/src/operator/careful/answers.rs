@@ -38,14 +38,22 @@ impl CarefulOperator<'_> {
         match problem.subject.node.as_ref().and_then(|id| self.find_machine(id)) {
             Some(subject) if self.bring_back(subject, host)? => Ok(Answer::Acted),
             None if !self.is_whole() => self.bring_all_back().map(|()| Answer::Acted),
-            Some(_) | None if is_absence => self.connect_stranded_node(host),
+            Some(_) | None if is_absence => self.connect_stranded_node(host, remedy),
             Some(_) | None => Ok(Answer::Wait),
         }
     }
 
-    /// Gives a node without a role the address of a member.
-    fn connect_stranded_node<'a>(&mut self, host: usize) -> Result<Answer<'a>, String> {
-        let members = self.operator.list_serving();
+    /// Gives a node that stores nothing the address of a member.
+    fn connect_stranded_node<'a>(
+        &mut self,
+        host: usize,
+        remedy: &RemedyResp,
+    ) -> Result<Answer<'a>, String> {
+        let mut members = self.operator.list_serving();
+        // It may have a role in a layout that the cluster has never seen.
+        if remedy.step.contains("This node stores nothing") {
+            members.retain(|member| *member != host);
+        }
         if members.is_empty() || members.contains(&host) || !self.is_quiet() {
             return Ok(Answer::Wait);
         }
@@ -102,7 +110,7 @@ impl CarefulOperator<'_> {
             && self.has_lost_contact(host)
             && remedy.choices.iter().any(|it| it.label.contains("mews node connect"))
         {
-            return self.connect_stranded_node(host);
+            return self.connect_stranded_node(host, remedy);
         }
         for id in remedy.choices.iter().flat_map(|choice| &choice.nodes) {
             if let Some(machine) = self.find_machine(id)
