@@ -240,7 +240,10 @@ impl CarefulOperator<'_> {
                 if choice.kind == ChoiceKind::Discard {
                     self.attempts.retain(|it| it.problem != remedy.problem);
                 }
-                step.invitation.iter().for_each(|shown| self.note_invitation(shown, &choice.nodes));
+                if let Some(shown) = &step.invitation {
+                    let filled_zones = self.list_filled_zones(host, remedy);
+                    self.note_invitation(shown, &choice.nodes, &filled_zones);
+                }
                 self.note_success(status, choice, &plan)?;
                 if choice.kind == ChoiceKind::Grow {
                     self.note_raised_copies(host, status, remedy);

@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 
 use mews_core::{
-    admin_api::{api::CreateInvitationResponse, call::Call},
+    admin_api::{
+        api::{CreateInvitationResponse, RemedyResp},
+        call::Call,
+    },
     daemon::join::{self, JoinProgress, RETRY_DELAY, STEP_TIMEOUT},
     id::NodeId,
+    problem::code,
     trust::{JoinToken, Welcome},
 };
 use serde_json::json;
@@ -30,11 +34,18 @@ pub(super) struct Invitation {
     pub is_doubtful: bool,
     /// The bans that the inviting node knew. An earlier ban ends the invitation when it reaches that node.
     banned: BTreeSet<NodeId>,
+    /// The zones that have their copies, if the answer has asked for a machine in another one.
+    filled_zones: Vec<String>,
 }
 
 impl CarefulOperator<'_> {
     /// `about` are the IDs of the nodes that its step was about.
-    pub(super) fn note_invitation(&mut self, shown: &CreateInvitationResponse, about: &[String]) {
+    pub(super) fn note_invitation(
+        &mut self,
+        shown: &CreateInvitationResponse,
+        about: &[String],
+        filled_zones: &[String],
+    ) {
         let predecessor = about.first().and_then(|id| NodeId::from_hex(id));
         let token: JoinToken = shown.token.parse().expect("a node shows valid tokens");
         for _ in 0..shown.invitation.nodes {
@@ -43,8 +54,20 @@ impl CarefulOperator<'_> {
                 predecessor,
                 is_doubtful: false,
                 banned: self.list_banned_at(token.node),
+                filled_zones: filled_zones.to_vec(),
             });
         }
+    }
+
+    /// The zones in which another machine would not narrow the gap that this problem reports.
+    pub(super) fn list_filled_zones(&self, host: usize, remedy: &RemedyResp) -> Vec<String> {
+        let gap = self.read_layout(host).and_then(|layout| layout.find_zone_gap());
+        let Some(gap) = gap.filter(|_| remedy.problem == code::MISSING_ZONES.name) else {
+            return Vec::new();
+        };
+        let mut zones = self.list_storage_zones(host);
+        zones.retain(|zone| Some(zone) != gap.primary_zone.as_ref());
+        zones
     }
 
     fn list_banned_at(&self, node: NodeId) -> BTreeSet<NodeId> {
@@ -57,7 +80,7 @@ impl CarefulOperator<'_> {
     pub(super) fn invite_by_hand(&mut self, host: usize) {
         let request = json!({ "nodes": 1 });
         if let Some(shown) = self.operator.call(host, Call::CreateInvitation, "", &request) {
-            self.note_invitation(&shown, &[]);
+            self.note_invitation(&shown, &[], &[]);
         }
     }
 
@@ -115,11 +138,14 @@ impl CarefulOperator<'_> {
         if !has_blocks {
             cluster.hosts[host].wipe(&mut cluster.world);
         }
-        let has_zone = predecessor.is_none() && self.operator.rng.one_in(2);
+        let zone = format!("zone-{}", cluster.net.zone(host));
+        let has_zone = predecessor.is_none()
+            && self.operator.rng.one_in(2)
+            && !invitation.filled_zones.contains(&zone);
         let progress = JoinProgress {
             token: token.clone(),
             name: None,
-            zone: has_zone.then(|| format!("zone-{}", cluster.net.zone(host))),
+            zone: has_zone.then_some(zone),
             capacity: None,
             address: None,
             is_gateway: false,

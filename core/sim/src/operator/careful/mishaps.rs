@@ -356,7 +356,7 @@ impl CarefulOperator<'_> {
         };
         step.invitation
             .iter()
-            .for_each(|shown| self.note_invitation(shown, std::slice::from_ref(&node)));
+            .for_each(|shown| self.note_invitation(shown, std::slice::from_ref(&node), &[]));
         self.note_free_change(host, layout, false);
         self.check_no_harm(served, "a removal")
     }
