@@ -57,6 +57,15 @@ pub(super) struct Attempt {
 /// The layout version and the running nodes, as a node sees them.
 type Situation = Option<(u64, BTreeSet<NodeId>)>;
 
+/// Whether the situation of a plan was gone when the host received the step. A node that was down
+/// when the step was sent may be back a moment later, which makes the plan valid again.
+fn has_changed(planned: &Situation, sent: &Situation, answered: &Situation) -> bool {
+    let (Some(planned), Some(sent), Some(answered)) = (planned, sent, answered) else {
+        return planned != sent;
+    };
+    planned.0 != sent.0 || (planned.1 != sent.1 && planned.1 != answered.1)
+}
+
 impl CarefulOperator<'_> {
     /// A node may refuse a step just before the status says to wait. After that wait, the same step is new advice.
     pub(super) fn forget_explained_refusal(&mut self, problem: &ProblemResp) {
@@ -203,7 +212,7 @@ impl CarefulOperator<'_> {
                 }
                 let served = if is_free { Some(self.probe_before_step()) } else { None };
                 let layout = self.read_layout(host);
-                let is_stale = before == planned && planned != self.read_situation(host);
+                let sent = self.read_situation(host);
                 self.operator.expect_choice(choice, &plan)?;
                 was_early = self.awaits_admission(host);
                 let outcome = if plan.shown.loses_data {
@@ -212,6 +221,8 @@ impl CarefulOperator<'_> {
                 } else {
                     self.operator.take_step(&plan)
                 };
+                let is_stale =
+                    before == planned && has_changed(&planned, &sent, &self.read_situation(host));
                 if is_stale && outcome.is_ok() {
                     return Err(format!("host {host} has acted on a stale plan: {choice:?}"));
                 }
