@@ -189,8 +189,22 @@ impl Operator<'_> {
         let before = self.check_last_copies("a power failure or a start")?;
         self.watch_debts_except(|debt| is_named(&debt.key))?;
         let outcome = command(self);
+        self.excuse_discarded_blocks(&before)?;
         self.excuse_destroyed(&before, is_named)?;
         Ok(outcome)
+    }
+
+    /// Excuses the writes whose last file of a block has lost its held references. The plan of a
+    /// discard warns of such data, but cannot name an object that only another node has.
+    fn excuse_discarded_blocks(&mut self, before: &Remains) -> Result<(), String> {
+        let on_disks = self.inspect_disks()?;
+        let mut kept = on_disks.clone();
+        kept.omit_discarded_blocks(before);
+        let lost = self.ledger.excuse_destroyed(&on_disks, &kept, |_| true);
+        if !lost.is_empty() {
+            self.record(&format!("has discarded the blocks of {lost:?}"));
+        }
+        Ok(())
     }
 
     /// Excuses the writes of the chosen keys that have lost their last copy since `before`.

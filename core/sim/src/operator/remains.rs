@@ -44,6 +44,8 @@ pub(super) struct HostRemains {
     manifests: BTreeMap<Vec<u8>, ManifestRow>,
     block_lists: BTreeMap<Vec<u8>, BlockListRow>,
     references: BTreeSet<(Hash, VersionId)>,
+    /// The blocks whose references are held back.
+    held_blocks: BTreeSet<Hash>,
     /// Includes the files in quarantine, which a read brings back.
     files: BTreeSet<Hash>,
 }
@@ -88,6 +90,9 @@ impl HostRemains {
                 remains.add_object(StoredObject { is_held: true, has_payload, ..object });
             } else {
                 remains.add_data_row(table, row_key, &value)?;
+                if table == Table::BlockRef {
+                    remains.held_blocks.extend(key::block_of(row_key));
+                }
             }
         }
         Ok(remains)
@@ -174,6 +179,15 @@ impl Remains {
                         || !earlier.holds_version(name, it.row.version)
                 });
             }
+        }
+    }
+
+    /// Leaves out each file whose references its host held back in `before`, and has since
+    /// discarded. Such a file stays on the disk until its deletion is due, or its host is wiped.
+    pub(super) fn omit_discarded_blocks(&mut self, before: &Self) {
+        for (host, earlier) in self.0.iter_mut().zip(&before.0) {
+            let referenced = BTreeSet::from_iter(host.references.iter().map(|(block, _)| *block));
+            host.files.retain(|it| referenced.contains(it) || !earlier.held_blocks.contains(it));
         }
     }
 
