@@ -424,6 +424,7 @@ impl Net {
 
     fn reset_connection(&mut self, world: &mut World, hosts: &mut [Host], conn: u64) {
         world.stats.resets += 1;
+        world.last_reset = Some(world.now);
         self.report_broken(world, hosts, conn, 0);
         self.report_broken(world, hosts, conn, 1);
     }

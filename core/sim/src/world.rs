@@ -161,6 +161,8 @@ pub struct World {
     pub(crate) has_exact_timing: bool,
     /// A banned host that no other one may admit.
     pub(crate) thief: Option<usize>,
+    /// When the network has last broken a connection.
+    pub(crate) last_reset: Option<Instant>,
     /// Errors: data that was dropped without proof.
     pub errors: Vec<String>,
     /// Boxed, because the map moves its values.
@@ -188,6 +190,7 @@ impl World {
             is_split_brain: false,
             has_exact_timing: false,
             thief: None,
+            last_reset: None,
             errors: Vec::new(),
             events: BTreeMap::new(),
             next_event: 0,

@@ -415,10 +415,12 @@ impl Operator<'_> {
         request: &ClientRequest,
     ) -> Result<HttpResponse, String> {
         for _ in 0..RETRIES {
-            let resets = self.stress.cluster.world.stats.resets;
+            let began = self.stress.cluster.world.now;
             let response = self.stress.call(host, request)?;
             let has_failed = response.head.status == 503 || !response.complete;
-            if !has_failed || self.stress.cluster.world.stats.resets == resets {
+            // The nodes may still have been reconnecting when the request began.
+            let last_reset = self.stress.cluster.world.last_reset;
+            if !has_failed || last_reset.is_none_or(|at| at.after(SECOND) < began) {
                 return Ok(response);
             }
             self.wait(SECOND)?;
