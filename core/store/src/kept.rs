@@ -133,13 +133,15 @@ pub(super) fn keep_object(
     } else {
         None
     };
+    // An earlier version becomes current only if the later one was deleted by its ID.
+    let is_deleted_by_id = after.is_promoted() && after.version < before.version;
     let kept = KeptObject {
         generation,
         losses,
         row_key: row_key.to_vec(),
         row: before.clone(),
         inline,
-        is_deleted: after.content == Content::Deleted,
+        is_deleted: after.content == Content::Deleted || is_deleted_by_id,
         is_pinned: false,
     };
     writer.put(Table::Meta, &object_key(row_key, before), &table::encode(&kept))

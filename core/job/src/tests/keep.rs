@@ -444,6 +444,26 @@ fn an_object_survives_if_only_the_drop_of_its_data_has_arrived() {
 
 #[test]
 #[ignore = "left to .ci/run"]
+fn a_current_version_that_was_deleted_by_its_id_comes_back_only_on_request() {
+    let mut cluster = two_sites();
+    cluster.enable_versioning();
+    cluster.block_line();
+    cluster.put_at_primary("key", blocks(1));
+    let reply = cluster.expect_ok(PRIMARY[0], Req::put("/bucket/key", contents(2, 50)));
+    let id = reply.header("x-amz-version-id").expect("an ID").to_owned();
+    cluster.delete_at_primary(&format!("key?versionId={id}"));
+    cluster.work_for(&ALL, 8);
+    cluster.lose_primary();
+    cluster.work_for(&SITE, 12);
+    assert_eq!(cluster.read_at_site("key"), None);
+    assert!(cluster.has_site_problem(code::RESTORABLE_OBJECTS));
+    cluster.ask_site(KeepRequest::Restore(None));
+    cluster.work_for(&SITE, 12);
+    assert_eq!(cluster.read_at_site("key"), Some(contents(2, 50)));
+}
+
+#[test]
+#[ignore = "left to .ci/run"]
 fn multipart_objects_and_versions_are_restored() {
     for is_versioned in [false, true] {
         let mut cluster = two_sites();
