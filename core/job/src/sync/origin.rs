@@ -22,8 +22,8 @@ use crate::{
 const LOSS_CAUSE: &str = "the database was restored from a snapshot of an earlier cluster. Writes \
      made since that snapshot may be missing";
 
-/// Exists if this recovery has fetched from a node that had yet to judge its own rows. It is stored,
-/// because that node may be down when a later run judges them here.
+/// Exists if this recovery has fetched from a node that had yet to judge its own rows. It is
+/// stored, because that node may be down when a later run judges them here.
 pub(super) const UNJUDGED_ROWS: MetaRow<()> = MetaRow::new(MetaKey::UnjudgedRows);
 
 /// Call before fetching objects from a recovering node.
