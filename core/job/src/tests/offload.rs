@@ -351,6 +351,19 @@ fn survivor_deletes_no_file_before_it_has_restored_its_references() {
     }
 }
 
+#[test]
+fn released_file_stays_while_its_node_takes_the_partition_back_from_a_dead_holder() {
+    let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));
+    assert_eq!(cluster.run(1, Job::Fetch), JobOutcome::Done);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    cluster.set_layouts(&[&build_layout(2, 3, |_| vec![1]), &build_layout(3, 3, |_| vec![0])], 2);
+    cluster.hosts[1].lose_block(test_block(1).hash());
+    cluster.set_down(&[1]);
+    cluster.elapse(PAST_ALL_DELAYS);
+    cluster.run(0, Job::Queue);
+    assert_eq!(cluster.list_sound_copies(test_block(1).hash()), [0]);
+}
+
 #[derive(Clone, Debug)]
 enum ClusterAction {
     /// A job of a node runs to its end.

@@ -87,15 +87,16 @@ pub(super) async fn select_unneeded_blocks(cx: &Cx, hashes: Vec<Hash>) -> Vec<Ha
     blocks.into_keys().collect()
 }
 
-/// The blocks that this node no longer holds, and of which it may now have the only file. The
-/// holders had theirs when this node gave up its references, but may have lost them since.
+/// The blocks for which reads rely on other nodes, and of which this node may have the only file.
+/// The holders had theirs when this node gave up its references, but may have lost them since.
 pub(super) async fn select_last_copies(
     cx: &Cx,
     hashes: impl Iterator<Item = Hash>,
 ) -> Result<BTreeSet<Hash>, PeerError> {
     let view = cx.view();
-    let released = hashes.filter(|hash| !view.ring.holds(view.node, Position::of_block(*hash)));
-    let released = Vec::from_iter(released);
+    // A node that gets a partition back may lack its references until reads rely on that node.
+    let is_read = |at: Position| view.ring.replicas(at).nodes.contains(&view.node);
+    let released = Vec::from_iter(hashes.filter(|hash| !is_read(Position::of_block(*hash))));
     // Before the holders are asked, so that they have each reference whose wait ends in between.
     let must_stay = !released.is_empty()
         && may_regain_references(cx).await.unwrap_or_else(|error| {
