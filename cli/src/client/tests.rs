@@ -25,7 +25,11 @@ pub fn start_server(connections: Vec<Vec<&'static str>>) -> (SocketAddr, JoinHan
                     stream.read_exact(&mut byte).unwrap();
                     request.push(byte[0]);
                 }
-                requests.push(String::from_utf8(request).unwrap());
+                let head = String::from_utf8(request).unwrap();
+                // Closing a socket with unread bytes resets it, which can cut off the answer.
+                let mut body = (&stream).take(parse_content_length(&head));
+                std::io::copy(&mut body, &mut std::io::sink()).unwrap();
+                requests.push(head);
                 // In pieces, so that no answer arrives at once.
                 for piece in answer.as_bytes().chunks((answer.len() / 100).max(7)) {
                     // The client may disconnect after a part of an invalid answer.
@@ -38,6 +42,12 @@ pub fn start_server(connections: Vec<Vec<&'static str>>) -> (SocketAddr, JoinHan
         requests
     });
     (addr, thread)
+}
+
+fn parse_content_length(head: &str) -> u64 {
+    let mut headers = head.lines().filter_map(|line| line.split_once(": "));
+    let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+    length.map_or(0, |(_, value)| value.parse().unwrap())
 }
 
 /// A successful answer for [`start_server`].
