@@ -258,7 +258,7 @@ async fn has_absent_storage(cx: &Cx) -> bool {
         || status.nodes.iter().any(|node| !node.up && owes_rows(node))
 }
 
-async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<bool, PeerError> {
+pub(super) async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<bool, PeerError> {
     let only = |row_key: &[u8]| (row_key.to_vec(), Some(key::successor(row_key)));
     let records = match (doubt, scope) {
         (Doubt::HandOver, Scope::Node) => return Ok(!list_leaving_nodes(cx).await.is_empty()),
@@ -362,7 +362,7 @@ async fn has_rows_at(cx: &Cx, node: NodeId, position: Position) -> Result<bool, 
 }
 
 /// The connected nodes without a role that have rows to hand over.
-pub(crate) async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
+async fn list_leaving_nodes(cx: &Cx) -> Vec<NodeId> {
     let view = cx.view();
     let is_outside = |node: &NodeId| view.is_up(*node) && !view.ring.members().contains(node);
     if !view.peers.keys().any(is_outside) {

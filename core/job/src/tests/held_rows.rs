@@ -166,8 +166,7 @@ fn held_rows_do_not_delay_the_hand_over_of_young_ones() {
 
 /// Node 0 gave up its reference before the block's holders were destroyed. It still has the file,
 /// and the object, whose list gives the new holders their reference only after the hand-over.
-#[test]
-fn released_file_stays_until_the_references_of_a_hand_over_are_restored() {
+fn return_with_a_released_file(absence: Duration) -> (Cluster, Hash) {
     let mut cluster = Cluster::with_old_layout();
     let data = version_now(&cluster, 1);
     let block = test_block(7);
@@ -178,17 +177,35 @@ fn released_file_stays_until_the_references_of_a_hand_over_are_restored() {
     cluster.hosts[0].apply_ops(vec![ref_row(data, &block), list, object_op(b"key", data, content)]);
     let key = key::block_ref(block.hash(), data);
     cluster.hosts[0].apply_ops(vec![Op::Forget { table: Table::BlockRef, key }]);
+    cluster.elapse(absence);
     cluster.apply_forced_layout();
     cluster.elapse(Duration::from_secs(3600));
     cluster.sync_all();
     for index in 0..5 {
         cluster.run_to_end(index, Job::Repair);
     }
+    (cluster, block.hash())
+}
+
+#[test]
+fn released_file_stays_until_the_references_of_a_hand_over_are_restored() {
+    let (mut cluster, block) = return_with_a_released_file(Duration::ZERO);
     for job in [Job::Queue, Job::Offload, Job::Queue] {
         cluster.run(0, job);
-        assert_eq!(cluster.list_sound_copies(block.hash()), [0], "{job:?}");
+        assert_eq!(cluster.list_sound_copies(block), [0], "{job:?}");
         cluster.elapse(Duration::from_secs(3600));
     }
     cluster.run_jobs_for_hours(6);
-    assert_eq!(cluster.list_sound_copies(block.hash()), [2, 3, 4]);
+    assert_eq!(cluster.list_sound_copies(block), [2, 3, 4]);
+}
+
+#[test]
+fn released_file_stays_while_its_object_is_held_back() {
+    let (mut cluster, block) = return_with_a_released_file(DAY);
+    cluster.run_jobs_for_hours(6);
+    assert_eq!(cluster.count_held(0), 1);
+    assert_eq!(cluster.list_sound_copies(block), [0]);
+    cluster.publish_held(0);
+    cluster.run_jobs_for_hours(6);
+    assert_eq!(cluster.list_sound_copies(block), [2, 3, 4]);
 }

@@ -13,7 +13,7 @@ use mews_store::{
 use crate::{
     facts::{offload_progress::has_unjudged_rows, references::is_restoring_anywhere},
     file_presence::ask_for_files,
-    gc::veto::list_leaving_nodes,
+    gc::veto::{Doubt, Scope, has_doubt},
     rows::{commit_local, malformed_key},
 };
 
@@ -113,13 +113,15 @@ pub(super) async fn select_last_copies(
 }
 
 /// Whether the holders may yet restore references that were lost with destroyed nodes. They do so
-/// from block lists, some of which arrive only with a hand-over.
+/// from block lists, some of which arrive only with a hand-over, or when held rows are restored.
 async fn may_regain_references(cx: &Cx) -> Result<bool, PeerError> {
     if cx.view().ring.forced_version() == 0 {
         return Ok(false);
     }
     Ok(has_unjudged_rows(cx).await?
-        || !list_leaving_nodes(cx).await.is_empty()
+        || has_doubt(cx, Scope::Node, Doubt::HandOver).await?
+        || has_doubt(cx, Scope::Node, Doubt::HeldRows).await?
+        || cx.view().peers.values().any(|peer| peer.holds_rows_back)
         || is_restoring_anywhere(cx).await?)
 }
 
