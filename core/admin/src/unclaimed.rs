@@ -15,12 +15,13 @@ use crate::remedy::{NodeRequest, Operation, Plan};
 pub(crate) const DISCARD_ADVICE: &str = "Their data may stay on the disks. To free it, run `mews \
      repair uploads`, `mews repair versions` and `mews repair block-refs`, each with `--node '*'`.";
 
-/// `None` if no loss was ever declared.
+/// Includes the former holders that are forgotten. `None` if there never was a loss.
 pub(crate) fn list_lost_nodes(status: &Status) -> Option<Vec<String>> {
-    if status.lineage.last_loss_version() == 0 {
+    if status.find_last_loss_version() == 0 {
         return None;
     }
-    Some(status.lineage.list_left_out().iter().map(ToString::to_string).collect())
+    let lost = status.lineage.list_left_out().into_iter().chain(status.list_forgotten_holders());
+    Some(lost.map(|node| node.to_string()).collect())
 }
 
 pub(crate) fn describe_search(repair: Repair, search: &SearchRow) -> String {

@@ -34,14 +34,14 @@ pub enum Freeing {
 pub(super) struct Consent {
     #[serde(rename = "c")]
     cluster: Option<ClusterId>,
-    /// The last layout version that has declared nodes lost; 0 if none has.
+    /// The last layout version that has gone on without lost or forgotten nodes; 0 if none has.
     #[serde(rename = "v")]
     loss_version: u64,
 }
 
 impl Consent {
     async fn read_present(cx: &Cx) -> Self {
-        let loss_version = cx.ask(control::ReadStatus).await.lineage.last_loss_version();
+        let loss_version = cx.ask(control::ReadStatus).await.find_last_loss_version();
         Self { cluster: cx.view().cluster, loss_version }
     }
 }
@@ -261,7 +261,13 @@ impl RepairRun<'_> {
                 self.search.consent = None;
                 Ok(None)
             }
-            permit => Ok(Some(permit?)),
+            Err(error) => Err(error.into()),
+            Ok(permit) => {
+                // An absent node may have been forgotten since the beginning of this step.
+                let present = Consent::read_present(self.cx).await;
+                self.search.consent.take_if(|consent| *consent != present);
+                Ok(self.search.may_free().then_some(permit))
+            }
         }
     }
 }

@@ -4,8 +4,8 @@ use super::{
     repair::order_repair,
     tombstones::data_ops,
     veto::{
-        build_status_with_leaving_node, clean_up, cluster_with_deletion, cluster_with_orphan,
-        count_live_references, part_ops, run_in_doubt,
+        build_status_with_forgotten_holder, build_status_with_leaving_node, clean_up,
+        cluster_with_deletion, cluster_with_orphan, count_live_references, part_ops, run_in_doubt,
     },
     *,
 };
@@ -127,6 +127,27 @@ fn freeing_waits_for_an_absent_node_and_ends_when_a_node_is_declared_lost() {
         clean_up(&mut cluster, Job::Repair);
         assert_eq!(count_live_references(&cluster), 2, "{repair:?}");
         assert!(!read_ended_search(&mut cluster).may_free());
+    }
+}
+
+#[test]
+fn a_holder_that_is_forgotten_before_its_hand_over_counts_as_lost() {
+    for (is_launched_before, freeing, frees) in [
+        (true, Freeing::Confirmed, false),
+        (false, Freeing::UnlessNodesWereLost, false),
+        (false, Freeing::Confirmed, true),
+    ] {
+        for (repair, mut cluster) in list_clusters_with_unclaimed_data() {
+            if is_launched_before {
+                launch_with(&mut cluster, repair, freeing);
+            }
+            cluster.hosts[0].status = Some(build_status_with_forgotten_holder(&cluster));
+            if !is_launched_before {
+                launch_with(&mut cluster, repair, freeing);
+            }
+            clean_up(&mut cluster, Job::Repair);
+            assert_eq!(count_live_references(&cluster) == 0, frees, "{repair:?} {freeing:?}");
+        }
     }
 }
 

@@ -38,6 +38,17 @@ pub(super) fn build_status_with_leaving_node(cluster: &Cluster) -> Status {
     status
 }
 
+/// The node was removed without a hand-over, and has been down for so long that it is not listed.
+pub(super) fn build_status_with_forgotten_holder(cluster: &Cluster) -> Status {
+    let id = ClusterId([1; 16]);
+    let mut lineage = Lineage::new(id, build_layout(1, 4, |at| vec![0, 1, 2 + at % 2]));
+    lineage.stage_drain(node_id(LEAVING), cluster.now.wall).unwrap();
+    lineage.apply(lineage.draft().unwrap(), id, cluster.now.wall).unwrap();
+    let mut status = create_single_node(cluster.now).status(cluster.now);
+    status.lineage = lineage.into();
+    status
+}
+
 /// Runs `work` while one node has the doubt.
 pub(super) fn run_in_doubt(
     cluster: &mut Cluster,

@@ -197,6 +197,22 @@ impl Status {
             .collect()
     }
 
+    /// The former holders that are no longer listed, although they were never seen drained. A node
+    /// without a role is forgotten after an hour of absence, also if it was only cut off.
+    pub fn list_forgotten_holders(&self) -> BTreeSet<NodeId> {
+        let mut former = self.former_holders();
+        former.retain(|id| self.nodes.iter().all(|node| node.id != *id));
+        former
+    }
+
+    /// The newest version that has gone on without lost or forgotten nodes, whose disks may have
+    /// rows that no other node has; 0 if there was none.
+    pub fn find_last_loss_version(&self) -> u64 {
+        let forgotten = self.list_forgotten_holders().into_iter();
+        let left = forgotten.filter_map(|node| Some(self.lineage.find_last_role(node)?.0 + 1));
+        left.fold(self.lineage.last_loss_version(), u64::max)
+    }
+
     /// Whether the others can do without a former holder or a removed gateway, also as their relay. `None` for any other
     /// node.
     pub fn may_be_switched_off(&self, node: &NodeStatus) -> Option<bool> {
