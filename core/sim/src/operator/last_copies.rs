@@ -195,12 +195,16 @@ impl Operator<'_> {
     }
 
     /// Excuses the writes whose last file of a block has lost its held references. The plan of a
-    /// discard warns of such data, but cannot name an object that only another node has.
+    /// discard warns of such data, but cannot name an object that only another node has. A discard
+    /// must keep the references of a published object, so that one is not excused.
     fn excuse_discarded_blocks(&mut self, before: &Remains) -> Result<(), String> {
         let on_disks = self.inspect_disks()?;
         let mut kept = on_disks.clone();
         kept.omit_discarded_blocks(before);
-        let lost = self.ledger.excuse_destroyed(&on_disks, &kept, |_| true);
+        let hosts = &self.stress.cluster.hosts;
+        let serving = Vec::from_iter(self.list_serving().into_iter().map(|host| hosts[host].node));
+        let is_unpublished = |key: &str| !before.is_published(key, &serving);
+        let lost = self.ledger.excuse_destroyed(&on_disks, &kept, is_unpublished);
         if !lost.is_empty() {
             self.record(&format!("has discarded the blocks of {lost:?}"));
         }

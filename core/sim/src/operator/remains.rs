@@ -191,6 +191,14 @@ impl Remains {
         }
     }
 
+    /// Whether one of these nodes has contents under the key, and no node holds a row of it back.
+    pub(super) fn is_published(&self, name: &str, nodes: &[NodeId]) -> bool {
+        let is_served = |(node, object): (Option<NodeId>, &StoredObject)| {
+            object.size().is_some() && node.is_some_and(|node| nodes.contains(&node))
+        };
+        self.list_rows(name).any(is_served) && !self.list_rows(name).any(|(_, it)| it.is_held)
+    }
+
     pub(super) fn has_file(&self, block: Hash) -> bool {
         self.0.iter().any(|host| host.files.contains(&block))
     }
