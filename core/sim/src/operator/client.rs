@@ -310,7 +310,9 @@ impl Operator<'_> {
         if is_acknowledged {
             let write = &self.ledger.list_writes(key)[index];
             let view = self.stress.cluster.hosts[host].view();
-            let deletion = view.and_then(|it| Deletion::of_version(key, write, before, &it.ring));
+            let now = self.stress.cluster.world.now;
+            let deletion =
+                view.and_then(|it| Deletion::of_version(key, write, before, &it.ring, now));
             self.ledger.edit_write(key, index).deletion = deletion;
         }
         Ok(())
@@ -324,7 +326,7 @@ impl Operator<'_> {
         before: &Remains,
     ) -> Option<Deletion> {
         let view = self.stress.cluster.hosts[host].view()?;
-        Deletion::of_object(key, is_target, before, &view.ring)
+        Deletion::of_object(key, is_target, before, &view.ring, self.stress.cluster.world.now)
     }
 
     fn send_change(&mut self, host: usize, key: &str, change: &Change) -> Option<HttpResponse> {

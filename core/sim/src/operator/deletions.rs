@@ -1,12 +1,13 @@
 //! A deleted object may return only if the nodes that have acknowledged its deletion were lost,
 //! restored or forked off, or if the operator has asked for it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use mews_core::{
     admin_api::api::{ChoiceKind, ChoiceResp},
     id::{NodeId, Position, VersionId},
     table::key,
+    time::Instant,
     view::Ring,
 };
 
@@ -21,6 +22,7 @@ use crate::{host::Host, planted::STAYS_DELETED};
 /// The nodes that answer for an acknowledged deletion.
 pub(super) struct Deletion {
     position: Position,
+    acknowledged_at: Instant,
     /// The replicas of the key in each layout since, with their write quorum. New holders inherit
     /// the deletion.
     keepers: BTreeSet<(Vec<NodeId>, usize)>,
@@ -39,6 +41,7 @@ impl Deletion {
         is_target: impl Fn(&StoredObject) -> bool,
         before: &Remains,
         ring: &Ring,
+        now: Instant,
     ) -> Option<Self> {
         let rows = before.list_rows(name).filter(|(_, it)| !it.is_held && is_target(it));
         let rows: Vec<_> = rows.collect();
@@ -49,6 +52,7 @@ impl Deletion {
         }
         let mut deletion = Self {
             position,
+            acknowledged_at: now,
             keepers: BTreeSet::new(),
             struck: BTreeSet::new(),
             copies: BTreeSet::new(),
@@ -63,12 +67,13 @@ impl Deletion {
         write: &Write,
         before: &Remains,
         ring: &Ring,
+        now: Instant,
     ) -> Option<Self> {
         let has_id = |it: &StoredObject| write.version == Some(it.row.version.to_string());
         let has_contents = |it: &StoredObject| it.size() == write.size();
         let is_target =
             |it: &StoredObject| key::is_version(&it.row_key) && has_id(it) && has_contents(it);
-        let mut deletion = Self::of_object(name, is_target, before, ring)?;
+        let mut deletion = Self::of_object(name, is_target, before, ring, now)?;
         let copies = before.list_rows(name).filter(|(_, it)| has_contents(it) && !has_id(it));
         deletion.copies = copies.map(|(_, it)| it.row.version).collect();
         Some(deletion)
@@ -109,6 +114,7 @@ impl Operator<'_> {
     pub(super) fn follow_layouts(&mut self) {
         let cluster = &self.stress.cluster;
         let mut left_out = self.skipped.clone();
+        let mut overruled = Vec::new();
         for host in &cluster.hosts {
             let Some((view, status)) = host.view().zip(host.status(&cluster.world)) else {
                 continue;
@@ -118,6 +124,14 @@ impl Operator<'_> {
                 deletion.add_keepers(&view.ring);
             }
             left_out.extend(status.lineage.list_left_out());
+            let oldest = view.ring.oldest();
+            if let Some(layout) = status.lineage.layout(oldest)
+                && let Some((version, earlier)) =
+                    self.oldest_layouts.insert(host.node, (oldest, Arc::clone(layout)))
+                && status.lineage.layout(version).is_some_and(|it| *it != earlier)
+            {
+                overruled.push(host.node);
+            }
             let copies = status.lineage.current().map_or(0, |it| it.parameters.replication);
             self.copies_max = self.copies_max.max(copies);
         }
@@ -128,6 +142,18 @@ impl Operator<'_> {
             world.drop_check.note_loss();
         }
         self.ledger.strike_nodes(left_out);
+        self.strike_overruled(&overruled);
+    }
+
+    /// These nodes have continued alone under a layout that has lost against another one of the
+    /// same version. They may have collected old tombstones without the present holders, but must
+    /// pass on the young ones.
+    fn strike_overruled(&mut self, nodes: &[NodeId]) {
+        let now = self.stress.cluster.world.now;
+        let delay = self.stress.plan.options.config.tombstone_delay;
+        for write in self.ledger.writes.values_mut().flatten() {
+            write.deletion.take_if(|it| now.since(it.acknowledged_at) >= delay && it.strike(nodes));
+        }
     }
 
     /// Call before the operator acts on a plan. A restoration asks for the deleted objects that its

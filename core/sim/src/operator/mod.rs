@@ -24,6 +24,7 @@ mod stranded;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -32,7 +33,7 @@ pub(crate) use client::set_client;
 use ending::{Convergence, Queues};
 pub(crate) use last_copies::LastCopies;
 use ledger::Ledger;
-use mews_core::{id::NodeId, time::Instant};
+use mews_core::{id::NodeId, placement::layout::Layout, time::Instant};
 pub use moves::Move;
 use remains::HostRemains;
 use stranded::Fire;
@@ -82,6 +83,8 @@ struct Operator<'a> {
     fire: Option<Fire>,
     /// The nodes that the operator has skipped since the cluster last settled.
     skipped: BTreeSet<NodeId>,
+    /// The oldest layout in force on each node at the last look, with its version.
+    oldest_layouts: BTreeMap<NodeId, (u64, Arc<Layout>)>,
     /// The most copies that any layout has had.
     copies_max: u16,
     /// Only then is a new `rpc_secret` the remedy for a lost ban.
@@ -134,6 +137,7 @@ impl<'a> Operator<'a> {
             backup: BTreeMap::new(),
             fire: None,
             skipped: BTreeSet::new(),
+            oldest_layouts: BTreeMap::new(),
             copies_max: 0,
             has_lost_all_metadata: false,
         }
