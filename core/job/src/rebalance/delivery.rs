@@ -59,7 +59,8 @@ impl HandOver<'_> {
         if table == Table::BlockRef {
             self.mark_listed(&mut full_rows, &answers).await?;
         }
-        let has = self.send_rows(table, &full_rows, &answers).await;
+        let completions = self.plan_completions(table, rows).await?;
+        let has = self.send_rows(table, &completions, &full_rows, &answers).await;
         let all_answered =
             sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
         let describe_holders = |at: usize| {
@@ -211,17 +212,19 @@ impl HandOver<'_> {
         }
     }
 
-    /// Sends each holder the rows that it lacks. Returns which holders then have which rows, or something later.
+    /// Sends each holder the rows that it lacks, after `first_ops`. Returns which holders then have
+    /// which rows, or something later.
     async fn send_rows(
         &self,
         table: Table,
+        first_ops: &[Op],
         rows: &[Option<PendingRow>],
         answers: &BTreeMap<NodeId, Testimony>,
     ) -> BTreeSet<(NodeId, usize)> {
         let mut has = BTreeSet::new();
         let mut calls = Vec::new();
         for (node, Testimony { values, .. }) in answers {
-            let mut batch = Batch::new(self.cx.now().wall, Vec::new());
+            let mut batch = Batch::new(self.cx.now().wall, first_ops.to_vec());
             let mut sent = Vec::new();
             for (at, (row, theirs)) in rows.iter().zip(values).enumerate() {
                 let Some(row) = row else { continue };

@@ -5,10 +5,13 @@
 //! no part of an upload that has ended, and no row of data that it has dropped. Such a row never
 //! reaches a write quorum, and the last holder's cleanup may be an hour away.
 
+use std::collections::BTreeSet;
+
 use mews_base::id::NodeId;
-use mews_cluster::view::Replicas;
+use mews_cluster::{effect::PeerError, view::Replicas};
+use mews_domain::{data::intent_op, pager::Pager};
 use mews_store::{
-    Read, Stored, Table,
+    Op, Read, Stored, Table,
     table::{self, key, upload::IntentRow},
 };
 
@@ -18,6 +21,28 @@ use super::{
 };
 
 impl HandOver<'_> {
+    /// The intents that make the holders discard the parts of completed uploads. Such an intent may
+    /// have been collected while this node was away. No job would then remove the parts again.
+    pub(super) async fn plan_completions(
+        &self,
+        table: Table,
+        rows: &[(Vec<u8>, Stored)],
+    ) -> Result<Vec<Op>, PeerError> {
+        if table != Table::Part {
+            return Ok(Vec::new());
+        }
+        let intents = rows.iter().filter_map(|(row_key, _)| key::intent_of(row_key));
+        let uploads = BTreeSet::from_iter(intents.filter_map(key::parse_intent));
+        let mut ops = Vec::new();
+        for (position, upload) in uploads {
+            let manifest = key::data_range(position, upload);
+            if Pager::local(self.cx, Table::Manifest, manifest).has_rows().await? {
+                ops.push(intent_op(position, upload, IntentRow::Done));
+            }
+        }
+        Ok(ops)
+    }
+
     /// Sets [`HolderFacts::void_cause`] for the rows that would wait for anti-entropy in vain.
     pub(super) async fn mark_void(
         &self,

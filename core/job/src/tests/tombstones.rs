@@ -9,7 +9,10 @@ use mews_store::table::{
     upload::{ManifestPart, ManifestRow, PartRow, UploadRow},
 };
 
-use super::*;
+use super::{
+    hand_over::{DAY, HandingOver},
+    *,
+};
 
 pub(super) const BUCKET: BucketId = BucketId([4; 16]);
 
@@ -385,6 +388,24 @@ fn former_holder_drops_nothing_on_new_sole_holder() {
             assert_eq!(after[&table], rows[&table], "{table:?}");
         }
     }
+}
+
+/// The node was away from just after the completion until the upload's row and intent were
+/// collected, so it has never removed the parts.
+#[test]
+fn restoring_a_held_multipart_object_leaves_no_parts_on_its_holders() {
+    let mut cluster = Cluster::with_old_layout();
+    let mut ops = [part_ops(), completed_upload_ops()].concat();
+    ops.retain(|op| !matches!(op, Op::Merge { table: Table::Upload, .. }));
+    cluster.hosts[0].apply_ops(ops);
+    cluster.elapse(DAY);
+    cluster.apply_forced_layout();
+    cluster.run_jobs_for_hours(3);
+    assert!(cluster.count_held(0) > 0);
+    cluster.publish_held(0);
+    cluster.run_jobs_for_hours(3);
+    assert_eq!(cluster.row_counts(Table::Manifest)[2..], [1, 1, 1]);
+    assert_eq!(cluster.row_counts(Table::Part)[2..], [0, 0, 0]);
 }
 
 /// A node gets a partition back before it has offloaded its rows.
