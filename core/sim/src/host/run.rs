@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     api::Api,
-    effect::{ClientEffect, Completion, Effect, EffectId, PeerError, ResponseBody},
+    effect::{ClientEffect, Completion, Effect, EffectId, PeerEffect, PeerError, ResponseBody},
     node::{NodeEffect, NodeEvent},
     rpc::{self, Origin},
     store::StoreError,
@@ -247,14 +247,20 @@ impl Host {
         }
     }
 
-    /// Aborts a job. As in a crash, its effects in flight may be abandoned or not.
+    /// Aborts a job. As in a crash, its effects in flight may be abandoned or not. But as in the
+    /// real shell, no local commit of the job enters the writer's queue afterwards.
     fn abort_job(&mut self, world: &mut World, run: EffectId) {
         let now = self.now(world);
         let is_it = |kind: &TaskKind| matches!(kind, TaskKind::Job(id) if *id == run);
+        let me = self.node;
         let process = self.process();
         let job = process.tasks.iter().find(|(_, running)| is_it(&running.kind));
         let Some(number) = job.map(|(number, _)| *number) else { return };
         process.tasks.remove(&number);
+        let is_local_commit =
+            |effect: &Effect| matches!(effect, Effect::At(at, PeerEffect::Commit(_)) if *at == me);
+        let pending = &mut process.pending_effects;
+        pending.retain(|(task, _), (effect, _)| *task != number || !is_local_commit(effect));
         process.node.handle_event(now, run, NodeEvent::Done);
     }
 
