@@ -140,28 +140,40 @@ impl Operator<'_> {
     }
 
     /// Returns whether that was done.
-    pub(super) fn recover_layout(&mut self, host: usize) -> bool {
-        let Some(status) = self.read_status(host) else { return false };
+    pub(super) fn recover_layout(&mut self, host: usize) -> Result<bool, String> {
+        let Some(status) = self.read_status(host) else { return Ok(false) };
         let lost = list_ids(&status, |node| !node.is_up && (node.role.is_some() || node.draining));
         let request = json!({ "lostNodes": lost, "version": status.layout_version + 1 });
-        let is_applied = self.command(host, Call::RecoverClusterLayout, &request);
+        let is_applied =
+            self.declare_lost(&lost, |it| it.command(host, Call::RecoverClusterLayout, &request))?;
         self.stress.cluster.world.stats.layouts += u64::from(is_applied);
-        is_applied
+        Ok(is_applied)
     }
 
-    pub(super) fn remove_nodes(&mut self, host: usize) {
-        let Some(status) = self.read_status(host) else { return };
+    pub(super) fn remove_nodes(&mut self, host: usize) -> Result<(), String> {
+        let Some(status) = self.read_status(host) else { return Ok(()) };
         let mut nodes = list_ids(&status, |node| node.role.is_some() && !node.is_up);
         let is_destroyed = !nodes.is_empty();
         let members = list_ids(&status, |node| node.role.is_some());
         if !is_destroyed && !members.is_empty() {
             nodes.push(members[self.rng.index(members.len())].clone());
         }
-        for node in nodes {
-            let request = json!({ "node": node, "isDestroyed": is_destroyed });
-            let step = self.run_step(host, Call::RemoveNode, request);
-            self.stress.cluster.world.stats.layouts += u64::from(step.is_some());
+        let remove_all = |it: &mut Self| {
+            let mut are_all_removed = true;
+            for node in &nodes {
+                let request = json!({ "node": node, "isDestroyed": is_destroyed });
+                let is_removed = it.run_step(host, Call::RemoveNode, request).is_some();
+                it.stress.cluster.world.stats.layouts += u64::from(is_removed);
+                are_all_removed &= is_removed;
+            }
+            are_all_removed
+        };
+        if is_destroyed {
+            self.declare_lost(&nodes, remove_all)?;
+        } else {
+            remove_all(self);
         }
+        Ok(())
     }
 
     pub(super) fn set_copies(&mut self, host: usize) {

@@ -194,6 +194,31 @@ impl Operator<'_> {
         Ok(outcome)
     }
 
+    /// Runs a command that declares these nodes lost, and returns whether it was applied. A site
+    /// then gives up its incomplete version of a key for the one that it has kept. That version is
+    /// excused if no lost node has a row of the key, and so none can bring it back.
+    pub(super) fn declare_lost(
+        &mut self,
+        ids: &[String],
+        command: impl FnOnce(&mut Self) -> bool,
+    ) -> Result<bool, String> {
+        let before = self.check_last_copies("a power failure or a start")?;
+        let (lost, remaining) = before.separate_nodes(ids);
+        let may_revert = |key: &str| {
+            remaining.keeps_earlier_version(key) && lost.list_rows(key).next().is_none()
+        };
+        self.watch_debts_except(|debt| may_revert(&debt.key) && !debt.has_copy(&remaining))?;
+        let is_applied = command(self);
+        if is_applied {
+            let reverted = self.ledger.excuse_destroyed(&before, &remaining, may_revert);
+            if !reverted.is_empty() {
+                self.record(&format!("has given up the incomplete versions of {reverted:?}"));
+            }
+        }
+        self.watch_debts()?;
+        Ok(is_applied)
+    }
+
     /// Excuses the writes whose last file of a block has lost its held references. The plan of a
     /// discard warns of such data, but cannot name an object that only another node has. A discard
     /// must keep the references of a published object, so that one is not excused.

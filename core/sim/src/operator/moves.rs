@@ -186,7 +186,7 @@ impl Operator<'_> {
                 stopped.map_or(Ok(()), |host| self.start(host))?;
             }
             Move::Start => self.start_all()?,
-            Move::Recover => _ = self.recover_layout(host),
+            Move::Recover => _ = self.recover_layout(host)?,
             Move::Skip => self.skip_dead_nodes(host),
             // A first layout at a wiped node would create a second store, which shares nothing.
             Move::Replace | Move::Grow if !self.has_layout(host) => {}
@@ -215,7 +215,7 @@ impl Operator<'_> {
                 let loss = self.choose_metadata_loss();
                 self.lose_all_metadata(loss)?;
             }
-            Move::RemoveNode => self.remove_nodes(host),
+            Move::RemoveNode => self.remove_nodes(host)?,
             Move::SetCopies => self.set_copies(host),
             Move::WaitWeek => self.pass_days(7 * DAY)?,
             Move::StopOne => self.stop(host),

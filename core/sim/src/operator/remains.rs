@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
     id::{Hash, NodeId, Position, VersionId},
-    store::{Snapshot, StoreError, Table, digest::FullRow},
+    store::{
+        Snapshot, StoreError, Table,
+        digest::FullRow,
+        kept::{self, KeptObject},
+    },
     table::{
         block::{BlockListRow, BlockRefRow},
         decode, key,
@@ -46,6 +50,8 @@ pub(super) struct HostRemains {
     references: BTreeSet<(Hash, VersionId)>,
     /// The blocks whose references are held back.
     held_blocks: BTreeSet<Hash>,
+    /// The S3 keys of which the host keeps an earlier version, because its site may lag.
+    kept_keys: BTreeSet<Vec<u8>>,
     /// Includes the files in quarantine, which a read brings back.
     files: BTreeSet<Hash>,
 }
@@ -78,6 +84,13 @@ impl HostRemains {
                 object.has_payload = rows.get(Table::Inline, &payload_key)?.is_some();
                 remains.add_object(object);
             }
+        }
+        let until = key::after_prefix(kept::OBJECT_PREFIX);
+        let mut cursor = rows.cursor(Table::Meta, kept::OBJECT_PREFIX, until.as_deref())?;
+        while cursor.advance()? {
+            // A damaged row restores nothing.
+            let Ok(object) = decode::<KeptObject>(Table::Meta, cursor.value()) else { continue };
+            remains.kept_keys.insert(key::parse_object_key(&object.row_key).to_vec());
         }
         let (from, until) = key::held_range(&[]);
         let mut cursor = rows.cursor(Table::Meta, &from, until.as_deref())?;
@@ -197,6 +210,17 @@ impl Remains {
             object.size().is_some() && node.is_some_and(|node| nodes.contains(&node))
         };
         self.list_rows(name).any(is_served) && !self.list_rows(name).any(|(_, it)| it.is_held)
+    }
+
+    /// The hosts of these nodes, and the others.
+    pub(super) fn separate_nodes(&self, ids: &[String]) -> (Self, Self) {
+        let is_chosen = |it: &HostRemains| it.node.is_some_and(|it| ids.contains(&it.to_string()));
+        let (chosen, others) = self.0.iter().cloned().partition(is_chosen);
+        (Self(chosen), Self(others))
+    }
+
+    pub(super) fn keeps_earlier_version(&self, name: &str) -> bool {
+        self.0.iter().any(|host| host.kept_keys.contains(name.as_bytes()))
     }
 
     pub(super) fn has_file(&self, block: Hash) -> bool {

@@ -339,7 +339,7 @@ impl CarefulOperator<'_> {
         self.cut(host);
         // Until the connections have timed out, the command refuses.
         self.operator.wait(20 * SECOND)?;
-        if self.stolen.is_empty() && self.operator.recover_layout(host) {
+        if self.stolen.is_empty() && self.operator.recover_layout(host)? {
             self.may_have_forked = true;
             self.operator.ledger.is_forked = true;
             self.operator.ledger.awaits_hand_over = true;
