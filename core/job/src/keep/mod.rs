@@ -53,8 +53,9 @@ const REQUEST_ROW: MetaRow<KeepRequest> = MetaRow::new(MetaKey::KeepRequest);
 /// data was kept. The round after it began later on all nodes, and has ended when the third one begins.
 const GENERATIONS_KEPT: u64 = 3;
 
-/// A site that keeps up may miss one run by a moment. Only the next run, half a minute later, calls the site behind.
-const WAIT_BEFORE_REPORT: Duration = Duration::from_secs(20);
+/// Runs are half a minute apart. In a site that keeps up, a node may wait for two of them: a peer
+/// begins the round later, and then misses a run by a moment. Only the third calls the site behind.
+const WAIT_BEFORE_REPORT: Duration = Duration::from_secs(50);
 
 const WAITS_FOR_NODES: &str = "restoring old contents needs all remaining storage nodes";
 

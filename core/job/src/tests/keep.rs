@@ -220,12 +220,12 @@ fn overwritten_objects_get_their_old_contents_back_after_the_loss_of_the_primary
 }
 
 #[test]
-fn a_site_is_reported_as_behind_only_after_two_waiting_runs() {
+fn a_site_is_reported_as_behind_only_after_three_waiting_runs() {
     let mut cluster = two_sites();
     cluster.put_at_primary("a", blocks(1));
     cluster.put_at_primary("a", blocks(2));
     // The first run begins a round, which no sync ends.
-    for is_behind in [false, false, true] {
+    for is_behind in [false, false, false, true] {
         cluster.run_each(&ALL, &[Job::Keep]);
         assert_eq!(cluster.has_site_problem(code::KEPT_DATA), is_behind);
         cluster.elapse(Duration::from_secs(30));
