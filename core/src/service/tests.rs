@@ -103,6 +103,7 @@ fn fetch_job_updates_missing_blocks_in_the_status() {
         next_attempt: now.wall.after(SECOND * 60),
         reason: "no other node stores it".to_owned(),
         cause: None,
+        unreached: Vec::new(),
     };
     let row_key = key::block_count(Hash([7; 32]));
     store.put(Table::BlockError, &row_key, &table::encode(&row)).unwrap();

@@ -335,6 +335,7 @@ fn check_block_rows(samples: &mut EncodingSamples) {
         next_attempt: Timestamp(3),
         reason: "node unreachable".to_owned(),
         cause: None,
+        unreached: Vec::new(),
     };
     check_row(samples, Table::BlockError, "block_error", &error);
 }

@@ -11,7 +11,7 @@ mod sources;
 
 use std::{sync::OnceLock, time::Duration};
 
-use failure::RetryTrigger;
+use failure::{FailureReason, RetryTrigger};
 use mews_base::{backoff::Backoff, id::Hash, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
@@ -44,7 +44,7 @@ use crate::{
     },
 };
 
-pub(crate) use failure::{FailureReason, is_given_up};
+pub(crate) use failure::{is_given_up, mark_given_up};
 
 pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 3600);
 
@@ -153,6 +153,7 @@ async fn requeue_failed(cx: &Cx) -> Result<(), PeerError> {
                     next_attempt: now,
                     reason: String::new(),
                     cause: None,
+                    unreached: Vec::new(),
                 }
             } else {
                 table::decode(Table::BlockError, &value)?
@@ -170,7 +171,9 @@ async fn requeue_failed(cx: &Cx) -> Result<(), PeerError> {
             if row.next_attempt.is_pending(now, BACKOFF.max) && !has_holder_returned {
                 continue;
             }
-            if has_holder_returned {
+            if has_holder_returned && is_given_up(&row) {
+                row.unreached.clear();
+            } else if has_holder_returned {
                 row.reason = FailureReason::HolderReturned.to_string();
                 row.cause = Some(FailureReason::HolderReturned.to_cause());
             }
@@ -317,7 +320,6 @@ impl FetchRun<'_> {
         let before: Option<BlockErrorRow> =
             before.and_then(|value| table::decode(Table::BlockError, &value).ok());
         let is_purged = before.as_ref().is_some_and(is_given_up);
-        let reason = if is_purged { &FailureReason::GivenUp } else { reason };
         let now = cx.own_time().date();
         let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
         let first_failure = before.map_or(now, |row| row.first_failure.min(now));
@@ -345,7 +347,9 @@ impl FetchRun<'_> {
             next_attempt: now.after(wait),
             reason: reason.to_string(),
             cause: Some(reason.to_cause()),
+            unreached: Vec::new(),
         };
+        let row = if is_purged { mark_given_up(row) } else { row };
         let error = merge_op(Table::BlockError, row_key.clone(), table::encode(&row));
         let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
         let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key.clone(), value };

@@ -16,7 +16,7 @@ use mews_store::{
     },
 };
 
-use super::fetch::{self, FailureReason, FetchedRow};
+use super::fetch::{self, FetchedRow};
 use crate::{
     FetchProgress,
     facts::{damage, offload_progress::owes_references, released::list_released_ranges},
@@ -132,8 +132,7 @@ pub async fn give_up(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
     for row_key in blocks.iter().map(|block| key::block_count(*block)) {
         let value = get_value(cx, Table::BlockError, &row_key).await?;
         if let Some(row) = table::decode_optional::<BlockErrorRow>(Table::BlockError, value)? {
-            let cause = Some(FailureReason::GivenUp.to_cause());
-            let row = BlockErrorRow { reason: FailureReason::GivenUp.to_string(), cause, ..row };
+            let row = fetch::mark_given_up(row);
             // A fetch in flight would replace the reason.
             ops.push(remove_op(Table::Fetch, row_key.clone()));
             ops.push(merge_op(Table::BlockError, row_key, table::encode(&row)));

@@ -143,6 +143,34 @@ fn unavailable_block_is_retried_with_backoff_until_holder_returns() {
     assert!(cluster.hosts[0].is_block_intact(hash));
 }
 
+#[test]
+fn given_up_block_is_retried_as_soon_as_a_holder_returns() {
+    let block = test_block(1).hash();
+    for (fails_again, holder_has_block) in [(false, true), (true, true), (true, false)] {
+        let mut cluster = cluster_with_blocks(&[test_block(1)]);
+        let losers = if holder_has_block { 0..2 } else { 0..3 };
+        losers.for_each(|index| cluster.hosts[index].lose_block(block));
+        cluster.set_down(&[2]);
+        cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).unwrap().up = false;
+        queue_block_repair(&mut cluster, 0, block);
+        cluster.run(0, Job::Fetch);
+        cluster
+            .run_flow(0, move |cx| async move { inspect::give_up(&cx, &[block]).await })
+            .unwrap();
+        if fails_again {
+            cluster.elapse(BACKOFF.max);
+            cluster.run(0, Job::Fetch);
+        }
+        cluster.set_down(&[]);
+        cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).unwrap().up = true;
+        cluster.run(0, Job::Fetch);
+        cluster.run(0, Job::Fetch);
+        let errors = read_fetch_error(&mut cluster, 0, block).map(|(errors, ..)| errors);
+        assert_eq!(errors, (!holder_has_block).then_some(3), "one early attempt");
+        assert_eq!(count_missing(&mut cluster), (0, 0));
+    }
+}
+
 /// Three nodes, of which the first has lost these blocks and has them in its queue.
 fn lose_blocks(count: u64) -> Cluster {
     let blocks: Vec<Payload> = (0..count).map(test_block).collect();

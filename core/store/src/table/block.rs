@@ -118,6 +118,10 @@ pub struct BlockErrorRow {
     /// The reason, for decisions. Releases before 0.5.0 write none.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<BlockErrorCause>,
+    /// With [`BlockErrorCause::GivenUp`], the nodes that the last fetch could not reach. Releases
+    /// before 0.10.0 write none.
+    #[serde(rename = "u", default, skip_serializing_if = "Vec::is_empty")]
+    pub unreached: Vec<mews_base::id::NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

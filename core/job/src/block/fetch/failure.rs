@@ -16,6 +16,17 @@ pub(crate) fn is_given_up(row: &BlockErrorRow) -> bool {
     read_cause(row, &[]) == BlockErrorCause::GivenUp
 }
 
+/// Marks the block as given up. The row still names the unreached nodes, because one of them may
+/// return with both the block and an object that contains it.
+pub(crate) fn mark_given_up(row: BlockErrorRow) -> BlockErrorRow {
+    let unreached = match read_cause(&row, &[]) {
+        BlockErrorCause::NotProvided(unreached) => unreached,
+        BlockErrorCause::GivenUp | BlockErrorCause::Moved => row.unreached,
+    };
+    let reason = FailureReason::GivenUp;
+    BlockErrorRow { reason: reason.to_string(), cause: Some(reason.to_cause()), unreached, ..row }
+}
+
 /// The text of an old row abbreviates IDs, so it is searched for the `holders`.
 fn read_cause(row: &BlockErrorRow, holders: &[NodeId]) -> BlockErrorCause {
     row.cause.clone().unwrap_or_else(|| match row.reason.as_str() {
@@ -94,14 +105,13 @@ pub(super) enum RetryTrigger {
 impl RetryTrigger {
     pub(super) fn from_stored(row: &BlockErrorRow, view: &View, block: Hash) -> Self {
         let holders = view.ring.holders(Position::of_block(block));
-        match read_cause(row, &holders) {
-            BlockErrorCause::Moved => Self::PartitionReturns,
-            BlockErrorCause::GivenUp => Self::HolderReturns(Vec::new()),
-            BlockErrorCause::NotProvided(mut unreached) => {
-                unreached.retain(|node| holders.contains(node));
-                Self::HolderReturns(unreached)
-            }
-        }
+        let mut unreached = match read_cause(row, &holders) {
+            BlockErrorCause::Moved => return Self::PartitionReturns,
+            BlockErrorCause::GivenUp => row.unreached.clone(),
+            BlockErrorCause::NotProvided(unreached) => unreached,
+        };
+        unreached.retain(|node| holders.contains(node));
+        Self::HolderReturns(unreached)
     }
 }
 
@@ -128,6 +138,7 @@ mod tests {
                 next_attempt: Timestamp(2),
                 reason: text,
                 cause: None,
+                unreached: Vec::new(),
             };
             assert_eq!(read_cause(&old, &[node]), reason.to_cause());
             let cause = Some(reason.to_cause());
