@@ -372,14 +372,27 @@ impl CarefulOperator<'_> {
         for (old, heir) in &self.reinstalled {
             let is_replaced =
                 choice.nodes.contains(&old.to_string()) && !before.roles.contains_key(heir);
-            if let (true, Some(old), Some(new)) =
+            if let (true, Some(role), Some(new)) =
                 (is_replaced, before.roles.get(old), after.roles.get(heir))
-                && old.zone != new.zone
+                && role.zone != new.zone
+                && !self.has_stood_in_zone(host, *old, &new.zone)
             {
-                return Err(format!("{REACHES_THE_GOAL}: {heir} has left the zone {}", old.zone));
+                return Err(format!("{REACHES_THE_GOAL}: {heir} has left the zone {}", role.zone));
             }
         }
         Ok(())
+    }
+
+    /// Whether an earlier node on the machine of `old` had this zone, according to `host`. An heir
+    /// may have the host name of that node, and so inherit its place.
+    fn has_stood_in_zone(&self, host: usize, old: NodeId, zone: &str) -> bool {
+        let cluster = &self.operator.stress.cluster;
+        let Some(status) = cluster.hosts[host].status(&cluster.world) else { return false };
+        let machine = self.former_hosts.get(&old);
+        let mut earlier = self.former_hosts.iter().filter(|(_, at)| Some(*at) == machine);
+        earlier.any(|(node, _)| {
+            status.lineage.find_last_role(*node).is_some_and(|(_, role)| role.zone == zone)
+        })
     }
 
     /// Putting a returned node to use, or new ones beside a single copy, is a wish for the copies that the choice names.
