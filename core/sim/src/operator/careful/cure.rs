@@ -10,8 +10,9 @@ use mews_core::{
 use super::{CarefulOperator, Machine, answers::Answer};
 use crate::{
     fault::PlantedFault,
-    operator::{MINUTE, SECOND},
+    operator::{DAY, MINUTE, SECOND},
     planted::REACHES_THE_GOAL,
+    reference_check::has_listed_tombstone,
     stress::SYNC_TIME,
 };
 
@@ -49,6 +50,7 @@ impl CarefulOperator<'_> {
     pub(super) fn cure(&mut self) -> Result<(), String> {
         let mut steps = 0;
         let mut idle_time = Duration::ZERO;
+        let mut has_awaited_collection = false;
         loop {
             self.wait_for_restarts()?;
             let turn = self.take_next_step()?;
@@ -59,6 +61,16 @@ impl CarefulOperator<'_> {
             // The others know nothing of a node without a role that has lost them.
             if turn == Turn::NoProblem && idle_time > GRACE_TIME {
                 self.move_to_next_desk();
+            }
+            if idle_time > IDLE_TIME_MAX
+                && !has_awaited_collection
+                && has_listed_tombstone(&self.operator.stress.cluster)?
+            {
+                // A node that was lost is drained only once this reference is back. That needs the
+                // collection of the tombstone, whose next retry may be a day away.
+                self.operator.wait(DAY)?;
+                has_awaited_collection = true;
+                idle_time = Duration::ZERO;
             }
             let is_overdue = steps > STEPS_MAX || idle_time > IDLE_TIME_MAX;
             if turn == Turn::NoProblem || is_overdue {
