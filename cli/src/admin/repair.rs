@@ -24,7 +24,8 @@ use crate::{page::Page, terminal};
     name = "repair",
     note = "The versions, uploads and block-refs repairs free unclaimed (orphaned) data that no \
             object references. Run them with --node '*'. If a node has ever been declared lost, \
-            they only count that data unless you confirm at the prompt or pass --yes.",
+            or has left without being drained, they only count that data unless you confirm at \
+            the prompt or pass --yes.",
     example = "  {command_name} tables --node '*' --wait\n  {command_name} scrub pause"
 )]
 pub struct RepairArgs {

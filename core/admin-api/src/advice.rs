@@ -95,13 +95,17 @@ pub fn describe_copying(copying: &CopyingResp) -> Vec<String> {
     lines
 }
 
-/// The risk of freeing unclaimed data after a declared loss. `lost` has the IDs of the nodes that are still remembered.
+/// The risk of freeing unclaimed data after a loss of nodes. `lost` has the IDs of the nodes that
+/// are still remembered.
 pub fn warn_of_lost_nodes(names: &NodeNames, lost: &[String]) -> String {
     let names: Vec<String> = lost.iter().map(|id| names.get(id)).collect();
     let subject = if names.is_empty() {
         "Nodes were declared lost in the past".to_owned()
     } else {
-        format!("These nodes were declared lost: {}", names.join(", "))
+        format!(
+            "These nodes have left without being drained, or were declared lost: {}",
+            names.join(", ")
+        )
     };
     format!("{subject}. If one of their disks turns up, its objects may need the unclaimed data.")
 }

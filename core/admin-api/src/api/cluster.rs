@@ -35,8 +35,9 @@ pub struct GetClusterStatusResponse {
     pub nodes: Vec<NodeResp>,
     /// They are not among `nodes`, and are remembered for at least an hour.
     pub gone_nodes: Vec<GoneNodeResp>,
-    /// The IDs of the nodes that were declared lost and have no role, as far as the last layouts remember them. Absent if no
-    /// loss was ever declared, and before 0.8.0.
+    /// The IDs of the nodes that were declared lost and have no role, as far as the last layouts
+    /// remember them, and of removed nodes that have left `nodes` without being drained. Absent if
+    /// there never was such a loss, and before 0.8.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_nodes: Option<Vec<String>>,
     pub jobs: Vec<JobResp>,

@@ -317,7 +317,7 @@ pub struct RepairRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_secs: Option<u64>,
     /// Whether `versions`, `multipartUploads` or `blockRefs` frees unclaimed data, or only counts it. By default, it frees the
-    /// data unless a node was ever declared lost. Since 0.8.0.
+    /// data unless the cluster's status has `lostNodes`. Since 0.8.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub free_unclaimed: Option<bool>,
 }
