@@ -18,6 +18,7 @@ pub enum NodeEffect {
     /// emits effects about a request or its response.
     Run(Task),
     /// Abort the task of the [`NodeEffect::Run`] with this id, as a crash would, and report [`NodeEvent::Done`] for it.
+    /// A local commit of that task is either abandoned, or applied before those of later jobs.
     Stop(EffectId),
     /// Connect to this address, and report [`Node::handle_link_up`](super::Node::handle_link_up) or
     /// [`Node::handle_link_down`](super::Node::handle_link_down).
