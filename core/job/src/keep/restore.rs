@@ -210,7 +210,7 @@ impl Keeper<'_> {
         let live = current.as_ref().filter(|row| row.content.meta().is_some());
         let source = match live {
             None if !may_undelete => None,
-            None => self.find_last_complete(reader, row_key, true).await?,
+            None => self.find_last_complete(reader, row_key, None, true).await?,
             Some(row) => match reader.check_version(target.position, &row.content).await? {
                 Completeness::Complete if self.lacks_blocks(&target, row).await? => None,
                 Completeness::Complete => return Ok(Outcome::WasComplete),
@@ -219,7 +219,8 @@ impl Keeper<'_> {
                 }
                 Completeness::Incomplete if self.has_returned(&target, row, &nodes).await? => None,
                 Completeness::Incomplete => {
-                    self.find_last_complete(reader, row_key, may_undelete).await?
+                    let promoted = row.is_promoted().then_some(row);
+                    self.find_last_complete(reader, row_key, promoted, may_undelete).await?
                 }
             },
         };
@@ -256,16 +257,23 @@ impl Keeper<'_> {
                 > Completeness::Incomplete)
     }
 
-    /// The newest kept version that is complete. Unless `may_undelete`, none from before a deletion.
+    /// The newest kept version that is complete. Unless `may_undelete`, none from before a deletion
+    /// of the object, and none that is newer than the `promoted` current version.
     async fn find_last_complete(
         &self,
         reader: Reader<'_>,
         row_key: &[u8],
+        promoted: Option<&ObjectRow>,
         may_undelete: bool,
     ) -> Result<Option<Source>, PeerError> {
         let position = parse_position(Table::Object, row_key)?;
         let mut versions = KeptVersions::of_object(self.cx, row_key);
         while let Some(kept) = versions.next().await?.map(|version| version.object) {
+            // A deletion by ID removes one version, and leaves the earlier ones in force.
+            let is_deleted_by_id = promoted.is_some_and(|row| kept.row.version > row.version);
+            if is_deleted_by_id && !may_undelete {
+                continue;
+            }
             if kept.is_deleted && !may_undelete {
                 break;
             }

@@ -464,6 +464,28 @@ fn a_current_version_that_was_deleted_by_its_id_comes_back_only_on_request() {
 
 #[test]
 #[ignore = "left to .ci/run"]
+fn an_object_reverts_past_the_versions_that_were_deleted_by_their_ids() {
+    let mut cluster = two_sites();
+    cluster.enable_versioning();
+    cluster.put_at_primary("key", blocks(1));
+    cluster.block_line();
+    cluster.put_at_primary("key", blocks(2));
+    // The small version arrives complete, and is no longer current when it is deleted.
+    let ids = [contents(3, 50), blocks(4)].map(|body| {
+        let reply = cluster.expect_ok(PRIMARY[0], Req::put("/bucket/key", body));
+        reply.header("x-amz-version-id").expect("an ID").to_owned()
+    });
+    for id in ids {
+        cluster.delete_at_primary(&format!("key?versionId={id}"));
+    }
+    cluster.work_for(&ALL, 8);
+    cluster.lose_primary();
+    cluster.work_for(&SITE, 12);
+    assert_eq!(cluster.read_at_site("key"), Some(blocks(1)));
+}
+
+#[test]
+#[ignore = "left to .ci/run"]
 fn multipart_objects_and_versions_are_restored() {
     for is_versioned in [false, true] {
         let mut cluster = two_sites();
