@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 240
     container:
       # The version of `rust-version` in Cargo.toml. The scripts install Debian's packages, and some tests mount images.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
@@ -31,7 +31,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       # For cargo-deny, mc, helm and actionlint.
       - uses: mamba-org/setup-micromamba@v2
         with:

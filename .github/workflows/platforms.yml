@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 120
     env:
       # The version of `rust-version` in Cargo.toml.
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v4
         with:

@@ -10,7 +10,7 @@ permissions:
 
 env:
   # The version of `rust-version` in Cargo.toml.
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   checks:

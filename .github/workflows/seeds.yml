@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 240
     container:
       # The version of `rust-version` in Cargo.toml.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v4

@@ -4,7 +4,7 @@
 #
 # Two static programs, an empty directory, and the certificates that they trust for webhooks and ACME: no shell, no library.
 
-FROM rust:1.95-slim AS build
+FROM rust:1.100-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates gcc libc6-dev python3
 WORKDIR /src
 COPY . .

@@ -1,7 +1,7 @@
 {
   description = "Mews, a lightweight, S3-compatible object store";
 
-  # It needs Rust 1.95.
+  # It needs Rust 1.100.
   inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-unstable";
 
   outputs =

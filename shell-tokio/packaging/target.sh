@@ -43,7 +43,7 @@ has_library() {
 obstacle() {
   has() { command -v "$1" > /dev/null; }
   if ! has_library && [ ! -d /usr/lib/rustlib/src/rust/library ]; then
-    echo "no Rust library; run: rustup target add $target; or on Debian: apt install cargo-web rust-web-src, or see debian-rust.sh"
+    echo "no Rust library; run: rustup target add $target; or, if Debian has a new enough Rust: apt install cargo-web rust-web-src, or see debian-rust.sh"
   elif [ -n "$run" ] && ! has "$gcc-gcc"; then
     echo "no $gcc-gcc; on Debian, run: apt install gcc-$(echo "$gcc" | tr _ -)"
   elif [ -n "$run" ] && ! has "${run%% *}"; then

@@ -9,7 +9,7 @@ use std::{
 };
 
 use mews_core::seed::Seed;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 /// The unit of atomic writes.
 const SECTOR_SIZE: usize = 512;
@@ -349,16 +349,17 @@ fn to_index(offset: u64) -> usize {
 }
 
 impl StorageBackend for FileHandle {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.file(&mut *self.lock_if_alive()?).current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut state = self.lock_if_working()?;
         let at = to_index(offset);
         state.reads.iter_mut().for_each(|reads| reads.push(at));
         let current = &self.file(&mut state).current;
-        let bytes = current.get(at..at + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let bytes =
+            current.get(at..at + out.len()).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(bytes);
         for (page, damage) in state.bad_pages.iter().filter(|_| !self.is_journal) {
             let hit = damage.find_range(*page);
@@ -368,19 +369,19 @@ impl StorageBackend for FileHandle {
             }
             match damage {
                 PageDamage::Zeroed => out[hit.start - at..hit.end - at].fill(0),
-                PageDamage::Unreadable => return Err(io::Error::from_raw_os_error(EIO)),
+                PageDamage::Unreadable => return Err(io::Error::from_raw_os_error(EIO).into()),
                 PageDamage::Flipped { offset } => out[offset - at] ^= 0x10,
             }
         }
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.file(&mut *self.count_step()?).current.resize(to_index(len), 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.count_step()?;
         if !state.ignores_syncs {
             self.file(&mut state).sync();
@@ -388,13 +389,13 @@ impl StorageBackend for FileHandle {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.count_step()?;
         if !self.is_journal {
             let written = to_index(offset)..to_index(offset) + data.len();
             state.bad_pages.retain(|(page, it)| !written.contains(&it.find_range(*page).start));
         }
-        self.file(&mut state).write(offset, data)
+        Ok(self.file(&mut state).write(offset, data)?)
     }
 }
 

@@ -51,8 +51,8 @@ impl Rng {
     /// A seed for the core.
     pub fn seed(&mut self) -> mews_core::seed::Seed {
         let mut bytes = [0; 32];
-        for eight in bytes.chunks_exact_mut(8) {
-            eight.copy_from_slice(&self.next_u64().to_le_bytes());
+        for eight in bytes.as_chunks_mut().0 {
+            *eight = self.next_u64().to_le_bytes();
         }
         mews_core::seed::Seed::new(bytes)
     }

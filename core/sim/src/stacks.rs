@@ -336,7 +336,7 @@ fn match_top<'a>(sighting: &'a Sighting, request: u64, push: &'a Push) -> Option
         Top::OtherContent(content) => (push.content.is_some_and(|it| it != *content), None),
     };
     let id = named.filter(|id| *id != NULL).or(push.id.as_deref());
-    Some(Candidate { push, id }).filter(|_| fits)
+    fits.then_some(Candidate { push, id })
 }
 
 /// The order of the IDs must agree with time. If it does not, each of two versions is above the

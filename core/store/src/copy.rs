@@ -6,15 +6,16 @@
 //! A copy lacks the [trash](crate::trash), whose deleted data would otherwise last as long as the copy.
 
 use ::redb::{
-    Builder, Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, WriteTransaction,
+    Builder, Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend,
+    WriteTransaction,
 };
 use mews_base::time::Timestamp;
 
 use super::{
     BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, JOURNAL_KEY, NO_JOURNAL, Snapshot, StoreError, Table,
     redb::{
-        Db, DbSnapshot, FollowedState, Format, OpenError, catch_redb_panic, engine_error,
-        table_definition,
+        Db, DbSnapshot, FollowedState, Format, OpenError, catch_redb_panic, disk_error,
+        engine_error, table_definition,
     },
     snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
     table::{
@@ -108,7 +109,7 @@ pub fn verify_rows(db: &Db, pause: &mut dyn FnMut()) -> Result<bool, StoreError>
         while let Some(first) = from.take() {
             let rows = db.snapshot()?;
             let source = rows.table(table)?;
-            let mut range = rows.damage.guard_read(|| source.range::<&[u8]>(&first[..]..))?;
+            let mut range = rows.damage.guard_read(|| source.range(&first[..]..))?;
             let mut bytes = 0;
             while let Some((key, value)) = rows.damage.guard_read(|| read_next_row(&mut range))? {
                 if bytes >= CHUNK_BYTES {
@@ -214,7 +215,7 @@ fn copy_chunk(
     while let Some((table, from)) = cursor.take() {
         let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
         let source = rows.table(table)?;
-        let mut range = rows.damage.guard_read(|| source.range::<&[u8]>(&from[..]..))?;
+        let mut range = rows.damage.guard_read(|| source.range(&from[..]..))?;
         while let Some((key, value)) = rows.damage.guard_read(|| read_next_row(&mut range))? {
             if bytes >= chunk_bytes {
                 *cursor = Some((table, key));
@@ -238,7 +239,7 @@ pub fn adopt_as_copy(
     backend: impl StorageBackend,
     restored: Option<&RestoredRow>,
 ) -> Result<(), OpenError> {
-    let empty = backend.len().map_err(|error| OpenError::Disk(error.to_string()))? == 0;
+    let empty = backend.len().map_err(disk_error)? == 0;
     if empty {
         return Err(OpenError::Damaged("it is empty".to_owned()));
     }

@@ -379,8 +379,8 @@ pub(super) fn catch_redb_panic<T>(
         .unwrap_or_else(|panic| Err(OpenError::Damaged(damage::describe_panic(&*panic))))
 }
 
-fn disk_error(error: std::io::Error) -> OpenError {
-    OpenError::Disk(error.to_string())
+pub(crate) fn disk_error(error: impl Into<std::io::Error>) -> OpenError {
+    OpenError::Disk(error.into().to_string())
 }
 
 /// Whether a crash has interrupted redb's creation of the file. redb writes its header without the magic number first,

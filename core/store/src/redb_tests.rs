@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use ::redb::ReadableTable;
+use ::redb::{BackendError, ReadableTable};
 use mews_base::{
     id::BucketId,
     time::{Stamp, Timestamp},
@@ -52,28 +52,29 @@ impl TestDisk {
 }
 
 impl StorageBackend for TestDisk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.lock_if_healthy()?.0.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let disk = self.lock_if_healthy()?;
         let at = usize::try_from(offset).expect("a small disk");
-        let bytes = disk.0.get(at..at + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let bytes =
+            disk.0.get(at..at + out.len()).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(bytes);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.lock_if_healthy()?.0.resize(usize::try_from(len).expect("a small disk"), 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.lock_if_healthy().map(drop)
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.lock_if_healthy().map(drop)?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let at = usize::try_from(offset).expect("a small disk");
         self.lock_if_healthy()?.0[at..at + data.len()].copy_from_slice(data);
         Ok(())

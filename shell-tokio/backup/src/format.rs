@@ -302,7 +302,7 @@ pub fn push_line(text: &mut Vec<u8>, document: &impl Serialize) {
     // The seal has its own closing brace.
     text.pop();
     let seal = format_seal(&text[start..]);
-    text.extend(seal.bytes().chain([b'\n']));
+    text.extend(seal.bytes().chain(*b"\n"));
 }
 
 /// Whether a line ends with the right checksum.

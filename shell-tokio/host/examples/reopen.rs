@@ -41,7 +41,7 @@ const VERSIONED_KEY: &[u8] = b"versioned";
 fn open_backend(path: &Path) -> Result<FileBackend, Box<dyn Error>> {
     let file: File =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-    Ok(FileBackend::new(file)?)
+    Ok(FileBackend::new(file))
 }
 
 /// Opens the database and its journal, as a daemon does.

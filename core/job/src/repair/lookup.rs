@@ -44,9 +44,9 @@ pub(super) async fn confirm_items<const N: usize>(
     let answers = run_concurrently(CONCURRENT_NODES, reads).await?;
     let mut confirmed = Vec::from_iter(lookups.iter().map(|lookup| !lookup.nodes.is_empty()));
     for (items, values) in items_by_node.values().zip(answers) {
-        let mut rows = values.chunks_exact(N);
+        let mut rows = values.as_chunks::<N>().0.iter();
         for item in items {
-            confirmed[*item] &= rows.next().is_some_and(is_sound);
+            confirmed[*item] &= rows.next().is_some_and(|rows| is_sound(rows));
         }
     }
     Ok(confirmed)

@@ -238,8 +238,8 @@ impl ClusterJobs for Cluster {
     }
 
     fn assert_rows(&self, table: Table, rows: usize) {
-        for at in 0..3 {
-            assert_eq!(self.hosts[at].count(table), rows, "{table:?} of {at}");
+        for (at, host) in self.hosts[..3].iter().enumerate() {
+            assert_eq!(host.count(table), rows, "{table:?} of {at}");
         }
     }
 

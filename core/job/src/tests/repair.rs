@@ -129,8 +129,7 @@ fn reference_repair_drops_only_orphaned_references() {
         let mut cluster = fully_replicated(replicas);
         let blocks: Vec<Payload> = (0..4).map(test_block).collect();
         let being_written = test_id(3);
-        for index in 0..replicas {
-            let host = &mut cluster.hosts[index];
+        for host in &mut cluster.hosts[..replicas] {
             host.put_data(POSITION, test_id(1), &blocks[..1]);
             let writing = IntentRow::writing(1, node_id(0), None);
             host.apply_ops(vec![

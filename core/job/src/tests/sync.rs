@@ -126,8 +126,8 @@ proptest! {
 fn sync_transfers_only_differing_rows() {
     let mut cluster = three_replicas();
     let ops: Vec<Op> = (0..6000_u64).map(|n| object_op(0, &n.to_be_bytes(), 1, true)).collect();
-    for at in 0..3 {
-        cluster.hosts[at].apply_ops(ops.clone());
+    for host in &mut cluster.hosts[..3] {
+        host.apply_ops(ops.clone());
     }
     cluster.sync_all();
     assert_eq!((cluster.traffic.rows, cluster.traffic.hashes), (0, 0));
@@ -170,8 +170,8 @@ fn large_slow_cluster() -> Cluster {
         let some = (0..5000_u64).filter(|n| rest(n % 250));
         some.map(|n| object_op(0, &n.to_be_bytes(), 1, true)).collect()
     };
-    for at in 0..3 {
-        cluster.hosts[at].apply_ops(objects(|rest| rest != 0));
+    for host in &mut cluster.hosts[..3] {
+        host.apply_ops(objects(|rest| rest != 0));
     }
     for at in [0, 1] {
         cluster.hosts[at].apply_ops(objects(|rest| rest == 0));
@@ -258,9 +258,7 @@ fn damaged_row_does_not_block_sync_of_others() {
     cluster.hosts[1].apply_ops(vec![object_op(0, b"there", 1, true)]);
     cluster.sync_all();
     cluster.sync_all();
-    for at in 0..3 {
-        assert_eq!(cluster.hosts[at].count(Table::Object), 3);
-    }
+    cluster.assert_rows(Table::Object, 3);
     // It may have been newer than what one other node has: a read quorum replaces it.
     let stored = cluster.hosts[0].store.get(Table::Object, &damaged).unwrap();
     assert_eq!(stored, Some(Stored::Damaged));

@@ -118,10 +118,10 @@ fn parts_referenced_on_one_replica_are_kept() {
     cluster.down.clear();
     cluster.run_jobs_for_days();
     let kept = key::block_list(shard_position(), test_id(6), 0);
-    for at in 0..3 {
-        assert_eq!(cluster.hosts[at].count(Table::Part), 0);
-        assert_eq!(cluster.hosts[at].count(Table::BlockList), 1);
-        assert!(cluster.hosts[at].store.get(Table::BlockList, &kept).unwrap().is_some());
+    for host in &cluster.hosts[..3] {
+        assert_eq!(host.count(Table::Part), 0);
+        assert_eq!(host.count(Table::BlockList), 1);
+        assert!(host.store.get(Table::BlockList, &kept).unwrap().is_some());
     }
 }
 

@@ -176,7 +176,7 @@ async fn change_lock(cx: &Cx, call: &S3Call, change: LockChange) -> Result<Respo
     let stored = get::read_authorized(cx, call, &target, true).await?;
     let version = Version::of(&stored.row);
     let bypass = bypasses_governance(cx, call, &target);
-    let stored = Some(stored).filter(|_| matches!(target.version, Some(Version::Id(_))));
+    let stored = matches!(target.version, Some(Version::Id(_))).then_some(stored);
     if Box::pin(apply_change(cx, &target, version, stored, change, bypass)).await? {
         return Ok(Response::empty(200));
     }

@@ -179,7 +179,7 @@ impl Clients {
             }
             (ClientRequest::ReadCounter, 200 | 404) => {
                 if !self.timeline.degraded && (status == 404 || response.complete) {
-                    let body = Some(&response.body[..]).filter(|_| status == 200);
+                    let body = (status == 200).then_some(&response.body[..]);
                     self.counter.check_read(*client, *counter_min, body)?;
                 }
             }

@@ -187,7 +187,7 @@ impl Stress {
             .clone()
             .into_iter()
             .map(|host| {
-                let capacity = Some(capacity(&mut self.rng)).filter(|_| host < storage);
+                let capacity = (host < storage).then_some(capacity(&mut self.rng));
                 (self.cluster.hosts[host].node, self.build_role(host, capacity))
             })
             .collect();

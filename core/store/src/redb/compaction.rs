@@ -1,6 +1,6 @@
 //! Free pages. redb reuses them, but returns only those at the end of the file to the file system.
 
-use ::redb::ReadableTableMetadata;
+use ::redb::{CompactionMode, ReadableTableMetadata};
 
 use super::{Db, OpenError, catch_redb_panic, is_page_damage};
 use crate::{Snapshot, StoreError, Table};
@@ -60,7 +60,8 @@ impl Db {
         log::info!("compacting the metadata database: most of its {len} bytes are free");
         self.drop_shared_snapshot();
         catch_redb_panic(|| {
-            self.database.compact().map(drop).map_err(|error| OpenError::Disk(error.to_string()))
+            let compacted = self.database.compact(CompactionMode::Balanced);
+            compacted.map(drop).map_err(|error| OpenError::Disk(error.to_string()))
         })
     }
 }

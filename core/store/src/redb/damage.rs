@@ -12,6 +12,8 @@ use std::{
     },
 };
 
+use ::redb::ReadableTable;
+
 use super::{Db, engine_error};
 use crate::{StoreError, Table, block::status::DiskStatus, damaged_rows::DamagedRows};
 
@@ -125,7 +127,7 @@ impl Db {
         let snapshot = self.snapshot()?;
         let rows = snapshot.table(table)?;
         self.damage.guard_read(|| {
-            rows.range::<&[u8]>(..)?.take(limit).try_fold(0, |sum, row| {
+            rows.range(..)?.take(limit).try_fold(0, |sum, row| {
                 row.map(|(key, value)| sum + (key.value().len() + value.value().len()) as u64)
             })
         })

@@ -2,7 +2,7 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-use ::redb::{Durability, StorageBackend, WriteTransaction};
+use ::redb::{BackendError, Durability, StorageBackend, WriteTransaction};
 use mews_base::id::Hash;
 
 use super::{Db, Format, engine_error, salvage::SalvageLoss};
@@ -58,12 +58,12 @@ impl Journal {
     /// Writes or syncs the file, unless that has failed before.
     fn write(
         &mut self,
-        write: impl FnOnce(&mut Self) -> std::io::Result<()>,
+        write: impl FnOnce(&mut Self) -> Result<(), BackendError>,
     ) -> Result<(), StoreError> {
         if self.failed {
             return Err(StoreError::Engine("its journal could not be written".to_owned()));
         }
-        let written = write(self);
+        let written = write(self).map_err(std::io::Error::from);
         self.failed = written.is_err();
         written.map_err(|error| StoreError::Engine(format!("its journal: {error}")))
     }

@@ -99,7 +99,7 @@ impl MigrationChunk {
         let rows = transaction.open_table(table_definition(*table))?;
         let payloads = transaction.open_table(table_definition(Table::Inline))?;
         let mut chunk = Self::default();
-        let range = rows.range::<&[u8]>((Bound::Included(&from[..]), Bound::Unbounded))?;
+        let range = rows.range((Bound::Included(&from[..]), Bound::Unbounded))?;
         for (count, row) in range.enumerate() {
             let (row_key, stored) = row?;
             let row_key = row_key.value();

@@ -44,29 +44,29 @@ impl BadSector {
 }
 
 impl StorageBackend for BadSector {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let sector = u64::from(self.page.load(Relaxed)) * PAGE_BYTES as u64;
         if (offset..offset + out.len() as u64).contains(&sector)
-            && self.failures.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+            && self.failures.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
         {
-            return Err(io::Error::other("Input/output error"));
+            return Err(io::Error::other("Input/output error").into());
         }
         self.disk.read(offset, out)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.disk.len()
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.disk.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.disk.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.disk.write(offset, data)
     }
 }

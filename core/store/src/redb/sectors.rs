@@ -24,12 +24,13 @@ pub(super) fn read_sectors(
     offset: u64,
     out: &mut [u8],
 ) -> io::Result<SectorRead> {
-    let Err(error) = file.read(offset, out) else { return Ok(SectorRead::Done) };
+    let read = |offset, out: &mut [u8]| file.read(offset, out).map_err(io::Error::from);
+    let Err(error) = read(offset, out) else { return Ok(SectorRead::Done) };
     if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::OutOfMemory) {
         return Err(error);
     }
-    file.read(0, &mut [0])?;
-    match file.read(offset, out) {
+    read(0, &mut [0])?;
+    match read(offset, out) {
         Ok(()) => Ok(SectorRead::Done),
         // Zeros in place of the header would look like a new file.
         Err(error) if offset == 0 => Err(error),
@@ -53,30 +54,30 @@ impl<B: StorageBackend> std::fmt::Debug for SectorGuard<B> {
 }
 
 impl<B: StorageBackend> StorageBackend for SectorGuard<B> {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if let SectorRead::Bad(error) = read_sectors(&self.file, offset, out)? {
             self.damage.record_bad_sector(offset, &error);
         }
         Ok(())
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.file.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -61,7 +61,7 @@ impl DbSnapshot {
         &self,
         table: Table,
     ) -> Result<::redb::Range<'_, RawBytes, RawBytes>, StoreError> {
-        self.table(table)?.range::<&[u8]>(..).map_err(engine_error)
+        self.table(table)?.range(..).map_err(engine_error)
     }
 
     pub(crate) fn table(
@@ -161,8 +161,7 @@ fn open_cursor<'a, T: ReadableTable<RawBytes, RawBytes>>(
         }));
     }
     let until = until.map_or(Bound::Unbounded, Bound::Excluded);
-    let range =
-        verifier.damage.guard_read(|| table.range::<&[u8]>((Bound::Included(from), until)))?;
+    let range = verifier.damage.guard_read(|| table.range((Bound::Included(from), until)))?;
     Ok(Box::new(RangeCursor {
         range: Some(range),
         row: None,

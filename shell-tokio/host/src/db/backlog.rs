@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, io};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::{disk::is_full, mutex::Mutex};
 
@@ -36,8 +36,8 @@ impl WriteBacklog {
         &self,
         offset: u64,
         out: &mut [u8],
-        read: impl FnOnce(&mut [u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
+        read: impl FnOnce(&mut [u8]) -> Result<(), BackendError>,
+    ) -> Result<(), BackendError> {
         let writes = self.0.lock();
         if writes.is_empty() {
             drop(writes);

@@ -5,7 +5,7 @@ use std::{
 };
 
 use mews_core::daemon::page_misses::PageMisses;
-use redb::{BackendError, DatabaseError, StorageBackend, backends::FileBackend};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
 
 use crate::{db::backlog::WriteBacklog, disk::ballast::Ballast, mutex::Mutex, system};
 
@@ -51,9 +51,9 @@ impl DatabaseFile {
         file: File,
         misses: Arc<PageCacheMisses>,
         ballast: Arc<Ballast>,
-    ) -> Result<Self, DatabaseError> {
+    ) -> io::Result<Self> {
         Ok(Self {
-            backend: FileBackend::new(file.try_clone()?)?,
+            backend: FileBackend::new(file.try_clone()?),
             file,
             misses,
             ballast,
@@ -63,7 +63,7 @@ impl DatabaseFile {
 }
 
 impl StorageBackend for DatabaseFile {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.backlog.read(offset, out, |out| {
             if offset == 0 {
                 // After an error, a read of the header tells a bad sector from a failed disk.
@@ -78,25 +78,25 @@ impl StorageBackend for DatabaseFile {
         })
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.backend.len()
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.backlog.truncate(len);
-        self.ballast.retry_while_full(|| self.backend.set_len(len))
+        Ok(self.ballast.retry_while_full(|| Ok(self.backend.set_len(len)?))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.ballast.retry_while_full(|| self.backlog.flush(&self.backend))?;
         self.backend.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.backlog.write(offset, data, || self.backend.write(offset, data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.backlog.write(offset, data, || Ok(self.backend.write(offset, data)?))?)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.backend.close()
     }
 

@@ -2,7 +2,6 @@
 
 use std::{
     fs::{self, OpenOptions},
-    io,
     path::Path,
     sync::{Arc, Weak, mpsc},
     thread,
@@ -17,7 +16,7 @@ use mews_core::{
         redb::Db,
     },
 };
-use redb::{StorageBackend, backends::FileBackend};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
 
 use crate::{
     disk::{self, ballast::Ballast, if_found},
@@ -42,24 +41,24 @@ struct JournalFile {
 }
 
 impl StorageBackend for JournalFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.backend.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.backend.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.backend.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.backend.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.ballast.retry_while_full(|| self.backend.write(offset, data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.ballast.retry_while_full(|| Ok(self.backend.write(offset, data)?))?)
     }
 }
 
@@ -104,10 +103,7 @@ pub fn begin(db: &Db, dir: &StoreDir, bytes: usize, fsync: bool) -> Result<(), S
         .map_err(startup_error(&path))?;
     let opened =
         OpenOptions::new().read(true).write(true).open(&path).map_err(startup_error(&path))?;
-    let backend = FileBackend::new(opened).map_err(|error| StartupError::Database {
-        path: path.display().to_string(),
-        reason: error.to_string(),
-    })?;
+    let backend = FileBackend::new(opened);
     let file = JournalFile { backend, ballast: Arc::clone(&dir.ballast) };
     db.begin_journal(file, run, syncs).map_err(unwritable_database_error(meta))
 }

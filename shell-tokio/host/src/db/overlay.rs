@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs::File, io, ops::Range, os::unix::fs::FileExt};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::mutex::Mutex;
 
@@ -57,14 +57,14 @@ impl Overlay {
 }
 
 impl StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.changes.lock().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let changes = self.changes.lock();
         if offset.saturating_add(out.len() as u64) > changes.len {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(BackendError::Io(io::ErrorKind::UnexpectedEof.into()));
         }
         self.read_file(changes.file_len, offset, out)?;
         for (page, in_page, in_buffer) in split_into_pages(offset, out.len()) {
@@ -75,7 +75,7 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut changes = self.changes.lock();
         changes.len = len;
         changes.file_len = changes.file_len.min(len);
@@ -86,11 +86,11 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut changes = self.changes.lock();
         for (page, in_page, in_buffer) in split_into_pages(offset, data.len()) {
             let mut bytes = changes.pages.remove(&page).unwrap_or_default();
@@ -105,10 +105,10 @@ impl StorageBackend for Overlay {
         }
         changes.len = changes.len.max(offset + data.len() as u64);
         if changes.pages.len() > PAGES_MAX {
-            return Err(io::Error::other(
+            return Err(BackendError::Io(io::Error::other(
                 "its upgrade was interrupted, and is too large to finish in memory; export the \
                  snapshot from before the upgrade",
-            ));
+            )));
         }
         Ok(())
     }

@@ -72,6 +72,6 @@ pub(crate) fn replace_database(
 fn verify_and_mark_copy(path: &Path, restored: Option<&RestoredRow>) -> Result<(), String> {
     let file = OpenOptions::new().read(true).write(true).open(path);
     let file = file.map_err(|error| error.to_string())?;
-    let backend = FileBackend::new(file).map_err(|error| error.to_string())?;
+    let backend = FileBackend::new(file);
     copy::adopt_as_copy(backend, restored).map_err(|error: OpenError| error.to_string())
 }

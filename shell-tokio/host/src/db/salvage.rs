@@ -82,7 +82,7 @@ fn copy_readable_rows(
     let damaged = DatabaseFile::new(damaged, Arc::clone(&dir.misses), Arc::clone(&dir.ballast));
     let damaged = damaged.map_err(|error| error.to_string())?;
     let fresh = open_private_file(fresh).map_err(|error| error.to_string())?;
-    let fresh = FileBackend::new(fresh).map_err(|error| error.to_string())?;
+    let fresh = FileBackend::new(fresh);
     salvage_database(&damaged, fresh, options).map_err(|error| match error {
         OpenError::Damaged(reason) => format!(
             "{reason}. Restore a snapshot with `mewsd restore`. Without one, if other nodes have \

@@ -159,7 +159,7 @@ mod tests {
     fn create_database(path: &Path) {
         let file = File::options().read(true).write(true).create_new(true).open(path).unwrap();
         let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
-        let db = Db::open(FileBackend::new(file).unwrap(), CACHE_BYTES, delays).unwrap();
+        let db = Db::open(FileBackend::new(file), CACHE_BYTES, delays).unwrap();
         db.set_meta(b"row", b"value").unwrap();
     }
 

@@ -436,7 +436,7 @@ impl Snapshots {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(plan::SECRET_MODE);
         let file = options.open(to).map_err(|error| disk_error(to, &error))?;
-        let backend = FileBackend::new(file).map_err(|error| PeerError::Disk(error.to_string()))?;
+        let backend = FileBackend::new(file);
         copy::copy_database(db, backend, &mut create_pause(pause_factor)).map_err(PeerError::Store)
     }
 }

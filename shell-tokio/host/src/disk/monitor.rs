@@ -153,7 +153,7 @@ impl DiskMonitor {
             let longest = self.commits.take_longest(now);
             let report = self.report_disks(stalls.judge(now, longest, self.ballast.is_waiting()));
             let refusing = self.data_dirs.iter().filter(|dir| self.files.is_refusing(dir));
-            let meta = Some(&self.meta).filter(|_| self.ballast.refusals.is_refusing());
+            let meta = self.ballast.refusals.is_refusing().then_some(&self.meta);
             host.snapshots.set_refusing_dirs(refusing.chain(meta).map(Into::into).collect());
             host.with_node_now(|node, now| node.record_disks(now, report));
         })

@@ -298,8 +298,8 @@ fn dials_to_the_own_address_back_off() {
 #[test]
 fn bootstrap_works_with_one_dns_name_for_all_nodes() {
     let mut net = Net::new(2);
-    for host in 0..2 {
-        net.machines[host].bootstrap = vec![Contact { id: None, address: "all:1".to_owned() }];
+    for machine in &mut net.machines {
+        machine.bootstrap = vec![Contact { id: None, address: "all:1".to_owned() }];
     }
     // At first, each meets itself there.
     net.alias.1 = vec![0, 1, 0, 1, 1, 0];
