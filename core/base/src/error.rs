@@ -1,8 +1,14 @@
-//! Errors of a node's database and of requests to nodes.
+//! Errors of a node's database and of requests to nodes, and the text of a library's error.
 
 use serde::{Deserialize, Serialize};
 
 use crate::table::Table;
+
+/// The text of an error, followed by those of its causes. Some libraries give the reason only there.
+pub fn describe_with_causes(error: impl std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
 
 /// Errors of the local database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

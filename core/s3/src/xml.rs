@@ -11,6 +11,7 @@ use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 pub use elements::{Element, ElementReader, for_each_element};
+use mews_base::error::describe_with_causes;
 use quick_xml::{de::Deserializer, events::Event, reader::Reader, writer::Writer};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -103,7 +104,7 @@ pub fn parse<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<T, S3Er
 /// Like [`parse`], for types that refuse unknown elements: these are `NotImplemented`. Ignores attributes, which only declare namespaces here.
 pub fn parse_strict<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<T, S3Error> {
     let bare = without_attributes(decode_and_check(document, root)?);
-    deserialize_text(&bare.map_err(|error| malformed_error(&error.to_string()))?)
+    deserialize_text(&bare.map_err(|error| malformed_error(&describe_with_causes(error)))?)
 }
 
 /// Whether a text is a well-formed document with any root, but without an element of this name.
@@ -142,7 +143,7 @@ fn deserialize_text<T: DeserializeOwned>(text: &str) -> Result<T, S3Error> {
     let mut deserializer = Deserializer::from_str(text);
     deserializer.event_buffer_size(Some(BUFFERED_EVENTS_MAX));
     T::deserialize(&mut deserializer).map_err(|error| {
-        let message = error.to_string();
+        let message = describe_with_causes(error);
         match find_unknown_element(&message) {
             Some(name) => S3Error::not_implemented(&format!("The element {name}")),
             None => malformed_error(&message),
@@ -187,7 +188,7 @@ fn without_attributes(text: &str) -> Result<String, quick_xml::Error> {
 fn check_structure(text: &str, root: &str) -> Result<(), String> {
     let mut reader = Reader::from_str(text);
     let mut checker = StructureChecker::new(root);
-    while !checker.check_event(&reader.read_event().map_err(|error| error.to_string())?)? {}
+    while !checker.check_event(&reader.read_event().map_err(describe_with_causes)?)? {}
     Ok(())
 }
 
@@ -299,6 +300,15 @@ mod tests {
     fn sample_delete(keys: &[&str]) -> SampleDelete {
         let objects = keys.iter().map(|key| SampleObject { key: (*key).to_owned() }).collect();
         SampleDelete { objects, quiet: true }
+    }
+
+    #[test]
+    fn malformed_xml_is_refused_with_its_reason() {
+        for (key, reason) in [("<Key>a</Kye>", "Kye"), ("<Key>&nbsp;</Key>", "nbsp")] {
+            let document = format!("<Delete><Object>{key}</Object></Delete>");
+            let error = parse::<SampleDelete>(document.as_bytes(), "Delete").unwrap_err();
+            assert!(error.to_string().contains(reason), "{error}");
+        }
     }
 
     #[test]

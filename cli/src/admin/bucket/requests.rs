@@ -1,5 +1,6 @@
 //! S3 requests to a bucket. The admin token authorizes them, as those of the console.
 
+use mews_base::error::describe_with_causes;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -85,8 +86,9 @@ pub fn check_response(response: HttpResponse) -> Result<HttpResponse, Failure> {
 }
 
 pub fn parse_xml<T: DeserializeOwned>(response: &HttpResponse) -> Result<T, Failure> {
-    quick_xml::de::from_str(&response.text())
-        .map_err(|error| Failure::Failed(format!("invalid answer: {error}")))
+    quick_xml::de::from_str(&response.text()).map_err(|error| {
+        Failure::Failed(format!("invalid answer: {}", describe_with_causes(error)))
+    })
 }
 
 pub fn decode_key(encoded: &str) -> String {

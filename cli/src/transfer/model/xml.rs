@@ -1,6 +1,7 @@
 //! Parses XML into a tree of elements. Other stores differ in the elements that they send, and in
 //! their order, so a fixed schema would refuse too much. Attributes and namespaces are ignored.
 
+use mews_base::error::describe_with_causes;
 use quick_xml::{Reader, escape::unescape, events::Event};
 
 /// An element of a well-formed document.
@@ -79,9 +80,9 @@ fn parse_elements(xml: &str, depth: usize) -> Result<Vec<Element>, String> {
     let mut reader = Reader::from_str(xml);
     let mut elements = Vec::new();
     loop {
-        let event = reader.read_event().map_err(|error| error.to_string())?;
+        let event = reader.read_event().map_err(describe_with_causes)?;
         let (start, content) = if let Event::Start(start) = &event {
-            let span = reader.read_to_end(start.name()).map_err(|error| error.to_string())?;
+            let span = reader.read_to_end(start.name()).map_err(describe_with_causes)?;
             (start, xml.get(span.start as usize..span.end as usize).unwrap_or_default())
         } else if let Event::Empty(start) = &event {
             (start, "")
@@ -95,7 +96,7 @@ fn parse_elements(xml: &str, depth: usize) -> Result<Vec<Element>, String> {
         let (text, children) = match literal {
             Some(text) => (text.to_owned(), Vec::new()),
             None if content.contains('<') => (String::new(), parse_elements(content, depth + 1)?),
-            None => (unescape(content).map_err(|error| error.to_string())?.into(), Vec::new()),
+            None => (unescape(content).map_err(describe_with_causes)?.into(), Vec::new()),
         };
         elements.push(Element { name, text, children });
     }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use mews_base::error::describe_with_causes;
 use mews_cluster::task::{Cx, Reason};
 use quick_xml::{events::Event, reader::Reader};
 use serde::de::DeserializeOwned;
@@ -74,8 +75,8 @@ impl<'a> ElementReader<'a> {
         let until = self.reader.buffer_position().saturating_add(bytes);
         while self.reader.buffer_position() < until {
             let start = self.position();
-            let event =
-                self.reader.read_event().map_err(|error| malformed_error(&error.to_string()))?;
+            let event = self.reader.read_event();
+            let event = event.map_err(|error| malformed_error(&describe_with_causes(error)))?;
             if self.checker.check_event(&event).map_err(|what| malformed_error(&what))? {
                 return Ok(false);
             }
