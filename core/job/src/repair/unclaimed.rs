@@ -3,7 +3,12 @@
 //! **Invariant:** unclaimed data is freed only with a `Consent`, which only the operator's launch of a repair gives. A missing row
 //! proves nothing, because a disk in a drawer may have the row. Without a consent, the repair only counts.
 
-use mews_base::{id::ClusterId, time::Timestamp};
+use std::collections::BTreeSet;
+
+use mews_base::{
+    id::{ClusterId, NodeId},
+    time::Timestamp,
+};
 use mews_cluster::{effect::PeerError, node::control, task::Cx};
 use mews_domain::meta::{self, MetaRow, MetaRows};
 use mews_store::table::names::MetaPrefix;
@@ -30,19 +35,26 @@ pub enum Freeing {
 }
 
 /// The state of the cluster for which the operator has allowed freeing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Consent {
     #[serde(rename = "c")]
     cluster: Option<ClusterId>,
     /// The last layout version that has gone on without lost or forgotten nodes; 0 if none has.
     #[serde(rename = "v")]
     loss_version: u64,
+    /// A node that is forgotten later need not raise `loss_version`, if another left at that version.
+    #[serde(rename = "f", default, skip_serializing_if = "BTreeSet::is_empty")]
+    forgotten_holders: BTreeSet<NodeId>,
 }
 
 impl Consent {
     async fn read_present(cx: &Cx) -> Self {
-        let loss_version = cx.ask(control::ReadStatus).await.find_last_loss_version();
-        Self { cluster: cx.view().cluster, loss_version }
+        let status = cx.ask(control::ReadStatus).await;
+        Self {
+            cluster: cx.view().cluster,
+            loss_version: status.find_last_loss_version(),
+            forgotten_holders: status.list_forgotten_holders(),
+        }
     }
 }
 
@@ -225,11 +237,11 @@ impl RepairRun<'_> {
     /// A consent covers no later loss. For example, the operator declares the node lost that the repair has been waiting for,
     /// or restores a snapshot from the middle of a repair.
     async fn end_consent_after_loss(&mut self, repair: Repair) -> Result<(), PeerError> {
-        let Some(consent) = self.search.consent else { return Ok(()) };
+        let Some(consent) = &self.search.consent else { return Ok(()) };
         let own_loss = meta::LOSS.read_sound(self.cx).await?.and_then(|loss| loss.at);
         let any_loss = handled_loss_row().read_sound(self.cx).await?;
         let has_lost_rows = own_loss.max(any_loss) > Some(self.search.started);
-        if has_lost_rows || consent != Consent::read_present(self.cx).await {
+        if has_lost_rows || *consent != Consent::read_present(self.cx).await {
             log::warn!(
                 "repair {}: only counting from now on, because of a new loss",
                 repair.name()

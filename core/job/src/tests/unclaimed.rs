@@ -1,10 +1,12 @@
 //! Data that merely lacks a row stays until the operator frees it.
 
+use mews_cluster::node::status::NodeStatus;
+
 use super::{
     repair::order_repair,
     tombstones::data_ops,
     veto::{
-        build_status_with_forgotten_holder, build_status_with_leaving_node, clean_up,
+        build_status_with_forgotten_holders, build_status_with_leaving_node, clean_up,
         cluster_with_deletion, cluster_with_orphan, count_live_references, part_ops, run_in_doubt,
     },
     *,
@@ -141,13 +143,26 @@ fn a_holder_that_is_forgotten_before_its_hand_over_counts_as_lost() {
             if is_launched_before {
                 launch_with(&mut cluster, repair, freeing);
             }
-            cluster.hosts[0].status = Some(build_status_with_forgotten_holder(&cluster));
+            cluster.hosts[0].status = Some(build_status_with_forgotten_holders(&cluster, &[3]));
             if !is_launched_before {
                 launch_with(&mut cluster, repair, freeing);
             }
             clean_up(&mut cluster, Job::Repair);
             assert_eq!(count_live_references(&cluster) == 0, frees, "{repair:?} {freeing:?}");
         }
+    }
+}
+
+#[test]
+fn a_consent_ends_when_a_second_holder_of_the_same_layout_is_forgotten() {
+    for (repair, mut cluster) in list_clusters_with_unclaimed_data() {
+        let mut status = build_status_with_forgotten_holders(&cluster, &[3, 4]);
+        status.nodes = vec![NodeStatus { id: node_id(4), ..NodeStatus::default() }];
+        cluster.hosts[0].status = Some(status);
+        launch_with(&mut cluster, repair, Freeing::Confirmed);
+        cluster.hosts[0].status = Some(build_status_with_forgotten_holders(&cluster, &[3, 4]));
+        clean_up(&mut cluster, Job::Repair);
+        assert_ne!(count_live_references(&cluster), 0, "{repair:?}");
     }
 }
 

@@ -38,11 +38,16 @@ pub(super) fn build_status_with_leaving_node(cluster: &Cluster) -> Status {
     status
 }
 
-/// The node was removed without a hand-over, and has been down for so long that it is not listed.
-pub(super) fn build_status_with_forgotten_holder(cluster: &Cluster) -> Status {
+/// These nodes, which follow the first three, were removed together and without a hand-over. They
+/// have been down for so long that they are not listed.
+pub(super) fn build_status_with_forgotten_holders(cluster: &Cluster, removed: &[usize]) -> Status {
     let id = ClusterId([1; 16]);
-    let mut lineage = Lineage::new(id, build_layout(1, 4, |at| vec![0, 1, 2 + at % 2]));
-    lineage.stage_drain(node_id(LEAVING), cluster.now.wall).unwrap();
+    let nodes = 3 + removed.len();
+    let layout = build_layout(1, nodes, |at| vec![0, 1, 2 + at % (nodes - 2)]);
+    let mut lineage = Lineage::new(id, layout);
+    for node in removed {
+        lineage.stage_drain(node_id(*node), cluster.now.wall).unwrap();
+    }
     lineage.apply(lineage.draft().unwrap(), id, cluster.now.wall).unwrap();
     let mut status = create_single_node(cluster.now).status(cluster.now);
     status.lineage = lineage.into();
