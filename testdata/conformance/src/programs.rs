@@ -30,8 +30,8 @@ pub fn target_dir() -> &'static Path {
 /// Brings the programs up to date: a test cannot depend on the programs of other packages. Returns their folder.
 fn build_programs() -> PathBuf {
     let test_program = env::current_exe().expect("the path of this program");
-    // target/PROFILE/deps/NAME
-    let dir = test_program.ancestors().nth(2).expect("a program that cargo built");
+    // target/PROFILE/build/PACKAGE/HASH/out/NAME
+    let dir = test_program.ancestors().nth(5).expect("a program that cargo built");
     let profile = match dir.file_name().and_then(|name| name.to_str()) {
         Some("debug") => "dev",
         Some(profile) => profile,
