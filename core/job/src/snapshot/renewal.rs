@@ -83,7 +83,7 @@ pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<b
         return Ok(false);
     }
     let since = cx.view().corrected_time(cx.now()).date();
-    hold::edit_hold(cx, key::daily_snapshot(id.at), Vec::new(), |hold| hold.since = since).await?;
+    hold::edit_hold(cx, key::daily_snapshot(id.at), |hold| hold.since = since).await?;
     edit_own(cx, |own| {
         own.iter_mut().filter(|own| to_id(own) == id).for_each(|own| own.state = Some(renewed));
     })

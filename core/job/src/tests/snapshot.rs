@@ -8,7 +8,11 @@ use mews_store::{
 };
 
 use super::*;
-use crate::watch::holds::review_holds;
+use crate::{
+    gc::blocks::hold::{self, Reach},
+    pacing::run_concurrently,
+    watch::holds::review_holds,
+};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -368,4 +372,18 @@ fn failing_snapshot_is_a_problem_and_replaces_no_earlier_one() {
     host.faults.snapshot = None;
     assert_ne!(run_job_after(&mut host, Duration::ZERO), first);
     assert_eq!(host.find_problem(mews_cluster::problem::code::SNAPSHOT_FAILING), None);
+}
+
+#[test]
+fn overlapping_snapshots_each_raise_the_epoch() {
+    let mut host = super::bare_host(1);
+    let epochs = host.run_flow(|cx| async move {
+        let ids = [true, false].map(|is_daily| SnapshotId { at: cx.own_time().date(), is_daily });
+        run_concurrently(2, Vec::from(ids.map(|id| hold::begin(&cx, id)))).await.unwrap();
+        let after_beginning = hold::read_epoch(&cx).await.unwrap();
+        let ends = ids.map(|id| hold::finish(&cx, id, Reach::EndOfCopy));
+        run_concurrently(2, Vec::from(ends)).await.unwrap();
+        [after_beginning, hold::read_epoch(&cx).await.unwrap()]
+    });
+    assert_eq!(epochs, [2, 4]);
 }

@@ -12,7 +12,7 @@ use mews_cluster::{
 };
 use mews_domain::meta;
 use mews_store::{
-    Guard, Op, Stored, Table,
+    Batch, Guard, Op, Outcome, Stored, Table,
     snapshots::{DailyHold, HoldRow},
     table::key,
 };
@@ -105,25 +105,25 @@ pub(crate) async fn list_explicit_times(cx: &Cx) -> Result<Vec<Timestamp>, PeerE
     Ok(holds.filter(|hold| hold.key == key::snapshot(hold.at)).map(|hold| hold.at).collect())
 }
 
-/// Changes a hold, if it still exists, and commits `ops` in any case. Several jobs change the hold of a daily snapshot, so
+async fn read_hold(cx: &Cx, row_key: &[u8]) -> Result<Option<StoredHold>, PeerError> {
+    let value = meta::SNAPSHOT_HOLDS.at(row_key.to_vec()).read_encoded(cx).await?;
+    Ok(value.and_then(|value| StoredHold::parse((row_key.to_vec(), value))))
+}
+
+/// Changes a hold, if it still exists. Several jobs change the hold of a daily snapshot, so
 /// `change` may run more than once.
 pub(crate) async fn edit_hold(
     cx: &Cx,
     row_key: Vec<u8>,
-    ops: Vec<Op>,
     change: impl Fn(&mut HoldRow),
 ) -> Result<(), PeerError> {
-    loop {
-        let value = meta::SNAPSHOT_HOLDS.at(row_key.clone()).read_encoded(cx).await?;
-        let Some(mut hold) = value.and_then(|it| StoredHold::parse((row_key.clone(), it))) else {
-            return commit_local(cx, ops).await;
-        };
+    while let Some(mut hold) = read_hold(cx, &row_key).await? {
         change(&mut hold.row);
-        let all = ops.iter().cloned().chain([hold.set_op(&hold.row)]).collect();
-        if commit_if(cx, all, hold.guard_unchanged()).await? {
-            return Ok(());
+        if commit_if(cx, vec![hold.set_op(&hold.row)], hold.guard_unchanged()).await? {
+            break;
         }
     }
+    Ok(())
 }
 
 /// Changes the daily part of the hold of the daily snapshot named `at`, if that hold still exists.
@@ -133,7 +133,7 @@ pub(crate) async fn edit_daily(
     change: impl Fn(&mut DailyHold),
 ) -> Result<(), PeerError> {
     let row_key = key::daily_snapshot(at);
-    edit_hold(cx, row_key, Vec::new(), |row| change(row.daily.get_or_insert_default())).await
+    edit_hold(cx, row_key, |row| change(row.daily.get_or_insert_default())).await
 }
 
 fn to_row_key(id: SnapshotId) -> Vec<u8> {
@@ -141,12 +141,22 @@ fn to_row_key(id: SnapshotId) -> Vec<u8> {
 }
 
 pub(crate) async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
-    if let Some(epoch) = meta::SNAPSHOT_EPOCH.read_sound(cx).await? {
-        return Ok(epoch);
+    Ok(load_epoch(cx).await?.0)
+}
+
+/// The epoch, and the guard for a commit that raises it. A daily and an explicit snapshot can
+/// overlap, and a late commit of one must not set the epoch back.
+async fn load_epoch(cx: &Cx) -> Result<(u64, Guard), PeerError> {
+    let value = meta::SNAPSHOT_EPOCH.read_encoded(cx).await?;
+    let stored = value.as_ref().and_then(|value| meta::SNAPSHOT_EPOCH.decode(value).ok());
+    let guard = meta::SNAPSHOT_EPOCH.guard_encoded(value);
+    if let Some(epoch) = stored {
+        return Ok((epoch, guard));
     }
     // The row of the epoch is missing or damaged. The newest hold shows how far the counter had come.
     let holds = list_holds(cx).await?;
-    Ok(holds.iter().map(|hold| hold.row.first_epoch + 1).max().unwrap_or(0))
+    let epoch = holds.iter().map(|hold| hold.row.first_epoch + 1).max().unwrap_or(0);
+    Ok((epoch, guard))
 }
 
 /// The daily part of the hold of a snapshot that begins now.
@@ -162,16 +172,21 @@ pub(crate) fn create_daily_hold(view: &View) -> DailyHold {
 
 /// Begins the epoch and the hold of a snapshot. Call before the copy begins.
 pub(crate) async fn begin(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
-    let epoch = read_epoch(cx).await? + 1;
-    let mut hold = HoldRow::new(epoch, cx.view().corrected_time(cx.now()).date());
-    if id.is_daily {
-        hold.daily = Some(create_daily_hold(cx.view()));
+    loop {
+        let (previous, guard) = load_epoch(cx).await?;
+        let epoch = previous + 1;
+        let mut hold = HoldRow::new(epoch, cx.view().corrected_time(cx.now()).date());
+        if id.is_daily {
+            hold.daily = Some(create_daily_hold(cx.view()));
+        }
+        let ops = vec![
+            meta::SNAPSHOT_EPOCH.set_op(&epoch),
+            meta::SNAPSHOT_HOLDS.at(to_row_key(id)).set_op(&hold),
+        ];
+        if commit_if(cx, ops, guard).await? {
+            return Ok(());
+        }
     }
-    let ops = vec![
-        meta::SNAPSHOT_EPOCH.set_op(&epoch),
-        meta::SNAPSHOT_HOLDS.at(to_row_key(id)).set_op(&hold),
-    ];
-    commit_local(cx, ops).await
 }
 
 /// The last moment at which a new block still falls under a hold.
@@ -186,14 +201,23 @@ pub(crate) enum Reach {
 
 /// Ends the epoch of a complete snapshot.
 pub(crate) async fn finish(cx: &Cx, id: SnapshotId, reach: Reach) -> Result<(), PeerError> {
-    let epoch = read_epoch(cx).await?;
-    let next_epoch = epoch + 1;
-    let last_epoch = match reach {
-        Reach::EndOfCopy => epoch,
-        Reach::NextSnapshot => next_epoch,
-    };
-    let ops = vec![meta::SNAPSHOT_EPOCH.set_op(&next_epoch)];
-    edit_hold(cx, to_row_key(id), ops, |hold| hold.last_epoch = last_epoch).await
+    loop {
+        let (epoch, guard) = load_epoch(cx).await?;
+        let next_epoch = epoch + 1;
+        let last_epoch = match reach {
+            Reach::EndOfCopy => epoch,
+            Reach::NextSnapshot => next_epoch,
+        };
+        let ops = vec![meta::SNAPSHOT_EPOCH.set_op(&next_epoch)];
+        let mut batch = Batch::new(cx.now().wall, ops).with_guard(guard);
+        if let Some(hold) = read_hold(cx, &to_row_key(id)).await? {
+            batch.ops.push(hold.set_op(&HoldRow { last_epoch, ..hold.row }));
+            batch.guards.push(hold.guard_unchanged());
+        }
+        if let Outcome::Applied(_) = cx.commit(cx.view().node, batch).await? {
+            return Ok(());
+        }
+    }
 }
 
 /// Ends the hold of the daily snapshot named `at`. The queue then finds that no hold covers its parked blocks.
