@@ -14,8 +14,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// The release that has introduced each level, from level 1 on.
-const RELEASES: [&str; 10] =
-    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"];
+const RELEASES: [&str; 11] = [
+    "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0",
+    "0.11.0",
+];
 
 /// Something that nodes of an earlier release do not understand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,7 +185,7 @@ pub struct Level(pub u8);
 
 impl Level {
     /// The level of this release.
-    pub const CURRENT: Self = Self(10);
+    pub const CURRENT: Self = Self(11);
 
     /// The lowest level of a node that this release works with.
     pub const OLDEST_PEER: Self = Self(2);

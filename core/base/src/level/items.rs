@@ -14,6 +14,7 @@ const LISTS: [&str; Level::CURRENT.0 as usize - 1] = [
     include_str!("../../../../testdata/encodings/level-8.txt"),
     include_str!("../../../../testdata/encodings/level-9.txt"),
     include_str!("../../../../testdata/encodings/level-10.txt"),
+    include_str!("../../../../testdata/encodings/level-11.txt"),
 ];
 
 /// Levels by the kind or type of an item, and its encoded name. For a field of a variant, that is `variant.field`.

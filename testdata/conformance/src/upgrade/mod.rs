@@ -49,9 +49,12 @@ pub const SEVENTH_RELEASE: Release =
 pub const EIGHTH_RELEASE: Release =
     Release { level: Level(8), format: Format(4), commit: "6d28800" };
 
+pub const NINTH_RELEASE: Release =
+    Release { level: Level(9), format: Format(4), commit: "319c106" };
+
 /// The release before this one.
 pub const PREVIOUS_RELEASE: Release =
-    Release { level: Level(9), format: Format(4), commit: "319c106" };
+    Release { level: Level(10), format: Format(4), commit: "1db48f1" };
 
 /// All earlier releases, oldest first.
 pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
@@ -63,6 +66,7 @@ pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
     SIXTH_RELEASE,
     SEVENTH_RELEASE,
     EIGHTH_RELEASE,
+    NINTH_RELEASE,
     PREVIOUS_RELEASE,
 ];
 
@@ -117,5 +121,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("`fc5d1b9`", Format::CURRENT, Level::CURRENT);
+    check_row("not released yet", Format::CURRENT, Level::CURRENT);
 }
