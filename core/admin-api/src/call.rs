@@ -85,8 +85,8 @@ macro_rules! calls {
         $(#[doc = $doc:literal])*
         $name:ident($($body:ty)?) $(-> $answer:ty)? $(=> $node_answer:ty)?:
             $tag:literal, $method:ident $(($($parameter:literal),*))?,
-            $effect:ident $(($check:literal))?, $level:expr
-            $(, [$($scope:expr),*])?;
+            $effect:ident $(($check:literal))?
+            $(, [$($scope:expr),*])? $(, level $level:literal)?;
     )*) => {
         /// Any call of the Admin API. Each also has a type of the same name: see [`TypedCall`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,11 +168,12 @@ macro_rules! calls {
                 commands.first().copied().filter(|command| !command.is_empty())
             }
 
-            /// The lowest level of a cluster that may answer it.
-            pub fn level(self) -> Level {
-                match self {
-                    $(Self::$name => $level,)*
-                }
+            /// The lowest level of a cluster that may answer it; `None` if every cluster may.
+            pub fn level(self) -> Option<Level> {
+                let levels: &[Level] = match self {
+                    $(Self::$name => &[$(Level($level))?],)*
+                };
+                levels.first().copied()
             }
 
             /// The names in the scope of a token that permit it, besides its own.

@@ -112,9 +112,9 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         consistency_mode: api::ConsistencyMode(mode.to_owned()),
         copying: describe_copying(&status.copy_progress()),
         level: api::ClusterLevel {
-            current: status.lineage.level().0.into(),
+            current: status.lineage.usable_level().0.into(),
             supported: Level::CURRENT.0.into(),
-            release: status.lineage.level().release().to_owned(),
+            release: status.lineage.usable_level().release().to_owned(),
             waiting_for: obstacles.collect(),
         },
         copies: status.lineage.current().map(|layout| layout.parameters.replication.into()),

@@ -1,7 +1,7 @@
 //! `AssignJoinedNode`: gives a new node its role, and applies it if that makes missing copies, replaces a node or adds a gateway.
 
 use mews_admin_api::{api::JoinedNodeRequest, node_names::NodeNames};
-use mews_base::{id::NodeId, shell};
+use mews_base::{id::NodeId, level::FULL_STOP_ADVICE, shell};
 use mews_cluster::{
     node::{
         TrustCommand,
@@ -44,6 +44,10 @@ pub(super) async fn assign_role(
     let status = cluster::read_status(cx).await;
     if status.lineage.role(id).is_some() {
         return Ok(vec!["It keeps its zone and capacity; see `mews node set`.".to_owned()]);
+    }
+    if status.lineage.is_level_outdated() {
+        let message = format!("the upgrade of the cluster is unfinished; {FULL_STOP_ADVICE}");
+        return Err(AdminError::invalid(message));
     }
     let stored_bytes = usage::estimate_cluster_bytes(cx, &status).await?;
     let node = status.find_node(id).filter(|it| it.up);

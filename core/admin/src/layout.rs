@@ -210,6 +210,11 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     let mut lines = format_plan(plan, &names);
     let missing = plan.nodes.iter().map(|node| node.node).filter(|node| !status.is_up(*node));
     let missing = missing.map(|id| {
+        if status.check_may_be_lost(&[id]).is_err() {
+            return format!(
+                "The layout change waits for node {id}, and for the end of the upgrade."
+            );
+        }
         let has_connected = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
         let state = if has_connected { "is down" } else { "has never connected" };
         format!(

@@ -40,6 +40,7 @@ pub(super) async fn recover_layout(
     if let Some(unknown) = lost.iter().find(|node| !status.lineage.members().contains(node)) {
         return Err(AdminError::invalid(format!("node {unknown} has no role in an active layout")));
     }
+    status.check_may_be_lost(&lost)?;
     let lineage = &status.lineage;
     let checked = recover.version.map_or(Ok(()), |version| lineage.check_next_version(version));
     let draft = checked.and_then(|()| lineage.draft_without(lost));

@@ -195,7 +195,7 @@ async fn handle_request(
     let principal = authorize_request(cx, tokens, head.get("authorization"), call.name()).await?;
     set_actor(cx, &principal);
     trace::check_access(call, &principal)?;
-    cx.view().check_level(call.level()).map_err(S3Error::from)?;
+    check_call_level(cx, call)?;
     let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
     let body = match head.body_len {
         Some(0) => Bytes::new(),
@@ -269,4 +269,9 @@ fn has_preference(head: &RequestHead, wanted: &str) -> bool {
     let mut preferences =
         head.get_all("prefer").flat_map(|value| value.split(|byte| *byte == b','));
     preferences.any(|each| each.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
+}
+
+pub(crate) fn check_call_level(cx: &Cx, call: Call) -> Result<(), AdminError> {
+    let Some(needed) = call.level() else { return Ok(()) };
+    Ok(cx.view().check_level(needed).map_err(S3Error::from)?)
 }

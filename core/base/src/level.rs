@@ -19,6 +19,9 @@ const RELEASES: [&str; 11] = [
     "0.11.0",
 ];
 
+/// The way to upgrade a cluster whose level is below [`Level::OLDEST_PEER`].
+pub const FULL_STOP_ADVICE: &str = "stop all nodes, upgrade them, and start them";
+
 /// Something that nodes of an earlier release do not understand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -126,55 +129,7 @@ pub enum Feature {
 impl Feature {
     /// The lowest level of a cluster that may use it.
     pub fn level(self) -> Level {
-        match self {
-            Self::TokenSessions => Level(4),
-            Self::CompletionManifests
-            | Self::EncryptedChecksums
-            | Self::ClaimWriters
-            | Self::Notices
-            | Self::FollowingCopies
-            | Self::Relays
-            | Self::PrimaryZone
-            | Self::PolicyConditions
-            | Self::CertificateIssuance
-            | Self::EncryptionOptions
-            | Self::DigestReads => Level(3),
-            Self::Alerts
-            | Self::Keyring
-            | Self::MinioEvents
-            | Self::Probes
-            | Self::WideFetches
-            | Self::KeyQuotas
-            | Self::Yielding
-            | Self::SharedVariables
-            // Nodes of that level replicate each setting of the cluster, whether they know it or not.
-            | Self::AcceptedProblems
-            | Self::TypedProblems
-            | Self::MachineIdentity
-            | Self::DiskStates => Level(4),
-            Self::DailyHolds
-            | Self::ListFilters
-            | Self::BriefGossip
-            | Self::RecentChanges
-            | Self::SortedPayloads
-            | Self::ObjectDates
-            | Self::BackupDeletions
-            | Self::GoneNodes
-            | Self::StoreOptions => Level(5),
-            Self::LastingWish
-            | Self::EarlyWarnings
-            | Self::PlannedAbsences
-            | Self::DoubtStates
-            | Self::Undo => Level(6),
-            Self::Trash | Self::Trace => Level(7),
-            Self::RestorationRequests | Self::FilteredScans | Self::Bursts => Level(8),
-            Self::ConditionalVotes | Self::PartialReads | Self::DroppedDeletions => Level(9),
-            Self::AgreedPromotions
-            | Self::ExpiryPause
-            | Self::MovedPeers
-            | Self::EarlierSnapshots
-            | Self::SnapshotDigests => Level(10),
-        }
+        Level::default()
     }
 }
 
@@ -187,8 +142,9 @@ impl Level {
     /// The level of this release.
     pub const CURRENT: Self = Self(11);
 
-    /// The lowest level of a node that this release works with.
-    pub const OLDEST_PEER: Self = Self(2);
+    /// The level of the previous release, which is the oldest one that can share a cluster with
+    /// this one. A node uses all features of this level, even if its cluster has saved a lower one.
+    pub const OLDEST_PEER: Self = Self(Self::CURRENT.0 - 1);
 
     /// The newest protocol version that nodes of this level speak. From level 3 on, it is the level.
     pub const fn protocol(self) -> u8 {
@@ -207,7 +163,7 @@ impl Level {
     }
 }
 
-/// The level of a cluster that has not recorded one.
+/// The level in a layout file that names none. It is part of the stored format, so it never rises.
 impl Default for Level {
     fn default() -> Self {
         Self(2)

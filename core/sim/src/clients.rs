@@ -89,8 +89,6 @@ pub struct PendingRequest {
     has_duplicate: bool,
     /// A request that enables or suspends versioning was in flight at the same time.
     meets_new_rules: bool,
-    /// It is a read after the end of the faults, when the jobs have done their work.
-    is_final: bool,
     /// A crash or a disconnect may abort its response.
     pub may_break: bool,
     /// The store may be temporarily unable to serve it.
@@ -118,9 +116,6 @@ pub struct Clients {
     uploads: BTreeMap<u64, OpenUpload>,
     versions: VersionModel,
     stacks: StackModel,
-    /// Whether hosts may run a release whose promotions make no claim. Then only the final state of
-    /// a stack is checked.
-    pub(crate) has_earlier_release: bool,
     pub(crate) counter: CounterModel,
     /// The bytes that each request has uploaded.
     sent_bytes: BTreeMap<u64, Vec<ContentSlice>>,
@@ -145,7 +140,6 @@ impl Clients {
             uploads: BTreeMap::new(),
             versions: VersionModel::default(),
             stacks,
-            has_earlier_release: false,
             counter: CounterModel::default(),
             sent_bytes: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
@@ -324,7 +318,6 @@ Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
             writes,
             has_duplicate,
             meets_new_rules: false,
-            is_final: false,
             may_break: false,
             may_get_503,
             placeholders: BTreeSet::new(),

@@ -58,6 +58,9 @@ pub enum PlantedFault {
     IgnoredPromises,
     /// Replicas forget what they have promised and accepted for conditional writes.
     LostClaims,
+    /// The deletion of a current version promotes the next one without regard to the conditional
+    /// writes that replicas have accepted.
+    BlindPromotion,
     /// Reads do not repair stale replicas.
     NoReadRepair,
     /// All requests claim to use the newest layout.
@@ -229,7 +232,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 75] = [
+    pub const CLUSTER: [Self; 76] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -240,6 +243,7 @@ impl PlantedFault {
         Self::IgnoredSeal,
         Self::IgnoredPromises,
         Self::LostClaims,
+        Self::BlindPromotion,
         Self::NoReadRepair,
         Self::ForgedLayout,
         Self::BlindOffload,
@@ -337,6 +341,7 @@ impl PlantedFault {
             Self::IgnoredSeal => "seal",
             Self::IgnoredPromises => "promises",
             Self::LostClaims => "claims",
+            Self::BlindPromotion => "blind-promotion",
             Self::NoReadRepair => "read-repair",
             Self::ForgedLayout => "outdated",
             Self::BlindOffload => "offload",

@@ -8,6 +8,7 @@ use mews_core::{
     job::{Job, gc::pause::PauseRow},
     store::{
         Answer, Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, Read, StoreError, Table,
+        claim::ClaimReply,
         digest::{CompareQuery, CompareResult},
         filter::FilteredPage,
         kept,
@@ -26,7 +27,7 @@ use mews_core::{
 };
 use redb::{Database, ReadableTable, TableDefinition};
 
-use crate::{disk_image::DiskImage, fault::PlantedFault, guard_faults};
+use crate::{disk_image::DiskImage, fault::PlantedFault, guard_faults, host::Method};
 
 /// Changes a batch before its commit, as required by the fault.
 pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
@@ -101,6 +102,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::IgnoredChecksums
         | PlantedFault::LostEvents
         | PlantedFault::ForgedLevel
+        | PlantedFault::BlindPromotion
         | PlantedFault::ForgottenBan
         | PlantedFault::NoHearing
         | PlantedFault::AssumedCopies
@@ -240,9 +242,15 @@ fn hide_claims(read: &Read) -> Option<Answer> {
     if seeks_owners || seeks_list { Some(Answer::Rows(Vec::new())) } else { None }
 }
 
-/// Changes a task's answer to its commit, as required by the fault. `is_read` tells whether the task is a read request.
-pub fn corrupt_outcome(fault: PlantedFault, is_read: bool, completion: &mut Completion) {
+/// Changes a task's answer to its commit, as required by the fault.
+pub(crate) fn corrupt_outcome(fault: PlantedFault, method: Method, completion: &mut Completion) {
+    let is_read = method == Method::Read;
     let Completion::Committed(Ok(Outcome::Applied(applied))) = completion else { return };
+    if (fault, method) == (PlantedFault::BlindPromotion, Method::Delete)
+        && let Some(ClaimReply::Granted { proposal, .. }) = applied.claimed.as_deref_mut()
+    {
+        *proposal = None;
+    }
     if fault == PlantedFault::RepeatedWrite && !is_read {
         applied.superseded.iter_mut().for_each(|row| row.stood = Some(false));
     }

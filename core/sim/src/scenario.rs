@@ -206,6 +206,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = script.or_else(|| disks::find_script(value));
             let script = script.or_else(|| holds::find_script(value));
             let script = script.or_else(|| crate::scripts::cut_off::find_script(value));
+            let script = script.or_else(|| crate::scripts::upgrades::find_script(value));
             let script = script.or_else(|| rot::find_script(value));
             let script = script.or_else(|| damaged_rows::find_script(value));
             let script = script.or_else(|| crate::operator::scripts::find_script(value));
@@ -310,8 +311,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             plan.options.level = Level::CURRENT;
             plan.faults.retain(|fault| *fault != Disruption::Upgrade);
         }
-        "upgrade" if value == "yes" => plan.enable_upgrade(Level::OLDEST_PEER),
-        "upgrade" if value == "previous" => plan.enable_upgrade(Level(Level::CURRENT.0 - 1)),
+        "upgrade" if value == "yes" => plan.enable_upgrade(),
         "degraded" if value == "yes" => {
             plan.options.config.consistency = Consistency::Degraded;
         }

@@ -22,6 +22,7 @@ pub(crate) mod seams;
 pub(crate) mod sites;
 pub(crate) mod theft;
 pub(crate) mod undo;
+pub(crate) mod upgrades;
 mod uploads;
 
 use std::time::Duration;

@@ -147,9 +147,8 @@ impl Stress {
         if plan.disasters.iter().any(|disaster| Disaster::AT_START.contains(disaster)) {
             plan.options.engine = Engine::Redb;
         }
-        // Disasters may permanently remove the only relays, and the oldest release has none.
-        plan.network.has_nat &= plan.disasters.is_empty()
-            && plan.options.level >= mews_core::level::Feature::Relays.level();
+        // Disasters may permanently remove the only relays.
+        plan.network.has_nat &= plan.disasters.is_empty();
         let mut clients = Clients::new(plan.workload.clone(), rng.child());
         let block = plan.workload.block_size;
         let mut bucket_clients = BucketClients::new(Rng::new(seed ^ 0x666f_756e), 3 * block);
@@ -157,7 +156,6 @@ impl Stress {
         // A read asks half of an even number of copies. The other half may lack what these agree on.
         clients.timeline.reads_may_flicker = plan.replication.is_multiple_of(2);
         clients.timeline.degraded = plan.is_degraded();
-        clients.has_earlier_release = plan.faults.contains(&crate::swarm::Disruption::Upgrade);
         let mut zones = plan.zones.clone();
         zones.extend((0..plan.spare_hosts).map(|spare| spare % 3));
         let mut cluster = Cluster::new(seed, &zones, plan.network.clone(), &plan.options);

@@ -210,12 +210,6 @@ fn has_upgrade(seed: u64) -> bool {
     seed > 40 && [2, 14].contains(&(seed % 23))
 }
 
-/// The level at which a seed's upgrade begins: that of any earlier release that can be a peer.
-fn choose_earlier_level(seed: u64) -> Level {
-    let levels: Vec<u8> = (Level::OLDEST_PEER.0..Level::CURRENT.0).collect();
-    Level(Rng::new(seed ^ 0x6c65_7665_6c00).pick(&levels))
-}
-
 /// Whether a seed's clients enable and suspend versioning.
 fn has_null_versions(seed: u64) -> bool {
     seed > 40 && seed % 25 == 13
@@ -273,7 +267,7 @@ impl RunPlan {
             plan.enable_resharding(seed);
         }
         if has_upgrade(seed) {
-            plan.enable_upgrade(choose_earlier_level(seed));
+            plan.enable_upgrade();
         }
         if has_null_versions(seed) {
             plan.toggle_versioning();
@@ -375,9 +369,9 @@ impl RunPlan {
         self.enable_resharding(seed);
     }
 
-    /// Starts all hosts with the release of this level, and upgrades them while clients and faults go on.
-    pub fn enable_upgrade(&mut self, from: Level) {
-        self.options.level = from;
+    /// Starts all hosts with the previous release, and upgrades them while clients and faults go on.
+    pub fn enable_upgrade(&mut self) {
+        self.options.level = Level::OLDEST_PEER;
         // About every third fault, so that most runs upgrade their last host before the faults end.
         self.faults.extend(vec![Disruption::Upgrade; 1 + self.faults.len() / 2]);
     }

@@ -13,8 +13,11 @@ use super::{
 };
 use crate::{
     job::{Job, JobOutcome},
-    level::Level,
-    store::claim::WRITE_DURATION_MAX,
+    store::{
+        Table,
+        claim::{ClaimRow, WRITE_DURATION_MAX},
+    },
+    table::{self, object::ObjectRow},
     testing::{
         Req,
         cluster::{Cluster, Delivery, RTT, build_layout},
@@ -257,15 +260,30 @@ fn conditional_put_finds_row_on_distant_replica() {
     assert_eq!(get_object(&mut cluster, 1, "k"), Ok(b"old".to_vec()));
 }
 
+/// Gives the accepted proposals the stored form that names no base, and so permits no vote.
+pub(super) fn forget_bases_of_proposals(cluster: &mut Cluster) {
+    for host in &mut cluster.hosts {
+        host.store.rewrite_rows(Table::Claim, |claim: &mut ClaimRow| {
+            let Some((accepted_at, proposal)) = &mut claim.accepted else { return };
+            let ObjectRow { version, content, attrs, .. } =
+                table::decode(Table::Object, &proposal.row).unwrap();
+            let oldest = accepted_at.before(WRITE_DURATION_MAX);
+            let row = ObjectRow::conditional(version, content, None, claim.promised, oldest);
+            assert!(!row.is_completed_by_vote());
+            proposal.row = table::encode(&ObjectRow { attrs, ..row });
+        });
+    }
+}
+
 #[test]
-fn conditional_put_of_dead_node_is_completed_after_a_minute_below_level_9() {
+fn proposal_without_a_base_is_completed_a_minute_after_its_writer_died() {
     let mut cluster = cluster_with_gateways(3);
-    cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = Level(8));
     cluster.set_network(|call| {
         if call.effect.contains("object and") { Delivery::Unreachable } else { Delivery::Answered }
     });
     assert_eq!(cluster.send(3, put_if_absent("a")).status, 503);
     cluster.set_network(|_| Delivery::Answered);
+    forget_bases_of_proposals(&mut cluster);
     let early = cluster.send(4, put_if_absent("b"));
     assert_eq!(early.outcome(), "503 SlowDown", "the first one may still be at work");
     assert!(early.text().contains("has not ended"), "{}", early.text());

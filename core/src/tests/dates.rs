@@ -9,7 +9,6 @@ use super::{
 use crate::{
     date,
     job::Job,
-    level::Level,
     testing::{Req, YEAR, cluster::Cluster},
     time::Timestamp,
 };
@@ -135,16 +134,6 @@ fn clock_behind_the_majority_does_not_backdate_an_overwrite() {
     let first = read_date(cluster);
     cluster.skew[1..].fill(YEAR.as_millis() as u64);
     cluster.gossip_clocks();
-    put_object(cluster, 0, "k", "second");
-    assert_eq!(read_date(cluster), first);
-}
-
-#[test]
-fn overwrite_below_level_5_keeps_the_date_of_its_stamp() {
-    let cluster = &mut Cluster::replicated(3);
-    cluster.hosts[0].view_mut().level = Level(4);
-    put_under_fast_clock(cluster);
-    let first = read_date(cluster);
     put_object(cluster, 0, "k", "second");
     assert_eq!(read_date(cluster), first);
 }

@@ -5,7 +5,6 @@ use std::ops::Range;
 use super::{put_object, spread_cluster};
 use crate::{
     id::{BucketId, VersionId},
-    level::Level,
     store::{Op, Table},
     table::{
         self,
@@ -108,13 +107,4 @@ fn a_replica_skips_a_bounded_number_of_tombstones_for_each_call() {
     put_object(&mut cluster, 0, "z", "x");
     cluster.hosts[0].view_mut().config.list_skips_max = 100;
     assert_eq!(list_keys(&mut cluster, 0, ""), (vec!["z".to_owned()], 3));
-}
-
-#[test]
-fn previous_release_sends_a_thousand_tombstones_per_round_trip() {
-    let mut cluster = Cluster::replicated(3);
-    add_tombstones(&mut cluster, 0..1000);
-    put_object(&mut cluster, 0, "z", "x");
-    cluster.hosts[0].view_mut().level = Level(4);
-    assert_eq!(list_keys(&mut cluster, 0, "max-keys=1"), (vec!["z".to_owned()], 2));
 }

@@ -2,7 +2,6 @@
 
 use super::{get_object, put_object, spread_cluster};
 use crate::{
-    level::Level,
     store::{Answer, ListEntry, Listing, ObjectReply, Witness},
     testing::{Req, cluster::Cluster},
 };
@@ -31,16 +30,6 @@ fn read_moves_one_answer_and_one_digest() {
     put_object(&mut cluster, 0, "k", "hello");
     let calls = list_first_calls(&mut cluster, gateway, Req::get("/bucket/k"));
     assert_eq!(calls, ["Read object and payload", "Read object digest"]);
-}
-
-#[test]
-fn previous_release_is_not_asked_for_digests() {
-    let mut cluster = Cluster::replicated(3);
-    put_object(&mut cluster, 0, "k", "hello");
-    cluster.hosts[1].view_mut().level = Level(2);
-    let calls = list_first_calls(&mut cluster, 1, Req::get("/bucket/k"));
-    assert_eq!(calls, ["Read object and payload"]);
-    assert_eq!(list_first_calls(&mut cluster, 1, Req::get("/bucket")), ["Read list object"]);
 }
 
 #[test]

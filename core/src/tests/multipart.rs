@@ -7,11 +7,14 @@ use crate::{
     domain::data::intent_op,
     id::{Position, VersionId},
     job::{Job, JobOutcome},
-    level::Level,
-    store::Table,
-    table::upload::IntentRow,
+    store::{Op, Snapshot, Table},
+    table::{
+        self, key,
+        object::{Content, ObjectRow},
+        upload::{IntentRow, ManifestRow},
+    },
     testing::{
-        Reply, Req,
+        Host, Reply, Req,
         cluster::{Cluster, Delivery, build_layout},
     },
 };
@@ -273,15 +276,15 @@ fn deleted_upload_is_dropped_while_a_holder_is_down() {
 
 /// Completes an upload twice in a bucket with versioning. The first completion has a part of 2500 bytes and reaches one
 /// replica. Returns the result of a GET of each version, newest first.
-fn complete_twice(level: Level, second_len: usize) -> Vec<Result<Vec<u8>, String>> {
+fn complete_twice(second_len: usize, change_rows: fn(&mut Host)) -> Vec<Result<Vec<u8>, String>> {
     let mut cluster = Cluster::replicated(3);
-    cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = level);
     super::versions::enable_versioning(&mut cluster);
     let (id, _) = complete_on_one_replica(&mut cluster);
     cluster.set_down(&[2]);
     let second = expect_etag(&upload_part(&mut cluster, 0, &id, 1, test_bytes(second_len)));
     assert_eq!(complete_upload(&mut cluster, 1, &id, &[second]).outcome(), "200");
     cluster.set_down(&[]);
+    cluster.hosts.iter_mut().for_each(change_rows);
     for job in [Job::Sync, Job::Queue] {
         (0..3).for_each(|at| assert_ne!(cluster.run(at, job), JobOutcome::Failed));
     }
@@ -293,19 +296,42 @@ fn complete_twice(level: Level, second_len: usize) -> Vec<Result<Vec<u8>, String
 #[test]
 fn each_completion_of_an_upload_leaves_a_readable_version() {
     for len in [2500, 3000] {
-        assert_eq!(
-            complete_twice(Level::CURRENT, len),
-            [Ok(test_bytes(len)), Ok(test_bytes(2500))]
-        );
+        assert_eq!(complete_twice(len, |_| {}), [Ok(test_bytes(len)), Ok(test_bytes(2500))]);
     }
 }
 
-/// As release 0.2.0 has stored them.
+/// Gives the rows the stored form in which all completions of an upload have the same pages.
+fn share_manifests(host: &mut Host) {
+    let mut ops = Vec::new();
+    for (row_key, value) in host.store.rows(Table::Object) {
+        let row: ObjectRow = table::decode(Table::Object, value).unwrap();
+        let Content::Parts(_, own) = row.content else { continue };
+        let position = key::position_of(row_key).unwrap();
+        let own_key = own.page_key(position, 0);
+        let page = host.store.get(Table::Manifest, &own_key).unwrap().unwrap();
+        let page: ManifestRow = table::decode(Table::Manifest, &page).unwrap();
+        let key = key::manifest(position, own.upload, 0);
+        ops.push(Op::Merge {
+            table: Table::Manifest,
+            key,
+            value: table::encode(&page),
+            inline: None,
+        });
+        ops.push(Op::Remove { table: Table::Manifest, key: own_key });
+    }
+    host.apply_ops(ops);
+    host.store.rewrite_rows(Table::Object, |row: &mut ObjectRow| {
+        if let Content::Parts(_, parts) = &mut row.content {
+            parts.has_own_pages = false;
+        }
+    });
+}
+
 #[test]
 fn versions_that_share_a_manifest_are_readable_if_their_parts_are_equal() {
-    assert_eq!(complete_twice(Level(2), 2500), [Ok(test_bytes(2500)), Ok(test_bytes(2500))]);
+    assert_eq!(complete_twice(2500, share_manifests), [Ok(test_bytes(2500)), Ok(test_bytes(2500))]);
     let lost = Err("500 InternalError".to_owned());
-    assert_eq!(complete_twice(Level(2), 3000), [Ok(test_bytes(3000)), lost]);
+    assert_eq!(complete_twice(3000, share_manifests), [Ok(test_bytes(3000)), lost]);
 }
 
 /// A client that is told that its upload is complete finds the object.

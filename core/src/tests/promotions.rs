@@ -18,7 +18,6 @@ use crate::{
     effect::PeerError,
     id::VersionId,
     job::{Job, JobOutcome},
-    level::Level,
     store::{Op, Table, claim::WRITE_DURATION_MAX},
     table::{
         self, key,
@@ -72,8 +71,11 @@ fn count_claims(cluster: &Cluster) -> usize {
     cluster.hosts.iter().map(|host| host.count(Table::Claim)).sum()
 }
 
-fn set_level(cluster: &mut Cluster, level: Level) {
-    cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = level);
+/// Gives promoted rows the stored form that names no promoted version.
+fn forget_promoted_versions(cluster: &mut Cluster) {
+    for host in &mut cluster.hosts {
+        host.store.rewrite_rows(Table::Object, |row: &mut ObjectRow| row.promoted = None);
+    }
 }
 
 /// The versions "oldest", a long one, and the one that a test deletes first.
@@ -346,18 +348,11 @@ fn promotion_of_a_single_replica_has_no_field_that_a_downgrade_would_ignore() {
 }
 
 #[test]
-fn promotion_makes_no_claim_beside_a_node_of_release_0_9() {
+fn promoted_row_that_names_no_version_goes_on_working() {
     let (mut cluster, [_, newest]) = Stack::NullInTheMiddle.build();
-    set_level(&mut cluster, Level(9));
     assert_eq!(cluster.send(3, delete_version(&newest)).outcome(), "204");
+    forget_promoted_versions(&mut cluster);
     assert_eq!(read_current(&mut cluster), Ok(test_bytes(LONG)));
-    assert_eq!(count_claims(&cluster), 0);
-    for (_, value) in cluster.hosts[0].store.rows(Table::Object) {
-        let row: ObjectRow = table::decode(Table::Object, value).unwrap();
-        assert_eq!(row.promoted, None);
-    }
-    // The rows of that release go on working after the upgrade.
-    set_level(&mut cluster, Level::CURRENT);
     let later = put_version(&mut cluster, 0, "later");
     assert_eq!(cluster.send(3, delete_version(&later)).outcome(), "204");
     assert_eq!(read_current(&mut cluster), Ok(test_bytes(LONG)));
@@ -366,12 +361,20 @@ fn promotion_makes_no_claim_beside_a_node_of_release_0_9() {
 }
 
 #[test]
-fn queue_rescues_a_write_that_a_promotion_of_release_0_9_has_hidden() {
+fn queue_rescues_a_write_that_a_promotion_without_a_claim_has_hidden() {
     let (mut cluster, [_, newest]) = Stack::Objects.build();
-    cluster.hosts[4].view_mut().level = Level(9);
-    cluster.skew[4] = 5000;
+    // In this copy of the cluster, the promotion meets no proposal.
+    let mut undisturbed = cluster.fork();
+    undisturbed.skew[4] = 5000;
+    assert_eq!(undisturbed.send(4, delete_version(&newest)).outcome(), "204");
+    forget_promoted_versions(&mut undisturbed);
+
     let write = begin_until(&mut cluster, 3, put_if("if-match", "new"), is_row_write);
-    assert_eq!(cluster.send(4, delete_version(&newest)).outcome(), "204");
+    for (row_key, value) in undisturbed.hosts[0].store.rows(Table::Object) {
+        for host in &mut cluster.hosts[..3] {
+            host.merge(Table::Object, row_key, value.to_vec());
+        }
+    }
     assert_eq!(run_to_outcome(&mut cluster, write), "200");
     assert_eq!(read_current(&mut cluster), Ok(test_bytes(LONG)));
     run_queues(&mut cluster);

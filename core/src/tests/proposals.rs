@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, time::Duration};
 use mews_golden::search;
 
 use super::{
-    deletion_race::cluster_with_gateways, get_object, schedules::SeededRandom, test_bytes,
+    conditional::forget_bases_of_proposals, deletion_race::cluster_with_gateways, get_object,
+    schedules::SeededRandom, test_bytes,
 };
 use crate::{
     job::{Job, JobOutcome},
-    level::Level,
     store::{Table, claim::WRITE_DURATION_MAX},
     testing::{
         Req,
@@ -117,10 +117,9 @@ fn conditional_write_data_is_kept_only_while_referenced() {
 const SEEDS: u64 = 60;
 
 #[test]
-fn writer_restart_ends_wait_for_its_proposal_below_level_9() {
+fn writer_restart_ends_wait_for_its_proposal_without_a_base() {
     for has_restarted in [false, true] {
         let mut cluster = cluster_with_gateways(3);
-        cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = Level(8));
         let create = |body| Req::put("/bucket/k", body).header("if-none-match", "*");
         let mut writer = cluster.begin(3, create("first"));
         // The process ends before it writes the accepted row.
@@ -129,6 +128,7 @@ fn writer_restart_ends_wait_for_its_proposal_below_level_9() {
         {
             writer.deliver(&mut cluster, id);
         }
+        forget_bases_of_proposals(&mut cluster);
         assert_eq!(get_object(&mut cluster, 4, "k"), Err("404 NoSuchKey".to_owned()));
         let boot = cluster.hosts[3].view.boot + u64::from(has_restarted);
         cluster.hosts[4].view_mut().peers.get_mut(&node_id(3)).unwrap().boot = boot;

@@ -14,7 +14,6 @@ use crate::{
     effect::Completion,
     id::Hash,
     job::Job,
-    level::Level,
     rpc::{self, ExpectedReply, Reply},
     store::{Op, Table},
     testing::{
@@ -81,13 +80,6 @@ fn check_range(cluster: &mut Cluster, at: usize, body: &[u8], range: Range<usize
 fn small_range_at_a_gateway_moves_one_piece() {
     let (mut cluster, body) = build_cluster_with_object(MIB);
     assert!(check_range(&mut cluster, GATEWAY, &body, 500_000..504_096) < 20_000);
-}
-
-#[test]
-fn cluster_with_the_previous_release_moves_whole_blocks() {
-    let (mut cluster, body) = build_cluster_with_object(MIB);
-    cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = Level(8));
-    assert!(check_range(&mut cluster, GATEWAY, &body, 500_000..504_096) > MIB as u64);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use super::{get_object, put_object, test_bytes};
 use crate::{
     job::Job,
-    level::Level,
     store::Table,
     testing::{
         Req,
@@ -85,14 +84,6 @@ fn a_write_over_slow_lines_is_on_a_quorum_or_fails() {
         cluster.down = [1, 2].into();
         assert_eq!(cluster.send(0, Req::put("/bucket/other", test_bytes(OBJECT_SIZE))).status, 503);
     }
-}
-
-#[test]
-fn slow_lines_send_all_copies_at_old_cluster_level() {
-    let mut cluster = cluster_with_slow_lines();
-    cluster.hosts[0].view_mut().level = Level::OLDEST_PEER;
-    put_object(&mut cluster, 0, "key", test_bytes(OBJECT_SIZE));
-    assert_eq!(cluster.traffic.stored_blocks, 6);
 }
 
 #[test]

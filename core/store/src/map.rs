@@ -43,6 +43,20 @@ impl MapStore {
         self.tables.get(&table).into_iter().flatten().map(|(key, value)| (&key[..], &value[..]))
     }
 
+    /// Changes the bytes of all rows of a table, without a merge and without any consequence for
+    /// other rows. Tests use it to get rows in a form that is still stored, but no longer written.
+    pub fn rewrite_rows<R: serde::Serialize + crate::table::Decode>(
+        &mut self,
+        table: Table,
+        change: impl Fn(&mut R),
+    ) {
+        for value in self.tables.entry(table).or_default().values_mut() {
+            let mut row = crate::table::decode(table, &*value).expect("a sound row");
+            change(&mut row);
+            *value = crate::table::encode(&row);
+        }
+    }
+
     pub fn set_recent_changes(&mut self, recent: RecentChanges) {
         self.recent = recent;
     }

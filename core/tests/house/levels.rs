@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use mews_core::{
     admin_api::call::Call,
-    level::items::list_levels,
+    level::{Level, items::list_levels},
     s3::request::{Operation, operations},
     store::Table,
 };
@@ -120,13 +120,22 @@ fn every_encoded_field_and_call_has_a_compatibility_level() {
 }
 
 #[test]
-fn calls_and_operations_are_gated_at_their_listed_level() {
-    let calls = Call::ALL.iter().map(|call| (("call", call.name()), call.level()));
-    let operations = operations().map(|op| (("operation", op.name()), op.level()));
+fn new_calls_are_gated_at_their_listed_level() {
     let listed = list_levels();
-    for (item, level) in calls.chain(operations) {
-        assert_eq!(level, listed.get(&item).copied().unwrap_or_default(), "{item:?}");
+    for call in Call::ALL {
+        let level = listed[&("call", call.name())];
+        let needed = (level > Level::OLDEST_PEER).then_some(level);
+        assert_eq!(call.level(), needed, "{call:?}");
     }
+}
+
+#[test]
+fn no_s3_operation_needs_a_gate() {
+    let is_new = |((group, _), level): &((&str, &str), Level)| {
+        *group == "operation" && *level > Level::OLDEST_PEER
+    };
+    let new = Vec::from_iter(list_levels().into_iter().filter(is_new));
+    assert!(new.is_empty(), "give these a `Feature`, and exempt them here: {new:?}");
 }
 
 #[test]

@@ -1,6 +1,23 @@
 //! Errors that end a connection.
 
-use mews_base::id::NodeId;
+use mews_base::{
+    id::NodeId,
+    level::{FULL_STOP_ADVICE, Level},
+};
+
+use crate::preamble::FIRST_LEVEL_VERSION;
+
+fn explain_versions(ours: u8, (oldest, newest): (u8, u8)) -> String {
+    if newest >= ours {
+        return format!(
+            "the peer supports protocol versions {oldest} to {newest}, this node {ours}; upgrade \
+             this node"
+        );
+    }
+    let release =
+        if newest < FIRST_LEVEL_VERSION { "0.2.0 or earlier" } else { Level(newest).release() };
+    format!("the peer runs {release}, which is too old for this node; {FULL_STOP_ADVICE}")
+}
 
 /// Why a connection ended. No error is recoverable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -9,7 +26,7 @@ pub enum WireError {
     #[error("the peer is not a Mews node")]
     NotMews,
     /// The two ends have no protocol version in common.
-    #[error("the peer supports protocol versions {} to {}, this node {ours}", theirs.0, theirs.1)]
+    #[error("{}", explain_versions(*ours, *theirs))]
     Version {
         /// The newest version of this end.
         ours: u8,
@@ -50,4 +67,18 @@ pub enum WireError {
     Protocol(&'static str),
     #[error("the connection is closed")]
     Closed,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_negotiation_names_the_node_to_upgrade() {
+        let explain = |theirs| WireError::Version { ours: Level::CURRENT.0, theirs }.to_string();
+        assert!(explain((1, 1)).starts_with("the peer runs 0.2.0 or earlier"));
+        assert!(explain((1, 9)).starts_with("the peer runs 0.9.0"));
+        assert!(explain((1, 9)).ends_with(FULL_STOP_ADVICE));
+        assert!(explain((100, 102)).ends_with("upgrade this node"));
+    }
 }

@@ -8,9 +8,12 @@ use mews_base::level::Level;
 
 use super::{WireError, noise::Cipher};
 
-/// The oldest and the newest protocol version of this release. They have the same frames: a version tells the
-/// [level](Level::of_protocol) of the peer.
-pub const PROTOCOL_VERSIONS: (u8, u8) = (Level::OLDEST_PEER.protocol(), Level::CURRENT.protocol());
+/// The first protocol version that equals the [level](Level::of_protocol) of its release.
+pub(super) const FIRST_LEVEL_VERSION: u8 = 3;
+
+/// The oldest and the newest protocol version of this release. All have the same handshake. It
+/// succeeds even with a release that is too old, so that the node learns which peer it refuses.
+pub const PROTOCOL_VERSIONS: (u8, u8) = (FIRST_LEVEL_VERSION, Level::CURRENT.protocol());
 
 pub const PREAMBLE_LEN: usize = 8;
 const MAGIC: &[u8; 4] = b"MEWS";

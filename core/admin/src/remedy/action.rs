@@ -301,9 +301,7 @@ impl Step {
     ) -> Result<api::StepResp, AdminError> {
         for call in self.action.list_calls() {
             principal.check_scope(call.name())?;
-            cx.view()
-                .check_level(call.level())
-                .map_err(|it| AdminError::invalid(it.to_string()))?;
+            crate::serve::check_call_level(cx, call)?;
         }
         let plan = Box::pin(self.action.plan(cx, status)).await?;
         // Before anything changes.

@@ -1,7 +1,11 @@
 //! The question about a node that is not connected.
 
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
-use mews_base::{id::NodeId, level::Feature, span};
+use mews_base::{
+    id::NodeId,
+    level::{FULL_STOP_ADVICE, Feature},
+    span,
+};
 use mews_cluster::{
     node::status::Status,
     placement::trackers::Step,
@@ -138,11 +142,33 @@ fn offer_absence(status: &Status, node: NodeId) -> Option<Offer> {
     })
 }
 
+/// The step for each absent node while the level is outdated. Such a node may be running an older
+/// release, so declaring it destroyed could split the cluster.
+fn advise_full_stop() -> String {
+    format!(
+        "This cluster cannot be upgraded node by node, so {FULL_STOP_ADVICE}. If you have begun \
+         node by node, upgrade the rest now. Declare no node destroyed."
+    )
+}
+
+/// The remedy for a node that is refused because of its release.
+pub(super) fn advise_upgrade(status: &Status, node: NodeId, texts: Texts) -> Remedy {
+    let level = status.find_node(node).and_then(|it| it.level);
+    let summary = level.map_or(texts.summary, |level| {
+        format!("{} runs {}, so this node refuses it.", format_id(node), level.release())
+    });
+    let step = if status.lineage.is_level_outdated() { advise_full_stop() } else { texts.step };
+    Remedy::outside(summary, step)
+}
+
 pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     let name = format_id(node);
     let is_locked_out = status.is_locked_out(node);
     let summary = describe_absence(status, node);
     let reconnect = advise_reconnecting(status, node);
+    if status.lineage.is_level_outdated() && !is_locked_out {
+        return Remedy::outside(summary, format!("{reconnect} {}", advise_full_stop()));
+    }
     if !status.lineage.supports_gone_nodes() {
         let step = format!("{reconnect} {}", removal::name_old_commands(status, node));
         return Remedy::outside(summary, step);

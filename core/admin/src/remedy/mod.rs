@@ -98,6 +98,9 @@ fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
     }
     let summary = code.summary.map_or(problem.seen.clone(), |text| problem.fill_text(text));
     let step = problem.fill_text(code.way.step());
+    if let Some(node) = problem.node.filter(|_| problem.is(code::NODE_REFUSED)) {
+        return machine::advise_upgrade(status, node, Texts { summary, step });
+    }
     match code.way {
         Way::Wait(_) => Remedy::wait(summary, step),
         Way::ByFinder(_) if problem.is(code::DISK_FULL) => {

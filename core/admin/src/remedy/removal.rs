@@ -174,10 +174,10 @@ fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(),
         false => name_old_commands(status, node),
     };
     copies::check_can_change(status, &names.replace_ids(old_way.trim_end_matches('.')))?;
+    if !status.is_up(node) && !is_gone {
+        status.check_may_be_lost(&[node])?;
+    }
     let is_running = is_running(status, node) && !status.is_locked_out(node);
-    // A refusal for its release outlasts the connection, so only the operator knows whether it runs.
-    let is_outdated = status.find_node(node).is_some_and(|it| !it.up && it.refusal.is_some());
-    let is_running = is_running && !(is_outdated && is_destroyed);
     if is_running && !status.is_up(node) {
         return Err(refuse(format!(
             "{name} is running, but the cluster refuses it; see `mews status` for the reason"

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use mews_base::level::Level;
 use mews_cluster::problem::{Subject, code};
 use mews_core::testing::cluster::node_id;
 
 use super::{
     alerts::Watcher,
     problems::{lacking, three_nodes},
-    remedies::{change_lineage, list_causes, list_choices},
+    remedies::{list_causes, list_choices},
     *,
 };
 use crate::{absence, alert::Survey, health::get_health, metrics};
@@ -88,7 +87,6 @@ fn an_absence_that_is_declared_after_its_alert_ends_only_with_the_return() {
 #[test]
 fn off_on_purpose_is_the_last_answer_and_proposes_enough_time() {
     let mut status = three_nodes();
-    change_lineage(&mut status, |lineage| lineage.raise_level(Level::CURRENT));
     switch_off(&mut status, 1);
     status.now.wall = status.now.wall.after(40 * HOUR);
     let remedy = &list_causes(&status)[0];

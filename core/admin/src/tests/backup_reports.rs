@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_admin_api::api::ReportBackupRequest;
-use mews_base::{date, level::Level};
+use mews_base::date;
 use mews_core::testing::{Host, cluster::Cluster};
 use serde_json::{Value, json};
 
@@ -80,7 +80,7 @@ fn a_name_belongs_to_its_token_while_that_is_valid() {
 }
 
 #[test]
-fn reports_are_bounded_and_need_level_4() {
+fn reports_are_bounded() {
     let mut host = Host::new();
     let long_name = "n".repeat(ReportBackupRequest::NAME_MAX + 1);
     let long_failure = "f".repeat(ReportBackupRequest::FAILURE_MAX + 1);
@@ -98,10 +98,6 @@ fn reports_are_bounded_and_need_level_4() {
     host.admin("ForgetBackup?name=0", &Value::Null).ok();
     assert_eq!(report(&mut host, BACKUPS_MAX), 200);
     assert_eq!(list_problems(&mut host), [Value::Null; 0]);
-
-    host.view_mut().level = Level(3);
-    assert_ne!(report(&mut host, 1), 200);
-    host.admin("ListBucketRecords", &Value::Null).ok();
 }
 
 #[test]
@@ -207,6 +203,4 @@ fn kept_deletion_is_a_question_whose_answer_covers_only_what_was_shown() {
     report(&mut host, 3, "photos");
     assert_eq!(host.admin("ApplyRemedy", &answer).status, 409);
     assert_eq!(list_problems(&mut host).len(), 1);
-    host.view_mut().level = Level(4);
-    assert_eq!(report(&mut host, 4, "photos"), 400);
 }

@@ -160,8 +160,6 @@ fn a_full_or_nearly_full_disk_has_an_answer_that_frees_unclaimed_data() {
     let mut status = three_nodes();
     status.nodes[1].problems =
         vec![code::NEARLY_FULL.report(Subject::Disk("data".into()), "Seen.")];
-    assert!(!has_answer(&status), "an earlier release would refuse the order");
-    std::sync::Arc::make_mut(&mut status.lineage).raise_level(mews_base::level::Level::CURRENT);
     assert!(has_answer(&status));
     assert_eq!(crate::unclaimed::plan_freeing(&status).operations.len(), 9);
     status.nodes[1].problems.clear();

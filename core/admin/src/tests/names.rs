@@ -1,7 +1,6 @@
 //! The names of nodes during and after a replacement, and the copies in an outage, for statuses that are made up.
 
 use mews_admin_api::node_names::NodeNames;
-use mews_base::level::Level;
 use mews_cluster::{placement::lineage::Change, problem::format_id};
 
 use super::{
@@ -23,7 +22,6 @@ fn add_namesake(status: &mut Status, number: u8) -> NodeId {
 
 fn replace_node(status: &mut Status, old: NodeId, new: NodeId) {
     change_lineage(status, |lineage| {
-        lineage.raise_level(Level::CURRENT);
         let roles = [(new, lineage.role(old).cloned()), (old, None)].into();
         let draft = lineage.draft_change(&Change { roles, ..Change::default() }).expect("a layout");
         lineage.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
@@ -52,7 +50,6 @@ fn running_node_that_is_replaced_is_called_the_old_one() {
 #[test]
 fn question_about_a_reinstalled_node_has_its_name_and_commands_with_its_id() {
     let mut status = three_nodes();
-    change_lineage(&mut status, |lineage| lineage.raise_level(Level::CURRENT));
     add_namesake(&mut status, 20);
     switch_off(&mut status, SHED);
     let problems = cluster::get_status(&status).problems;

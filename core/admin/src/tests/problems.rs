@@ -290,7 +290,6 @@ fn a_cut_off_node_advises_neither_recovery_nor_replacement() {
     let last_seen = Some(status.now.wall.before(std::time::Duration::from_secs(49 * 3600)));
     status.nodes[1].up = false;
     status.nodes[1].last_seen = last_seen;
-    Arc::make_mut(&mut status.lineage).raise_level(mews_base::level::Level::CURRENT);
     assert_eq!(status.list_problems()[0].since, last_seen);
     status.nodes[2].up = false;
     let advice = join_advice(&status);

@@ -1,7 +1,7 @@
 //! The remedies of problems, for statuses that are made up, and their steps on one node.
 
 use mews_admin_api::api::{self, ChoiceKind, Refusal, RemedyKind, RemedyResp};
-use mews_base::level::Level;
+use mews_base::level::{FULL_STOP_ADVICE, Level};
 use mews_cluster::{
     node::layouts::growth::{Growth, Newcomer, plan_join},
     placement::{
@@ -33,7 +33,6 @@ pub(super) fn finish_change(lineage: &mut Lineage) {
 
 pub(super) fn build_cluster(down: &[NodeId]) -> Status {
     let mut status = three_nodes();
-    change_lineage(&mut status, |lineage| lineage.raise_level(Level::CURRENT));
     status.nodes.iter_mut().for_each(|node| node.up = !down.contains(&node.id));
     status
 }
@@ -120,13 +119,49 @@ fn only_a_node_that_reaches_no_other_suspects_its_own_line() {
     assert!(!suspects_line(&[SHED]));
 }
 
-#[test]
-fn a_cluster_with_older_nodes_gets_the_old_commands() {
+/// The shed is not connected, and the layout file names an outdated level.
+fn build_outdated_cluster() -> Status {
     let mut status = build_cluster(&[SHED]);
-    change_lineage(&mut status, |lineage| lineage.cap_levels(Level(4)));
-    let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
-    assert_eq!((&cause.kind, cause.choices.len()), (&RemedyKind::Outside, 0));
-    assert!(cause.step.contains("0.5.0") && cause.step.contains("`mews node replace shed NEW`"));
+    change_lineage(&mut status, |lineage| lineage.cap_levels(Level(7)));
+    status
+}
+
+fn refuse_release(status: &mut Status, id: NodeId) {
+    let node = status.nodes.iter_mut().find(|node| node.id == id).unwrap();
+    node.up = false;
+    node.level = Some(Level(9));
+    node.refusal = Some("it runs 0.9.0".to_owned());
+}
+
+#[test]
+fn no_node_is_offered_for_destruction_while_the_level_is_outdated() {
+    let mut status = build_outdated_cluster();
+    for summary in ["shed is unreachable.", "shed runs 0.9.0, so this node refuses it."] {
+        let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
+        assert_eq!((&cause.kind, cause.choices.len()), (&RemedyKind::Outside, 0));
+        assert_eq!(cause.summary, summary);
+        assert!(cause.step.contains(FULL_STOP_ADVICE), "{}", cause.step);
+        refuse_release(&mut status, SHED);
+    }
+}
+
+#[test]
+fn refused_node_cannot_be_declared_lost() {
+    let mut status = build_cluster(&[SHED]);
+    refuse_release(&mut status, CELLAR);
+    assert!(status.check_may_be_lost(&[SHED, CELLAR]).is_err());
+    assert_eq!(status.check_may_be_lost(&[SHED]), Ok(()));
+    let causes = list_causes(&status);
+    let refusal = causes.iter().find(|cause| cause.summary.contains("0.9.0")).unwrap();
+    assert_eq!((refusal.step.as_str(), refusal.choices.len()), ("Upgrade cellar.", 0));
+}
+
+#[test]
+fn refused_member_of_an_outdated_cluster_may_be_the_relay_to_an_absent_one() {
+    let mut status = build_outdated_cluster();
+    assert_eq!(status.check_may_be_lost(&[SHED]), Ok(()));
+    refuse_release(&mut status, CELLAR);
+    assert!(status.check_may_be_lost(&[SHED]).is_err());
 }
 
 #[test]

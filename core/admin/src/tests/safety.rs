@@ -4,7 +4,6 @@ mod namesakes;
 mod relays;
 
 use mews_admin_api::api::{self, ChoiceKind};
-use mews_base::level::Level;
 use mews_cluster::{
     node::{
         gossip::Line,
@@ -51,7 +50,6 @@ fn build_cluster(zones: &str, parameters: Parameters) -> Status {
     let roles = zones.chars().enumerate().map(|(number, zone)| (id(number), build_role(zone)));
     let layout = compute_layout(None, 1, roles.collect(), parameters.clone()).expect("a layout");
     let mut lineage = Lineage::new(ClusterId([1; 16]), layout);
-    lineage.raise_level(Level::CURRENT);
     finish_change(&mut lineage);
     let nodes = (0..zones.len()).map(build_node).collect();
     Status { node: id(0), lineage: lineage.into(), parameters, nodes, ..single_node().1 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_base::{date, level::Level};
+use mews_base::date;
 use mews_cluster::trace::Trace;
 use mews_core::testing::{Req, cluster::Delivery};
 
@@ -116,10 +116,9 @@ fn following_the_trace_names_missing_nodes_and_repeats_nothing() {
 
     cluster.send(1, Req::get("/bucket/b"));
     edit_node(cluster, 1).up = false;
-    edit_node(cluster, 2).level = Some(Level(6));
     let (objects, warnings) = follow(cluster);
     assert_eq!(objects, json!([]));
-    assert!(warnings.contains("it is down") && warnings.contains("upgrade to 0.7.0"), "{warnings}");
+    assert!(warnings.contains("it is down"), "{warnings}");
 
     edit_node(cluster, 1).up = true;
     assert_eq!(follow(cluster).0, json!(["b"]));

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use mews_admin_api::api::{ObjectCount, OmissionReason, QuotaRoom, UndoGapKind, UndoPage};
-use mews_base::level::Level;
 use mews_cluster::job::Job;
 use mews_core::testing::{Req, cluster::Delivery};
 use mews_store::{Table, Writer as _};
@@ -483,18 +482,6 @@ fn an_eviction_is_a_gap_only_for_an_earlier_time() {
     store.mark_time();
     assert_eq!(store.list_gaps(), []);
     assert_eq!(store.make_plan().earlier_gap_until, plan.gaps[0].until, "the count needs it");
-}
-
-#[test]
-fn a_mixed_cluster_undoes_from_snapshots_and_reads_no_trash() {
-    let mut store = Store::with_trash(1);
-    store.put("old", "text");
-    store.prepare_accident();
-    store.put("young", "text");
-    ["old", "young"].into_iter().for_each(|key| store.delete(key));
-    store.cluster.hosts[0].view_mut().level = Level(6);
-    assert!(!store.make_plan().has_trash);
-    assert_eq!(store.undo(json!({})), (1, omit_one("young", OmissionReason::TooNew)));
 }
 
 #[test]

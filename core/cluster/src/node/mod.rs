@@ -381,7 +381,7 @@ impl Node {
 
     /// Puts the saved lineage into force.
     fn use_saved_lineage(&mut self, now: Now) {
-        let required = self.cluster.layouts.saved().required_level();
+        let required = self.upgrade.choose_requirement(self.cluster.layouts.saved());
         self.cluster.membership.require_level(required, now, &mut self.cluster.effects);
         self.cluster.membership.has_recovery = self.cluster.layouts.saved().has_recovery();
         self.cluster.membership.suspects = self.cluster.layouts.saved().list_lost_by_force();

@@ -221,7 +221,7 @@ impl ClusterState {
         let recovering = self.is_recovering(now);
         self.membership.info.recovering = self.layouts.is_recovering();
         let complete_version = self.layouts.complete_version();
-        let level = self.layouts.saved().level();
+        let level = self.layouts.saved().usable_level();
         if level > self.view.level {
             log::info!("the cluster has level {level}: all features of {} work", level.release());
         }

@@ -24,7 +24,10 @@ use crate::{
     address::is_loopback,
     effect::PeerError,
     rpc::{self, Reply, Request},
-    trust::{Invitation, JoinRequest, KeyringFile, Secret, Welcome, check_node_name},
+    trust::{
+        Invitation, JoinRequest, KeyringFile, Secret, Welcome, check_node_name,
+        explain_unfinished_upgrade,
+    },
     view::EncryptionKey,
 };
 
@@ -273,6 +276,9 @@ impl Trust {
         if cluster.lineage().role(node).is_some() && !cluster.membership.is_locked_out(node) {
             // Containers may share the variable with the token of a further node, whose place this is.
             return Ok(());
+        }
+        if cluster.lineage().is_level_outdated() {
+            return Err(explain_unfinished_upgrade());
         }
         cluster.change_keyring(now, |file| {
             file.keyring.add_member(node);

@@ -530,6 +530,8 @@ fn lineage_encoding_matches_the_golden_file() {
     let file = include_str!("../../../../testdata/encodings/layout-1.txt");
     let sample = file.lines().find(|line| !line.starts_with('#')).expect("a sample");
     let mut lineage = grow_to_three_nodes();
+    // The sample names no level.
+    lineage.cap_levels(mews_base::level::Level::default());
     lineage.record_step(Step::Ack, node_id(1), 2);
     lineage.stage_role(node_id(3), None, Timestamp(5000)).expect("staged");
     let ours = hex::encode(lineage.encode());

@@ -314,8 +314,7 @@ codes! {
     NODE_REFUSED = "node-refused": Warning, Soon, Separation, Sound,
         meaning: "The cluster refuses a node because of the release that it runs.",
         summary: "{node} runs a release that is too old for the cluster.",
-        way: Outside("Upgrade {node}. If it is gone for good, run `mews node remove {node} \
-            --destroyed`.");
+        way: Outside("Upgrade {node}.");
 
     // Forks.
     FORK = "fork": Critical, Soon, Separation, InDoubt,

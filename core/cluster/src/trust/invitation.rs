@@ -6,6 +6,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mews_base::{
     date,
     id::{ClusterId, NodeId},
+    level::{FULL_STOP_ADVICE, Level},
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
@@ -161,6 +162,16 @@ pub struct JoinRequest {
     pub clock: Timestamp,
     /// The cluster of its layout, if it has one.
     pub cluster: Option<ClusterId>,
+}
+
+/// Why no node may join a cluster whose level is outdated. The new node would refuse the members
+/// that are not upgraded, and the layout change that gives it its role would wait for ever.
+pub fn explain_unfinished_upgrade() -> String {
+    format!(
+        "the cluster has yet to be upgraded to {}, which this node runs. First {FULL_STOP_ADVICE}. \
+         Then run the same command again",
+        Level::CURRENT.release()
+    )
 }
 
 /// The secrets that a new node gets.

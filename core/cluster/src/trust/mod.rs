@@ -10,7 +10,10 @@ use std::collections::BTreeSet;
 use mews_base::id::{Hash, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use invitation::{Invitation, JoinRequest, JoinToken, Predecessor, Welcome, check_node_name};
+pub use invitation::{
+    Invitation, JoinRequest, JoinToken, Predecessor, Welcome, check_node_name,
+    explain_unfinished_upgrade,
+};
 pub use keyring::{Ban, Keyring, RivalBan};
 pub use mark::BanMark;
 

@@ -13,12 +13,13 @@ use mews_admin_api::{
     api::JoinedNodeRequest,
     call::{AssignJoinedNode, TypedCall},
 };
-use mews_base::{id::NodeId, seed::Seed};
+use mews_base::{id::NodeId, level::Level, seed::Seed};
 use mews_cluster::{
+    effect::PeerError,
     node::{Contact, control, status::Status},
     rpc::AdminCall,
     task::{Cx, Reason, Task},
-    trust::JoinToken,
+    trust::{JoinToken, explain_unfinished_upgrade},
     view::View,
 };
 use mews_wire::WireError;
@@ -31,6 +32,10 @@ use crate::{plan, setup::Setup, startup::StartupError};
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The protocol versions of the request for the secrets. The handshake with a release that is too
+/// old fails, so the join ends before it has used its token.
+pub const PROTOCOL_VERSIONS: (u8, u8) = (Level::OLDEST_PEER.protocol(), Level::CURRENT.protocol());
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinOptions {
@@ -117,6 +122,7 @@ impl JoinError {
                 "another node than the inviting one answers at {address}. Check the address, and \
                  that {forward}"
             ),
+            Self::Wire(error @ WireError::Version { .. }) => error.to_string(),
             Self::Wire(error) => format!(
                 "{address} does not answer like the inviting node ({error}). Check that {forward}"
             ),
@@ -174,6 +180,9 @@ pub fn create_role_task(view: Arc<View>, join: &JoinProgress, seed: Seed) -> (Ta
                 Ok(format!("This node has joined the cluster.\n{}\n\n", lines.join("\n")))
             }
             Ok(JoinOutcome::Returned) => Ok(RETURN_MESSAGE.to_owned()),
+            Ok(JoinOutcome::UpgradeNeeded) => {
+                Err(format!("cannot join: {}", explain_unfinished_upgrade()))
+            }
             Err(reason) => Err(format!(
                 "the inviting node has not confirmed a role for this one: {reason}. Run the same \
                  command again"
@@ -189,6 +198,8 @@ enum JoinOutcome {
     Joined(Vec<String>),
     /// The cluster has gone on without this node, which must hand over its writes before it gets a role again.
     Returned,
+    /// This node refuses the release of the inviting one, and has asked for no role.
+    UpgradeNeeded,
 }
 
 const RETURN_MESSAGE: &str = "\
@@ -218,7 +229,14 @@ const SPLIT_REASON: &str = "the two nodes are on different sides of a fork. Reso
 async fn request_role(cx: &Cx, inviter: NodeId, call: AdminCall) -> Result<JoinOutcome, String> {
     let deadline = cx.now().mono.after(STEP_TIMEOUT);
     loop {
-        let error = match cx.call_admin(inviter, call.clone()).await {
+        // Only the layout tells the level of the cluster. Once this node has saved an outdated one,
+        // it refuses the previous release, so the call cannot reach such an inviting node.
+        let answer = if cx.ask(control::KnowsLayoutOf(inviter)).await {
+            cx.call_admin(inviter, call.clone()).await
+        } else {
+            Err(PeerError::Unreachable)
+        };
+        let error = match answer {
             Ok(answer) => {
                 let lines: Vec<String> =
                     serde_json::from_str(&answer?).map_err(|it| it.to_string())?;
@@ -230,6 +248,9 @@ async fn request_role(cx: &Cx, inviter: NodeId, call: AdminCall) -> Result<JoinO
         let status = cx.ask(control::ReadStatus).await;
         if is_declared_gone(&status) {
             return Ok(JoinOutcome::Returned);
+        }
+        if status.find_node(inviter).is_some_and(|node| node.refusal.is_some()) {
+            return Ok(JoinOutcome::UpgradeNeeded);
         }
         if cx.now().mono > deadline {
             let is_split = is_split_from(&status, inviter);

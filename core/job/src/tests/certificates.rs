@@ -1,7 +1,7 @@
 //! TLS certificates by ACME: who orders them, and when.
 
 use mews_cluster::acme::{
-    AcmeError, AcmeErrorKind, Authority, LETS_ENCRYPT_DIRECTORY, Method, RenewalInfo,
+    AcmeError, AcmeErrorKind, Authority, Certificate, LETS_ENCRYPT_DIRECTORY, Method, RenewalInfo,
 };
 use mews_core::{
     service::Service,
@@ -9,7 +9,7 @@ use mews_core::{
 };
 use mews_domain::certificate::CERTIFICATES;
 use mews_http::RequestHead;
-use mews_store::table::access::{Lww, Website};
+use mews_store::table::access::{Lww, SettingRow, Website};
 use serde_json::{Value, json};
 
 use super::*;
@@ -248,15 +248,20 @@ fn another_authority_replaces_the_certificate_at_once() {
 }
 
 #[test]
-fn certificates_of_release_0_2_are_replaced_once_if_the_authority_has_changed() {
+fn certificate_that_names_no_authority_is_replaced_once_if_the_authority_has_changed() {
     for (directory, orders) in [("https://ca.example.org", 1), (OTHER_DIRECTORY, 2)] {
         let mut host = acme_host();
-        host.view_mut().level = mews_base::level::Level(2);
         host.run(Job::Certificates);
+        host.store.rewrite_rows(Table::Setting, |row: &mut SettingRow| {
+            // The other settings are no certificates.
+            if let Ok(Some(certificate)) = CERTIFICATES.parse(row) {
+                let stored = Certificate { issuance: None, ..certificate };
+                CERTIFICATES.set(row, Some(&stored), START);
+            }
+        });
+        let row = host.store.get(Table::Setting, &CERTIFICATES.key(DOMAIN)).expect("a map");
+        assert_eq!(CERTIFICATES.decode(row.as_ref()).unwrap().unwrap().issuance, None);
         restart_with_authority(&mut host, directory);
-        host.run(Job::Certificates);
-        assert_eq!((count_orders(&host), host.authority.renewal_checks), (1, 0));
-        host.view_mut().level = mews_base::level::Level::CURRENT;
         for _ in 0..3 {
             host.elapse(MINUTE);
             host.run(Job::Certificates);

@@ -1,6 +1,6 @@
 //! The rows that proofs and repairs of references read, and the bytes that they send.
 
-use mews_base::{id::BucketId, level::Level};
+use mews_base::id::BucketId;
 use mews_domain::object::block_writer::block_ref_op;
 use mews_store::table::object::{BlockListRef, VersionSlot};
 
@@ -102,20 +102,13 @@ fn queued_drops_of_one_key_share_a_scan() {
 
 #[test]
 fn shared_data_is_found_on_a_later_page_of_another_replica() {
-    for level in [Level(7), Level::CURRENT] {
-        let mut cluster = cluster_with_versions(300, 8000);
-        cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = level);
-        for at in [1, 2] {
-            cluster.hosts[at].apply_ops(vec![version_op(0, 299, 32)]);
-        }
-        cluster.apply_on_replicas(vec![deletion_op(298), deletion_op(299)]);
-        cluster.set_network(move |call| {
-            assert!(level == Level::CURRENT || !call.effect.contains("filter"));
-            Delivery::Answered
-        });
-        run_queue(&mut cluster);
-        assert!(is_dropped(&cluster, 298) && !is_dropped(&cluster, 299), "{level}");
+    let mut cluster = cluster_with_versions(300, 8000);
+    for at in [1, 2] {
+        cluster.hosts[at].apply_ops(vec![version_op(0, 299, 32)]);
     }
+    cluster.apply_on_replicas(vec![deletion_op(298), deletion_op(299)]);
+    run_queue(&mut cluster);
+    assert!(is_dropped(&cluster, 298) && !is_dropped(&cluster, 299));
 }
 
 #[test]

@@ -74,15 +74,6 @@ fn objects_are_checked_while_their_first_holder_is_down() {
 }
 
 #[test]
-fn each_holder_checks_its_objects_beside_an_earlier_release() {
-    let mut cluster = cluster_with_object();
-    lose_rows(&mut cluster, Table::BlockList, |_, _| true);
-    cluster.hosts[1].view_mut().level = mews_base::level::Level(9);
-    run_repair(&mut cluster, 1, Repair::Objects);
-    assert_eq!(list_unreadable(&mut cluster).len(), 1);
-}
-
-#[test]
 fn all_nodes_check_once_more_an_hour_after_a_recovery() {
     let mut cluster = cluster_with_object();
     recover(&mut cluster, 2);

@@ -2,7 +2,6 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use mews_base::level::Level;
 use mews_store::{COLLECTED_COUNT_KEY, Writer, digest::CompareQuery, recent::RecentChanges};
 
 use super::{
@@ -68,9 +67,8 @@ fn missed_writes_are_found_without_reading_the_other_rows() {
 #[test]
 #[ignore = "left to .ci/run"]
 fn missed_writes_are_found_without_recent_changes() {
-    let obstacles: [fn(&mut Cluster); 3] = [
+    let obstacles: [fn(&mut Cluster); 2] = [
         forget_changes,
-        |cluster| cluster.hosts[2].view_mut().level = Level(4),
         // The recent changes explain only a part of the difference.
         |cluster| {
             forget_changes(cluster);
@@ -139,17 +137,6 @@ fn scattered_changes_take_one_round_trip_for_500_rows() {
 }
 
 #[test]
-#[ignore = "left to .ci/run"]
-fn long_missing_range_takes_one_round_trip_for_500_rows() {
-    let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);
-    cluster.hosts[0].apply_ops(scattered_objects(8000));
-    // At this level, objects are pulled like the rows of all other tables.
-    cluster.hosts[1].view_mut().level = Level(4);
-    let trips = count_round_trips(&mut cluster);
-    assert!(trips <= 8000 / 500, "{trips} round trips");
-}
-
-#[test]
 fn slow_line_carries_one_page_of_hashes_at_a_time() {
     let mut cluster = miss_scattered_deletions(8, 8 * 384);
     slow_down_line(&mut cluster);
@@ -191,10 +178,9 @@ fn range_that_grows_during_the_search_is_compared_to_its_end() {
 }
 
 /// The pages of 16 payloads that a source without a cache reads for a new node.
-fn count_payload_pages(objects: u64, level: Level) -> usize {
+fn count_payload_pages(objects: u64) -> usize {
     let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);
     cluster.hosts[0].apply_ops(scattered_objects(objects));
-    cluster.hosts[1].view_mut().level = level;
     let source = cluster.hosts[0].store.clone();
     let versions = Rc::new(RefCell::new(Vec::new()));
     let read = Rc::clone(&versions);
@@ -218,10 +204,9 @@ fn count_payload_pages(objects: u64, level: Level) -> usize {
 #[test]
 #[ignore = "left to .ci/run"]
 fn new_node_reads_each_page_of_payloads_once() {
-    let pages = count_payload_pages(OBJECTS, Level::CURRENT);
+    let pages = count_payload_pages(OBJECTS);
     // The first 256 rows come with their payloads.
     assert!(pages <= 256 + 3000 / 16 + 1, "{pages} pages");
-    assert_eq!(count_payload_pages(OBJECTS, Level(4)), 3000);
 }
 
 /// Changes the source, and the new node, while rows wait there for their payloads.

@@ -1,6 +1,6 @@
 //! The job `trash`: the switch, expiry, eviction and gaps of the trash's rows.
 
-use mews_base::{id::BucketId, level::Level};
+use mews_base::id::BucketId;
 use mews_core::testing::YEAR;
 use mews_domain::meta::TRASH_SWITCH;
 use mews_store::{
@@ -199,18 +199,14 @@ fn full_metadata_disk_empties_the_trash_and_records_a_gap() {
 }
 
 #[test]
-fn trash_is_off_and_empty_without_holds_or_below_its_level() {
-    let changes: [fn(&mut View); 2] =
-        [|view| view.config.tuning.snapshot_hold = Duration::ZERO, |view| view.level = Level(6)];
-    for change in changes {
-        let mut host = create_host();
-        trash_object(&mut host, QUIET);
-        change(host.view_mut());
-        run_after(&mut host, SECOND);
-        trash_object(&mut host, QUIET);
-        assert!(list_trash_keys(&host).is_empty());
-        assert_idle_after(&mut host, SECOND);
-    }
+fn trash_is_off_and_empty_without_holds() {
+    let mut host = create_host();
+    trash_object(&mut host, QUIET);
+    host.view_mut().config.tuning.snapshot_hold = Duration::ZERO;
+    run_after(&mut host, SECOND);
+    trash_object(&mut host, QUIET);
+    assert!(list_trash_keys(&host).is_empty());
+    assert_idle_after(&mut host, SECOND);
 }
 
 #[test]

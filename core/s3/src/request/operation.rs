@@ -3,7 +3,6 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations_Amazon_Simple_Storage_Service.html>
 
-use mews_base::level::Level;
 use mews_store::table::access::Permissions;
 
 use crate::xml;
@@ -254,11 +253,6 @@ operations! {
 }
 
 impl Operation {
-    /// The lowest level of a cluster that may run it. Release 0.2.0 has all operations.
-    pub fn level(self) -> Level {
-        Level::OLDEST_PEER
-    }
-
     /// Whether the operation lists the keys with a prefix.
     pub(crate) fn is_listing(self) -> bool {
         matches!(

@@ -275,7 +275,6 @@ async fn authorize_object(cx: &Cx, call: &mut S3Call) -> Result<(), S3Error> {
 /// Runs the operation of an allowed request.
 pub(crate) async fn run_call(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     assert_ne!(call.allowed, AccessGrant::Nothing, "only authorised calls run");
-    cx.view().check_level(call.request.op.level())?;
     let result = run_operation(cx, call).await;
     history::record_call(cx, call, &result);
     match result {

@@ -1,7 +1,7 @@
 //! Requests as Terraform, MinIO's SDKs and programs with Signature V2 send them.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_base::{date, level::Level};
+use mews_base::date;
 use mews_core::testing::{Host, KEY_ID, Req, SECRET};
 use ring::hmac;
 
@@ -31,12 +31,9 @@ fn policy_may_spell_its_id_like_minio() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", "x");
     let policy = r#"{"ID":"P1","Statement":[{"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::bucket/*"]}]}"#;
-    for (level, stored) in [(2, r#""Id":"P1""#), (3, policy)] {
-        host.view_mut().level = Level(level);
-        assert_eq!(host.send(Req::put("/bucket?policy", policy)).outcome(), "204");
-        assert!(host.send(Req::get("/bucket?policy")).text().contains(stored), "level {level}");
-        assert_eq!(host.send(Req::get("/bucket/k").anonymous()).outcome(), "200");
-    }
+    assert_eq!(host.send(Req::put("/bucket?policy", policy)).outcome(), "204");
+    assert_eq!(host.send(Req::get("/bucket?policy")).text(), policy);
+    assert_eq!(host.send(Req::get("/bucket/k").anonymous()).outcome(), "200");
 }
 
 /// Adds a Signature V2 with the current date. `fields` are the signed lines that follow the date.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mews_base::level::Level;
 use mews_core::testing::{Host, KEY_ID, Reply, Req, SECRET};
 use mews_store::table::access::Permissions;
 use serde_json::{Value, json};
@@ -150,22 +149,12 @@ fn tls_version_condition_is_accepted_only_if_it_can_be_decided() {
     assert_eq!([secure(), Req::get("/bucket/k")].map(|req| host.send(req).status), [404, 403]);
 }
 
-/// A node of 0.2.0 denies everything under a policy that it cannot parse.
 #[test]
-fn added_conditions_wait_until_all_nodes_are_upgraded() {
-    let mut host = Host::new();
-    host.view_mut().level = Level(2);
-    for (condition, expected) in [
-        (json!({ "Null": { "s3:object-lock-mode": true } }), "501 NotImplemented"),
-        (json!({ "Null": { "s3:x-amz-grant-read": false } }), "501 NotImplemented"),
-        (json!({ "Null": { "aws:PrincipalTag/a": false } }), "501 NotImplemented"),
-        (json!({ "Null": { "s3:RequestObjectTagKeys": true } }), "501 NotImplemented"),
-        (json!({ "StringLike": { "aws:Referer": "${aws:PrincipalType}" } }), "400 MalformedPolicy"),
-        (json!({ "Null": { "s3:x-amz-acl": true } }), "204"),
-    ] {
-        let reply = put_policy(&mut host, &[build_statement("Deny", "s3:PutObject", &condition)]);
-        assert_eq!(reply.outcome(), expected, "{condition}");
-    }
+fn key_that_is_only_for_conditions_is_refused_as_a_variable() {
+    let condition = json!({ "StringLike": { "aws:Referer": "${aws:PrincipalType}" } });
+    let reply =
+        put_policy(&mut Host::new(), &[build_statement("Deny", "s3:PutObject", &condition)]);
+    assert_eq!(reply.outcome(), "400 MalformedPolicy");
 }
 
 #[test]

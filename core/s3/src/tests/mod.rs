@@ -15,7 +15,6 @@ mod future_size;
 mod get;
 mod health;
 mod isolation;
-mod levels;
 mod lifecycle;
 mod list;
 mod lock;

@@ -1,6 +1,5 @@
 //! Notification configuration, and the events of each operation.
 
-use mews_base::level::Level;
 use mews_core::testing::{Host, Req};
 use mews_job::{Job, events};
 use mews_store::{
@@ -281,7 +280,7 @@ fn failed_test_event_is_not_repeated_and_delays_nothing() {
 }
 
 #[test]
-fn arn_of_minio_adds_its_fields_from_level_4_on() {
+fn arn_of_minio_adds_its_fields() {
     let mut host = setup_host();
     let rule = rule_xml("arn:minio:sqs::photos:webhook", &ALL_EVENTS, "");
     assert_eq!(put_rules(&mut host, &rule), "200");
@@ -298,8 +297,4 @@ fn arn_of_minio_adds_its_fields_from_level_4_on() {
     let metadata = json!({ "content-type": "image/png", "X-Amz-Meta-My-Owner": "a" });
     assert_eq!(created["userMetadata"], metadata);
     assert!(find_object("ObjectRemoved:Delete").get("userMetadata").is_none());
-    host.view_mut().level = Level(3);
-    put_ok(&mut host, "/bucket/k", "x");
-    let object = &deliver_events(&mut host)[0]["Records"][0]["s3"]["object"];
-    assert_eq!((&object["key"], object.get("contentType")), (&json!("k"), None));
 }

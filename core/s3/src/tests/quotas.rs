@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mews_base::level::Level;
 use mews_core::testing::{
     Host, KEY_ID, Reply, Req,
     cluster::{Cluster, build_layout},
@@ -373,9 +372,6 @@ fn key_quota_covers_all_its_buckets_and_all_their_writers() {
     let mut host = Host::new();
     let update = format!("UpdateKey?id={KEY_ID}");
     let quotas = json!({ "quotas": { "maxSize": 5000 } });
-    host.view_mut().level = Level(3);
-    assert_eq!(host.admin(&update, &quotas).error(), "501 NotImplemented");
-    host.view_mut().level = Level(4);
     put_ok(&mut host, "/other", "");
     put_ok(&mut host, "/other/k", test_data(3000));
     assert_eq!(host.admin(&update, &quotas).ok()["usage"]["bytes"], 3000);

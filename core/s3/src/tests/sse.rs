@@ -1,11 +1,14 @@
 //! Server-side encryption.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_base::{checksum::Algorithm, level::Level};
+use mews_base::checksum::Algorithm;
 use mews_cluster::view::EncryptionKey;
 use mews_core::testing::{Host, KEY_ID, Reply, Req};
 use mews_domain::digest;
-use mews_store::Table;
+use mews_store::{
+    Table,
+    table::object::{Content, ObjectRow},
+};
 
 use super::{
     get_ok,
@@ -249,16 +252,6 @@ fn blocked_sse_c_refuses_new_objects_and_keeps_old_ones_readable() {
 }
 
 #[test]
-fn blocking_sse_c_needs_level_3() {
-    let mut host = setup_host();
-    host.view_mut().level = Level(2);
-    assert_eq!(put_encryption(&mut host, &blocked_xml("SSE-C")), "501 NotImplemented");
-    assert_eq!(put_encryption(&mut host, &format!("{DEFAULT_XML}{}", blocked_xml("NONE"))), "200");
-    let stored = send_ok(&mut host, Req::get("/bucket?encryption"));
-    assert_eq!(stored.element("Rule"), Some(DEFAULT_XML));
-}
-
-#[test]
 fn completion_may_repeat_the_encryption_of_its_upload() {
     let mut host = setup_host();
     let create = Req::new("POST", "/bucket/k?uploads");
@@ -382,14 +375,20 @@ fn checksums_of_objects_with_a_clients_key_are_stored_encrypted() {
 }
 
 #[test]
-fn a_copy_onto_itself_encrypts_a_checksum_from_before_the_upgrade() {
+fn a_copy_onto_itself_encrypts_a_checksum_that_is_stored_in_plain() {
     let mut host = setup_host();
     let algorithm = Algorithm::Sha256;
     let (value, text) = compute_checksum(algorithm, PLAIN);
-    host.view_mut().level = Level(2);
     host.send(sse_c(Req::put("/bucket/k", PLAIN)).header(algorithm.header_name(), &text));
-    assert!(is_stored(&host, &value), "nodes of 0.2.0 need it so");
-    host.view_mut().level = Level::CURRENT;
+    host.store.rewrite_rows(Table::Object, |row: &mut ObjectRow| {
+        let Content::Inline(meta) = &mut row.content else { panic!("it is small") };
+        let checksum = meta.checksum.as_mut().expect("a checksum");
+        checksum.value = value.clone();
+        checksum.is_encrypted = false;
+    });
+    assert!(is_stored(&host, &value));
+    let read = read_checksum(&mut host, sse_c(Req::get("/bucket/k")), algorithm);
+    assert_eq!(read.as_ref(), Some(&text));
     let copy = with_key(
         Req::put("/bucket/k", "").header("x-amz-copy-source", "bucket/k"),
         SOURCE_SSE_C,
@@ -442,23 +441,20 @@ fn checksums_of_parts_need_the_clients_key() {
 #[test]
 fn default_checksum_never_reveals_data_with_a_clients_key() {
     let (value, text) = compute_checksum(Algorithm::DEFAULT, PLAIN);
-    for (level, expected) in [(Level(2), None), (Level::CURRENT, Some(text))] {
-        let mut host = setup_host();
-        host.view_mut().level = level;
-        send_ok(&mut host, sse_c(Req::put("/bucket/put", PLAIN)));
-        let created = send_ok(&mut host, sse_c(Req::new("POST", "/bucket/parts?uploads")));
-        let upload = created.element("UploadId").expect("an ID");
-        let part = send_ok(&mut host, sse_c(part_req("/bucket/parts", upload, 1, PLAIN)));
-        let parts = [(1, part.header("etag").expect("a tag"))];
-        send_ok(&mut host, sse_c(complete_req("/bucket/parts", upload, &parts)));
-        put_ok(&mut host, "/bucket/copy", PLAIN);
-        let copy = Req::put("/bucket/copy", "").header("x-amz-copy-source", "bucket/copy");
-        send_ok(&mut host, sse_c(copy));
-        assert!(!is_stored(&host, &value), "level {level}");
-        for target in ["/bucket/put", "/bucket/parts", "/bucket/copy"] {
-            let found = read_checksum(&mut host, sse_c(Req::get(target)), Algorithm::DEFAULT);
-            assert_eq!(found, expected, "{target} at level {level}");
-        }
+    let mut host = setup_host();
+    send_ok(&mut host, sse_c(Req::put("/bucket/put", PLAIN)));
+    let created = send_ok(&mut host, sse_c(Req::new("POST", "/bucket/parts?uploads")));
+    let upload = created.element("UploadId").expect("an ID");
+    let part = send_ok(&mut host, sse_c(part_req("/bucket/parts", upload, 1, PLAIN)));
+    let parts = [(1, part.header("etag").expect("a tag"))];
+    send_ok(&mut host, sse_c(complete_req("/bucket/parts", upload, &parts)));
+    put_ok(&mut host, "/bucket/copy", PLAIN);
+    let copy = Req::put("/bucket/copy", "").header("x-amz-copy-source", "bucket/copy");
+    send_ok(&mut host, sse_c(copy));
+    assert!(!is_stored(&host, &value));
+    for target in ["/bucket/put", "/bucket/parts", "/bucket/copy"] {
+        let found = read_checksum(&mut host, sse_c(Req::get(target)), Algorithm::DEFAULT);
+        assert_eq!(found.as_ref(), Some(&text), "{target}");
     }
 }
 

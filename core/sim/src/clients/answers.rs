@@ -113,7 +113,6 @@ impl Clients {
             writes,
             has_duplicate: false,
             meets_new_rules: false,
-            is_final: true,
             may_break,
             may_get_503,
             placeholders: BTreeSet::new(),

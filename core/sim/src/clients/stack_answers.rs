@@ -55,14 +55,11 @@ impl Clients {
             }
         };
         let is_consistent = !self.timeline.degraded;
-        let is_exact = is_consistent && !self.has_earlier_release;
         let mut successor = None;
         if let (ClientRequest::Get(_), Some(top)) = (s3_op, &top) {
             self.stacks.assume_top(key, top);
-        } else if let ClientRequest::DeleteVersion(_, id) = s3_op {
-            // The promotion of an earlier release can bring a null version back.
-            let is_lasting = if id == NULL { is_exact } else { is_consistent };
-            self.stacks.record_removal(request, key, is_lasting, now);
+        } else if let ClientRequest::DeleteVersion(..) = s3_op {
+            self.stacks.record_removal(request, key, is_consistent, now);
         } else if status / 100 == 2 {
             let id = id.as_deref().unwrap_or(NULL);
             self.stacks.record_push(request, key, id, is_consistent, now);
@@ -70,8 +67,7 @@ impl Clients {
         } else {
             self.stacks.record_refusal(request, key);
         }
-        let is_final = is_consistent && pending.is_final;
-        if let Some(top) = top.filter(|_| is_exact || is_final) {
+        if let Some(top) = top.filter(|_| is_consistent) {
             self.stacks.record_sighting(key, top, (*began, now), successor);
         }
         Ok(())

@@ -142,9 +142,18 @@ struct RunningTask {
     is_client_gone: bool,
     is_client_slow: bool,
     timeout_at: Option<Instant>,
-    /// Whether the task is a read request, whose writes can only be repairs.
-    is_read: bool,
+    method: Method,
     damaged_reads: usize,
+}
+
+/// The HTTP method of a task, as far as planted faults depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// GET or HEAD, whose writes can only be repairs.
+    Read,
+    Delete,
+    /// Also for tasks that are no requests.
+    Other,
 }
 
 /// The state that a crash destroys.

@@ -227,7 +227,7 @@ impl Host {
     /// Whether [`PlantedFault::NoReadRepair`] suppresses this task's commit.
     fn skips_repair(&mut self, task: u64) -> bool {
         self.options.fault == Some(PlantedFault::NoReadRepair)
-            && self.find_task(task).is_some_and(|running| running.is_read)
+            && self.find_task(task).is_some_and(|running| running.method == super::Method::Read)
     }
 
     fn read(&mut self, world: &mut World, plan: &Read) -> Result<Answer, StoreError> {

@@ -1,6 +1,6 @@
-//! The release that a host runs: the current one, or an earlier one, which is this code with a lower level.
+//! The release that a host runs: the current one, or the previous one, which is this code with a lower level.
 
-use mews_core::level::Level;
+use mews_core::{level::Level, placement::lineage::Lineage};
 
 use super::Host;
 use crate::{fault::PlantedFault, level_check::LevelTooNew, world::World};
@@ -16,6 +16,20 @@ impl Host {
         world.stats.upgrades += 1;
         world.trace.record(world.now, format_args!("host {} gets level {level}", self.number));
         self.options.level = level;
+    }
+
+    /// The lineage in the host's layout file.
+    pub(crate) fn read_saved_lineage(&self) -> Result<Lineage, String> {
+        Lineage::decode(self.state_files.layout.as_deref().ok_or("it has no layout")?)
+    }
+
+    /// Changes the layout file of a host that is off, as if its cluster had never passed this level.
+    pub(crate) fn lower_saved_level(&mut self, level: Level) -> Result<(), String> {
+        assert!(self.process.is_none(), "it is running");
+        let mut lineage = self.read_saved_lineage()?;
+        lineage.cap_levels(level);
+        self.state_files.layout = Some(lineage.encode());
+        Ok(())
     }
 
     /// The newest protocol version that the host offers.
@@ -34,7 +48,7 @@ impl Host {
         self.view().map(|view| view.level)
     }
 
-    /// Runs a check of [`level_check`](crate::level_check) if this host has an earlier release.
+    /// Runs a check of [`level_check`](crate::level_check) if this host has the previous release.
     pub(super) fn check_level(
         &self,
         world: &mut World,

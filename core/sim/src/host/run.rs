@@ -12,7 +12,8 @@ use mews_core::{
 };
 
 use super::{
-    ClientEvent, Host, HostEvent, HttpResponse, OPERATOR, RunningTask, SentRequest, TaskKind,
+    ClientEvent, Host, HostEvent, HttpResponse, Method, OPERATOR, RunningTask, SentRequest,
+    TaskKind,
 };
 use crate::{
     body::IncomingBody,
@@ -40,8 +41,12 @@ impl Host {
         let api = if sent.head.peer == OPERATOR { Api::Admin } else { Api::S3 };
         let task = process.node.admit(api, now, sent.head.clone());
         let body = IncomingBody::new(sent.pieces, sent.is_broken);
-        let is_read = ["GET", "HEAD"].contains(&&*sent.head.method);
-        self.spawn_task(world, task, TaskKind::Request(request), Some(body), is_read);
+        let method = match &*sent.head.method {
+            "GET" | "HEAD" => Method::Read,
+            "DELETE" => Method::Delete,
+            _ => Method::Other,
+        };
+        self.spawn_task(world, task, TaskKind::Request(request), Some(body), method);
     }
 
     /// Runs a task without a client.
@@ -74,7 +79,7 @@ impl Host {
     }
 
     pub(super) fn run_task(&mut self, world: &mut World, task: Task, kind: TaskKind) {
-        self.spawn_task(world, task, kind, None, false);
+        self.spawn_task(world, task, kind, None, Method::Other);
     }
 
     fn spawn_task(
@@ -83,7 +88,7 @@ impl Host {
         mut task: Task,
         kind: TaskKind,
         body: Option<IncomingBody>,
-        is_read: bool,
+        method: Method,
     ) {
         let number = self.next_task;
         self.next_task += 1;
@@ -96,7 +101,7 @@ impl Host {
             is_client_gone: false,
             is_client_slow: false,
             timeout_at: None,
-            is_read,
+            method,
             damaged_reads: 0,
         };
         self.process().tasks.insert(number, running);
@@ -114,8 +119,8 @@ impl Host {
             HostEvent::Perform(task, id) => self.perform_effect(world, task, id),
             HostEvent::Complete(task, id, mut completion) => {
                 if let Some(fault) = self.options.fault {
-                    let is_read = self.find_task(task).is_some_and(|running| running.is_read);
-                    fault_injection::corrupt_outcome(fault, is_read, &mut completion);
+                    let method = self.find_task(task).map_or(Method::Other, |it| it.method);
+                    fault_injection::corrupt_outcome(fault, method, &mut completion);
                 }
                 self.draw_crash(world, task, &completion);
                 let what = &completion;

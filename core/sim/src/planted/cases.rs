@@ -102,7 +102,7 @@ const fn in_undo_attacks(fault: PlantedFault, property: &'static str) -> FaultCa
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 103] = [
+pub const ALL: [FaultCase; 104] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -298,7 +298,17 @@ pub const ALL: [FaultCase; 103] = [
             ("night", "no"),
         ],
     ),
-    in_cluster(PlantedFault::ForgedLevel, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
+    in_script(PlantedFault::ForgedLevel, scripts::upgrades::OUTDATED_LEVEL),
+    in_cluster(
+        PlantedFault::BlindPromotion,
+        &[
+            ("faults", "slow-link"),
+            ("versions", "yes"),
+            ("deletes_current_versions", "yes"),
+            ("ops", "500"),
+            ("night", "no"),
+        ],
+    ),
     in_cluster(PlantedFault::ForgottenBan, &[("theft", "yes")]),
     in_cluster(PlantedFault::NoHearing, &[("theft", "yes")]),
     in_cluster(

@@ -14,7 +14,8 @@
 //! | references equal to blocks | `check_references`, `check_local_state` | references, fetch |
 //! | counters equal to a recount | `check_counters` | counters |
 //! | each acknowledged write has an event | `Stress::check_events` | deliveries |
-//! | a node of the previous release gets no newer encoding | `level_check` | levels |
+//! | two releases stay apart while the level is outdated | `scripts::upgrades` | levels |
+//! | a promotion hides no acknowledged conditional write | `stacks` | blind-promotion |
 //! | a banned node gets no row | `scripts::theft` | forgotten-ban, hearing |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
 //! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |

@@ -4,7 +4,9 @@ use std::fmt::Debug;
 
 use mews_core::{
     admin_api::{api::Refusal, call::Call, refusal},
+    daemon::join::{self, JoinProgress},
     http::RequestHead,
+    seed::Seed,
 };
 use serde_json::Value;
 
@@ -69,6 +71,24 @@ impl Stress {
     ) -> Result<HttpResponse, String> {
         let request = self.send(host, s3_op);
         self.observe_until_response(host, request, s3_op, observe)
+    }
+
+    /// The last step of `mewsd join`, at the new host. Returns the message for the operator.
+    pub(crate) fn request_role(
+        &mut self,
+        host: usize,
+        progress: &JoinProgress,
+        seed: Seed,
+    ) -> Result<String, String> {
+        let view = self.cluster.hosts[host].view().ok_or("the new node is down")?;
+        let (task, slot) = join::create_role_task(view, progress, seed);
+        self.cluster.start_task(host, task);
+        loop {
+            match slot.get() {
+                Some(answer) => return answer.clone(),
+                None => self.step()?,
+            }
+        }
     }
 
     /// Makes a call of the Admin API. Returns its answer, or the text of its refusal.

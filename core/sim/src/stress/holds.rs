@@ -6,7 +6,6 @@ use mews_core::{
     admin_api::call::Call,
     id::Hash,
     job::variables::Variable,
-    level::Level,
     store::{Snapshot, StoreError, Table, kept},
     table::{block::BlockCountRow, decode},
 };
@@ -33,11 +32,11 @@ impl RunPlan {
         self.options.config.tuning.daily_snapshot = true;
     }
 
-    /// In half of the runs without failing disks, an operator or an earlier release, which holds nothing.
+    /// In half of the runs without failing disks or an operator.
     pub fn enable_holds_at_random(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0x0068_6f6c_6473);
         let is_plain = self.disk_faults.is_empty() && self.bad_day.is_none();
-        if is_plain && self.options.level == Level::CURRENT && rng.one_in(2) {
+        if is_plain && rng.one_in(2) {
             self.enable_holds();
             // With the short one, holds end while the clients work.
             self.options.config.tuning.snapshot_hold =

@@ -5,12 +5,9 @@
 
 use std::time::Duration;
 
-use mews_core::{
-    level::Feature,
-    view::{Config, Consistency, EncryptionKey, SyncLimits},
-};
+use mews_core::view::{Config, Consistency, EncryptionKey, SyncLimits};
 
-use super::{DUPLICATE_EVERY, Disruption, RunPlan, choose_earlier_level};
+use super::{DUPLICATE_EVERY, Disruption, RunPlan};
 use crate::{
     clients::Workload,
     database::Engine,
@@ -105,7 +102,7 @@ impl RunPlan {
             self.enable_resharding(seed);
         }
         if rng.one_in(6) {
-            self.enable_upgrade(choose_earlier_level(seed));
+            self.enable_upgrade();
         }
         if rng.one_in(8) {
             self.use_household_lines(seed);
@@ -133,8 +130,7 @@ impl RunPlan {
 
     fn draw_shipped_defaults(&mut self, rng: &mut Rng) {
         // The check of snapshots excuses no failing disk. Such a disk has snapshots of its own.
-        let can_hold = self.disk_faults.is_empty() && self.options.level >= Feature::Trash.level();
-        if can_hold && !rng.one_in(4) {
+        if self.disk_faults.is_empty() && !rng.one_in(4) {
             self.enable_holds();
             // With the small budget, the trash evicts rows while the clients work.
             let config = &mut self.options.config;

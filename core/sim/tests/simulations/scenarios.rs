@@ -154,7 +154,7 @@ test_scenarios! {
     undo_with_four_hosts,
     undone_from_a_snapshot,
     upgraded_during_faults,
-    upgraded_from_the_previous_release,
+    upgraded_from_an_outdated_level,
     versioning_enabled_during_writes,
     wiped_in_the_first_seconds,
     written_again_after_a_copy,
@@ -183,21 +183,4 @@ fn every_scenario_has_a_test() {
         let is_listed = LISTED.iter().any(|test| file == *to_file_name(test));
         assert!(is_listed, "{file:?} has no test; add it to `test_scenarios!`");
     }
-}
-
-/// Without the fault `upgrade`, the hosts keep their level while the clients run, and the clients
-/// excuse nothing.
-#[test]
-#[ignore = "slow without `--profile sim`"]
-fn random_clients_find_the_unclaimed_promotions_of_level_9() {
-    let path = format!("{SCENARIO_DIR}/{}", to_file_name("deleted_current_versions"));
-    let text = fs::read_to_string(path).expect("a readable file");
-    let setup = scenario::parse(&format!("{text}faults = slow-link")).expect("a scenario").setup;
-    let scenario::RunSetup::Cluster(overrides) = setup else { panic!("it is about a cluster") };
-    let is_found = |seed| {
-        let mut plan = overrides.build_plan(seed).expect("a plan");
-        plan.options.level = mews_core::level::Level(9);
-        mews_sim::stress::run(seed, &plan).errors.iter().any(|error| error.starts_with("stack/"))
-    };
-    assert!((1..20).any(is_found));
 }

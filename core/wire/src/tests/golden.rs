@@ -1,4 +1,4 @@
-//! Pins the bytes of version 1: a release that changes them cannot talk to older nodes.
+//! Pins the bytes of the handshake and of a request, which are the same in each protocol version.
 
 use super::*;
 
@@ -44,12 +44,12 @@ fn protocol_version_1_matches_its_golden_transcript() {
 }
 
 #[test]
-fn a_peer_with_only_version_1_is_connected_with_that_version() {
-    let old = Identity { versions: (1, 1), ..identity_of(2) };
+fn handshake_with_a_release_that_is_too_old_reveals_its_version() {
+    let old = Identity { versions: (1, 3), ..identity_of(2) };
     for (dialer, acceptor) in [(&identity_of(1), &old), (&old, &identity_of(1))] {
         let mut pair = ConnectionPair::new(dialer, acceptor, None);
         pair.flush().expect("they have a version in common");
-        let established = |peer| Some(Event::Established { peer, protocol: 1 });
+        let established = |peer| Some(Event::Established { peer, protocol: 3 });
         assert_eq!(pair.dialer.poll_event(), established(acceptor.id));
         assert_eq!(pair.acceptor.poll_event(), established(dialer.id));
     }

@@ -44,8 +44,8 @@ impl Line {
         Self { mbits, rtt_millis, block: new_message(b"", 256 << 10), ..Self::default() }
     }
 
-    fn connect(mut self, version: u8) -> Self {
-        let receiver = Identity { versions: (1, version), ..identity_of(1) };
+    fn connect(mut self) -> Self {
+        let receiver = identity_of(1);
         let mut pair = ConnectionPair::new(&receiver, &identity_of(2), None);
         pair.dialer = Connection::dial(&receiver, None, Seed::new([1; 32]), self.read_clocks()[0]);
         self.flows.push(Flow { pair, packets: Default::default(), open_requests: 0, bytes: 0 });
@@ -135,7 +135,7 @@ impl Line {
 #[test]
 fn blocks_fill_an_idle_line_with_a_short_queue() {
     for (mbits, rtt) in [(0.5, 5), (0.5, 250), (1.0, 30), (20.0, 30), (50.0, 250), (1000.0, 5)] {
-        let mut line = Line::new(mbits, rtt).connect(4);
+        let mut line = Line::new(mbits, rtt).connect();
         // With the handshake, and the time in which the queue of slow start drains.
         line.pass_seconds(1.2 + 0.018 * rtt as f64);
         line.assert_filled((100.0 / mbits).min(10.0));
@@ -143,12 +143,9 @@ fn blocks_fill_an_idle_line_with_a_short_queue() {
 }
 
 #[test]
-fn blocks_of_any_size_yield_to_an_upload_with_peers_of_any_release() {
-    for (mbits, version, len) in
-        [(1.0, 4, 3000), (20.0, 4, 99_000), (5.0, 3, 99_000), (5.0, 1, 99_000)]
-    {
-        let mut line =
-            Line { block: new_message(b"", len), ..Line::new(mbits, 30) }.connect(version);
+fn blocks_of_any_size_yield_to_an_upload() {
+    for (mbits, len) in [(1.0, 3000), (20.0, 99_000), (5.0, 99_000)] {
+        let mut line = Line { block: new_message(b"", len), ..Line::new(mbits, 30) }.connect();
         line.pass_seconds(4.0);
         assert_eq!(line.flows[0].pair.acceptor.rates().yielded_at, None);
         line.foreign_queue_millis = 100;
@@ -164,7 +161,7 @@ fn blocks_of_any_size_yield_to_an_upload_with_peers_of_any_release() {
 
 #[test]
 fn blocks_keep_their_rate_after_a_pause_on_a_route_that_has_become_longer() {
-    let mut line = Line::new(20.0, 30).connect(4);
+    let mut line = Line::new(20.0, 30).connect();
     line.pass_seconds(3.0);
     // The added delay looks like a short queue, which rules out a slow start.
     line.rtt_millis += 26;
@@ -180,7 +177,7 @@ fn blocks_keep_their_rate_after_a_pause_on_a_route_that_has_become_longer() {
 
 #[test]
 fn two_connections_share_a_bottleneck() {
-    let mut line = Line::new(5.0, 30).connect(4).connect(4);
+    let mut line = Line::new(5.0, 30).connect().connect();
     line.pass_seconds(3.0);
     line.assert_filled(10.0);
     assert!(line.flows.iter().all(|flow| flow.bytes > 1_000_000));
@@ -188,7 +185,7 @@ fn two_connections_share_a_bottleneck() {
 
 #[test]
 fn jitter_is_no_queue() {
-    let mut line = Line { jitter_millis: 80, ..Line::new(30.0, 40) }.connect(4);
+    let mut line = Line { jitter_millis: 80, ..Line::new(30.0, 40) }.connect();
     line.pass_seconds(5.0);
     let usage = line.pass_seconds(10.0);
     assert!(usage.0 > 0.7, "{usage:?}");
@@ -198,7 +195,7 @@ fn jitter_is_no_queue() {
 #[ignore = "left to .ci/run"]
 fn a_full_return_path_and_drifting_clocks_change_nothing() {
     for (drift_ppm, return_queue_millis) in [(100, 400), (-100, 400), (2000, 0)] {
-        let mut line = Line { drift_ppm, ..Line::new(1.0, 30) }.connect(4);
+        let mut line = Line { drift_ppm, ..Line::new(1.0, 30) }.connect();
         line.pass_seconds(3.0);
         line.return_queue_millis = return_queue_millis;
         line.assert_filled(5.0);

@@ -207,6 +207,7 @@ async fn fetch_secrets<R: Runtime>(
     });
     let identity = Identity {
         preferred_secrets: vec![token.secret.0],
+        versions: join::PROTOCOL_VERSIONS,
         ..Identity::new(key.to_bytes(), token.secret.0, machine::has_aes())
     };
     let seed = Seed::new(random_bytes()?);

@@ -1,21 +1,22 @@
-//! Digests save the traffic of equal pages, and change no sighting.
+//! Digests save the traffic of equal pages, and change no answer.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mews_base::{id::BucketId, level::Level};
-use mews_cluster::effect::SnapshotId;
+use mews_base::id::BucketId;
+use mews_cluster::effect::{PeerError, SnapshotId};
 use mews_core::testing::{
     Req,
-    cluster::{Cluster, Delivery, build_layout},
+    cluster::{Cluster, Delivery, build_layout, node_id},
 };
-use mews_domain::undo::{rule::Sighting, source::SnapshotSource};
-use mews_store::{Snapshot, Table, table};
+use mews_domain::{
+    index::ListKind,
+    undo::{rule::Sighting, source::SnapshotSource},
+};
+use mews_store::{ListQuery, Read, Snapshot, Table, table};
 use serde_json::Value;
 
+use super::{ListAnswer, ListSource, read_pages};
 use crate::undo::{bucket::UndoSource, listing::read_keys, period::Period, snapshots::Offers};
-
-/// The last level at which every source sends its whole page.
-const WITHOUT_DIGESTS: Level = Level(9);
 
 /// All that the sources of a page give to the rule.
 #[derive(Debug, PartialEq)]
@@ -69,8 +70,7 @@ impl Store {
     }
 
     /// Reads the whole bucket at a node. Also returns the bytes between the nodes.
-    fn read_bucket(&mut self, at: usize, level: Level) -> (Vec<SeenPage>, u64) {
-        self.cluster.hosts[at].view_mut().level = level;
+    fn read_bucket(&mut self, at: usize) -> (Vec<SeenPage>, u64) {
         let bytes_before = self.cluster.traffic.bytes;
         let mut pages = vec![self.read_page(at, None)];
         while let Some(after) = pages.last().unwrap().last_key.clone() {
@@ -101,6 +101,33 @@ impl Store {
             }
         })
     }
+
+    /// Reads the first page of each snapshot and replica at a node: whole, and then by digests.
+    fn read_both_ways(&mut self, at: usize) -> [Vec<ListAnswer>; 2] {
+        let row = self.cluster.hosts[0].store.get(Table::Bucket, &self.bucket.0).unwrap().unwrap();
+        let source =
+            UndoSource { id: self.bucket, row: table::decode(Table::Bucket, &row).unwrap() };
+        let shards = source.list_shard_groups().into_iter().flatten().collect();
+        let query =
+            ListQuery { shards, merged: true, ..ListKind::Objects.first_page(self.bucket, 45) };
+        [false, true].map(|uses_digests| {
+            let snapshots = self.snapshots.clone();
+            let query = query.clone();
+            self.cluster.run_flow(at, |cx| async move {
+                let replicas = (0..3).map(|host| ListSource::Replica(node_id(host)));
+                let sources = snapshots.iter().map(ListSource::Snapshot).chain(replicas);
+                let queries = Vec::from_iter(sources.map(|source| (source, query.clone())));
+                if uses_digests {
+                    return read_pages(&cx, &queries).await;
+                }
+                let mut answers = Vec::new();
+                for (source, query) in &queries {
+                    answers.push(source.read(&cx, Read::List(query.clone())).await);
+                }
+                answers
+            })
+        })
+    }
 }
 
 #[test]
@@ -112,15 +139,13 @@ fn an_undo_sends_under_200_bytes_for_each_untouched_object() {
         (0..3).for_each(|at| store.take_snapshot(at));
     }
     store.delete(0);
-    let [before, now] = [WITHOUT_DIGESTS, Level::CURRENT].map(|level| {
-        // An undo reads the bucket for its plan, and again for its work.
-        2 * store.read_bucket(0, level).1 / OBJECTS as u64
-    });
-    assert!(now < 200 && before > 2000, "{now} bytes, and {before} without digests");
+    // An undo reads the bucket for its plan, and again for its work.
+    let bytes = 2 * store.read_bucket(0).1 / OBJECTS as u64;
+    assert!(bytes < 200, "{bytes} bytes");
 }
 
 #[test]
-fn digests_change_no_sighting() {
+fn digests_change_no_answer() {
     // The fourth node is a gateway, or each node lacks some shards.
     let on_three = build_layout(1, 4, |_| vec![0, 1, 2]);
     let spread = build_layout(1, 4, |partition| (0..3).map(|it| (partition + it) % 4).collect());
@@ -138,15 +163,9 @@ fn digests_change_no_sighting() {
         // One snapshot has vanished since its offer.
         store.cluster.hosts[1].snapshots.remove(0);
         for at in [0, 2, 3] {
-            // A thin line makes the pages short.
-            for peer in store.cluster.hosts[at].view_mut().peers.values_mut() {
-                peer.slow_rates.incoming = Some(1);
-            }
-            let (expected, whole_bytes) = store.read_bucket(at, WITHOUT_DIGESTS);
-            let (pages, bytes) = store.read_bucket(at, Level::CURRENT);
-            assert!(expected.len() > 2 && expected[0].missing_nodes.len() == 1);
-            assert!(pages == expected, "at node {at}");
-            assert!(bytes < whole_bytes, "at node {at}: {bytes} of {whole_bytes} bytes");
+            let [expected, answers] = store.read_both_ways(at);
+            assert!(expected.contains(&Err(PeerError::Missing)), "{expected:?}");
+            assert!(answers == expected, "at node {at}");
         }
     }
 }
@@ -160,18 +179,9 @@ fn a_page_comes_from_another_source_if_the_first_fails_after_its_digest() {
         let is_lost = call.to == 1 && call.effect == "ReadSnapshot list object";
         if is_lost { Delivery::Lost } else { Delivery::Answered }
     });
-    let (expected, _) = store.read_bucket(0, WITHOUT_DIGESTS);
-    assert_eq!((expected[0].snapshots.len(), expected[0].missing_nodes.len()), (1, 1));
-    assert_eq!(store.read_bucket(0, Level::CURRENT).0, expected);
-}
-
-#[test]
-fn no_digest_is_requested_until_all_nodes_are_upgraded() {
-    let mut store = Store::new(Cluster::replicated(3), 1);
-    store.take_snapshot(1);
-    store.cluster.set_network(|call| {
-        assert!(!call.effect.ends_with("digest"), "{call:?}");
-        Delivery::Answered
-    });
-    assert_eq!(store.read_bucket(0, WITHOUT_DIGESTS).0[0].snapshots.len(), 1);
+    let (pages, _) = store.read_bucket(0);
+    assert_eq!((pages[0].snapshots.len(), pages[0].missing_nodes.len()), (1, 1));
+    let [expected, answers] = store.read_both_ways(0);
+    assert!(expected[0].is_err() && expected[1].is_ok());
+    assert_eq!(answers[1..], expected[1..]);
 }

@@ -49,6 +49,9 @@ pub enum CommandError {
     /// to do.
     #[error("{0}")]
     BelowLevel(String),
+    /// A node would be declared lost although a member is only refused for its release.
+    #[error("{0}. Declaring a node lost before that could split the cluster")]
+    RefusedMember(String),
     /// That node would get a role before it has handed over its writes.
     #[error("node {0} is on the other side of a fork; end that first, as `mews status` says")]
     OtherSide(NodeId),
@@ -184,7 +187,7 @@ impl Command for Apply {
 
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
         let Self(draft) = self;
-        check_draft(&node.cluster, &draft)?;
+        check_draft(node, now, &draft)?;
         let new_cluster = ClusterId(node.cluster.seed.bytes());
         Ok(node.change_layout(now, |lineage| lineage.apply(draft, new_cluster, now.wall))?)
     }
@@ -199,14 +202,16 @@ impl Command for CheckApply {
 
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
         let Self(draft) = self;
-        check_draft(&node.cluster, &draft)?;
+        check_draft(node, now, &draft)?;
         node.lineage().clone().apply(draft, ClusterId::default(), now.wall)?;
         Ok(())
     }
 }
 
-fn check_draft(cluster: &ClusterState, draft: &Draft) -> Result<(), CommandError> {
+fn check_draft(node: &Node, now: Now, draft: &Draft) -> Result<(), CommandError> {
+    let cluster = &node.cluster;
     check_unreachable(cluster, &draft.lost)?;
+    node.status(now).check_may_be_lost(&draft.lost)?;
     // The level may have risen since the roles were staged.
     draft.layout.roles.keys().try_for_each(|id| check_may_get_role(cluster, *id))
 }
@@ -242,6 +247,7 @@ impl Command for SkipDead {
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
         let Self { version, nodes, missing_data } = self;
         let dead = select_dead_nodes(&node.cluster, now, version, nodes)?;
+        node.status(now).check_may_be_lost(&dead)?;
         let members = node.lineage().members().into_iter();
         let unreachable: Vec<NodeId> =
             members.filter(|id| !node.cluster.membership.is_reachable(*id)).collect();

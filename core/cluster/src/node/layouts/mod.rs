@@ -56,7 +56,6 @@ pub fn default_role(capacity: u64) -> Role {
 /// The saved layout of a new cluster with `node` as its only member.
 pub fn encode_first_layout(node: NodeId, role: Role, cluster: ClusterId) -> Vec<u8> {
     let mut lineage = Lineage::new(cluster, Layout::single(node, role));
-    lineage.raise_level(Level::CURRENT);
     // No other node has any data, so there is nothing to wait for.
     for step in [Step::Ack, Step::Sync, Step::Read, Step::Offload] {
         lineage.record_step(step, node, 1);

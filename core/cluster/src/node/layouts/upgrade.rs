@@ -7,7 +7,8 @@
 //! 1. The *required level* rises. A node that has saved it disconnects all peers below it.
 //! 2. The level rises. By their lineages, all nodes that count have taken the first step.
 //!
-//! A node only raises the level to its own. So in a cluster of two later releases, the nodes of the older one raise it.
+//! A node only raises the level to its own. While the level is [outdated](Lineage::is_level_outdated),
+//! it also admits only peers of its own level.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use mews_base::{id::NodeId, level::Level};
 
 use crate::{
     node::{
-        membership::Membership,
+        membership::{LevelRequirement, Membership},
         state::ClusterState,
         status::{NodeStatus, Status},
     },
@@ -39,6 +40,15 @@ pub(in crate::node) struct Upgrade {
 }
 
 impl Upgrade {
+    /// The level that peers need while this lineage is the saved one.
+    pub(in crate::node) fn choose_requirement(&self, saved: &Lineage) -> LevelRequirement {
+        if saved.is_level_outdated() {
+            LevelRequirement::OwnRelease(self.own_level)
+        } else {
+            LevelRequirement::OfCluster(saved.required_level().max(Level::OLDEST_PEER))
+        }
+    }
+
     /// The nodes that count, if the cluster is below the level of this node.
     pub(in crate::node) fn counted_nodes(&self, status: &Status) -> BTreeSet<NodeId> {
         if status.lineage.level() >= self.own_level {
@@ -49,14 +59,13 @@ impl Upgrade {
         nodes
     }
 
-    /// The nodes that count and are not connected with the level of this node. Those that block the next level come
-    /// first: the ones that need an upgrade, then the ones that are down.
+    /// The nodes that count and are not connected with the level of this node. Those that need an
+    /// upgrade come before those that are down.
     pub(in crate::node) fn find_obstacles(&self, status: &Status) -> Vec<UpgradeObstacle> {
         let counted = self.counted_nodes(status);
         let members = status.lineage.members();
-        let mut oldest = Vec::new();
-        let mut down = Vec::new();
         let mut older = Vec::new();
+        let mut down = Vec::new();
         for id in counted {
             // This node forgets a removed one that is down for long.
             let forgotten = NodeStatus { id, ..NodeStatus::default() };
@@ -65,20 +74,19 @@ impl Upgrade {
                 node: node.id,
                 reason: format!("node {} {state}", node.name()),
             };
-            let outdated =
-                |level: Level| obstacle(&format!("runs {}; upgrade it first", level.release()));
             match node.level.filter(|level| *level < self.own_level) {
                 _ if !node.up && !members.contains(&node.id) => down.push(obstacle(&format!(
                     "was removed, and may have data to hand over; start it, or if it is gone for \
                      good, run `mews node forget {id}`"
                 ))),
-                Some(level) if level <= status.lineage.level() => oldest.push(outdated(level)),
-                _ if !node.up => down.push(obstacle("is down; start it first")),
-                Some(level) => older.push(outdated(level)),
+                Some(level) => {
+                    older.push(obstacle(&format!("runs {}; upgrade it first", level.release())));
+                }
+                None if !node.up => down.push(obstacle("is down; start it first")),
                 None => {}
             }
         }
-        [oldest, down, older].concat()
+        [older, down].concat()
     }
 
     /// Whether the cluster has a layout, and a lower level than this node.
@@ -138,8 +146,10 @@ impl Upgrade {
             }
             membership.peers.get(&node).filter(|peer| peer.is_admitted)?.level
         };
-        // An unknown level is the lowest.
-        if let Some(lowest) = lineage.members().into_iter().map(find_level).min().flatten() {
+        // A node that is off may run the previous release. An older one is refused anyway.
+        let members = lineage.members().into_iter();
+        let levels = members.map(|node| find_level(node).unwrap_or(Level::OLDEST_PEER));
+        if let Some(lowest) = levels.min() {
             lineage.raise_level(lowest);
         }
     }

@@ -1,8 +1,10 @@
 //! Admits peers that have the required level and the keyring, are on this side of any fork, and run on one machine.
-//!
-//! The handshake tells the level of a peer from release 0.3.0 on. For earlier ones, the first gossip does.
 
-use mews_base::{id::NodeId, level::Level, time::Now};
+use mews_base::{
+    id::NodeId,
+    level::{FULL_STOP_ADVICE, Level},
+    time::Now,
+};
 
 use super::{Membership, PeerSide, Separation};
 use crate::node::{
@@ -11,6 +13,22 @@ use crate::node::{
     peers::{DIAL_BACKOFF, PeerState},
     status::format_node_name,
 };
+
+/// The lowest level of the peers that a node admits, and its reason.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) enum LevelRequirement {
+    /// The cluster requires it. A refused peer only needs its own upgrade.
+    OfCluster(Level),
+    /// The cluster's level is outdated, so it cannot be upgraded node by node.
+    OwnRelease(Level),
+}
+
+impl LevelRequirement {
+    pub(super) fn is_met_by(self, peer: Level) -> bool {
+        let (Self::OfCluster(required) | Self::OwnRelease(required)) = self;
+        peer >= required
+    }
+}
 
 impl Membership {
     /// Closes the connections to a peer with another protocol version than its newest one. They belong to the process
@@ -52,7 +70,7 @@ impl Membership {
         let is_admitted = is_on_this_side
             && has_keyring
             && !peer.has_rival_ban
-            && peer.level.is_some_and(|level| level >= self.required_level)
+            && peer.level.is_some_and(|level| self.required_level.is_met_by(level))
             && self.links.list_concurrent(id).is_empty();
         if is_admitted && !peer.is_admitted {
             log::info!("node {id} is up");
@@ -65,7 +83,12 @@ impl Membership {
     }
 
     /// Refuses peers below this level from now on.
-    pub(in crate::node) fn require_level(&mut self, level: Level, now: Now, effects: &mut Effects) {
+    pub(in crate::node) fn require_level(
+        &mut self,
+        level: LevelRequirement,
+        now: Now,
+        effects: &mut Effects,
+    ) {
         self.required_level = level;
         let lower = self.up_peers().filter(|(_, peer)| self.is_below_level(peer));
         for id in lower.map(|(id, _)| id).collect::<Vec<_>>() {
@@ -74,7 +97,7 @@ impl Membership {
     }
 
     fn is_below_level(&self, peer: &PeerState) -> bool {
-        peer.level.is_some_and(|level| level < self.required_level)
+        peer.level.is_some_and(|level| !self.required_level.is_met_by(level))
     }
 
     /// Why a peer is refused, and what to do; `None` if it is not refused.
@@ -82,13 +105,14 @@ impl Membership {
         let peer = self.peers.get(&id).filter(|peer| self.is_below_level(peer))?;
         let name = format_node_name(id, peer.hostname.as_deref());
         let level = peer.level?;
-        let required = self.required_level;
-        let advice = if level < Level::OLDEST_PEER {
-            "which cannot share a cluster with later releases; stop all nodes, upgrade them, then \
-             start them"
-                .to_owned()
-        } else {
-            format!("but this cluster needs {} or later; upgrade it first", required.release())
+        let advice = match self.required_level {
+            LevelRequirement::OfCluster(required) => {
+                format!("but this cluster needs {} or later; upgrade it first", required.release())
+            }
+            LevelRequirement::OwnRelease(own) => format!(
+                "and this cluster cannot be upgraded to {} node by node; {FULL_STOP_ADVICE}",
+                own.release()
+            ),
         };
         Some(format!("node {name} runs {}, {advice}", level.release()))
     }

@@ -1,6 +1,6 @@
 //! The commands of tasks about other nodes.
 
-use mews_base::time::Now;
+use mews_base::{id::NodeId, time::Now};
 
 use crate::node::{Contact, Node, control::Command};
 
@@ -15,6 +15,20 @@ impl Command for Connect {
         for contact in self.0 {
             node.connect(now, contact);
         }
+    }
+}
+
+/// Asks whether this node has saved a layout, or has learned from this peer that none exists.
+#[derive(Debug)]
+pub struct KnowsLayoutOf(pub NodeId);
+
+impl Command for KnowsLayoutOf {
+    type Answer = bool;
+
+    fn execute(self, node: &mut Node, _: Now) -> bool {
+        let own = node.cluster.layouts.summary().digest;
+        let theirs = node.cluster.membership.peers.get(&self.0).and_then(|peer| peer.digest);
+        node.cluster.layouts.saved().version() > 0 || theirs == Some(own)
     }
 }
 

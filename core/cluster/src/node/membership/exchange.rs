@@ -357,7 +357,7 @@ impl Membership {
         self.needs_sync |=
             before.is_some_and(|info| info.boot != boot || info.recovering && !is_recovering);
         self.record_level(peer, level, now);
-        if level < self.required_level {
+        if !self.required_level.is_met_by(level) {
             self.refuse_peer(peer, now, effects);
             return None;
         }

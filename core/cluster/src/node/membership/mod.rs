@@ -35,6 +35,7 @@ use std::{
 
 use bytes::Bytes;
 
+pub(super) use admission::LevelRequirement;
 pub(super) use ban_mark::MarkState;
 use bootstrap::Bootstrap;
 use dial::{DIAL_TIMEOUT, DialAttempt, DialTarget};
@@ -157,7 +158,7 @@ pub(super) struct Membership {
     peers_changed_at: Instant,
     pub(super) peers: BTreeMap<NodeId, PeerState>,
     /// Peers below this level are refused.
-    required_level: Level,
+    required_level: LevelRequirement,
     /// The layouts have a recovery. So a peer may be on another side of a fork, and is admitted only after its gossip.
     pub(super) has_recovery: bool,
     /// Lost nodes that may be the other side of a fork. Their addresses are kept and passed on, so that the sides meet.
@@ -206,7 +207,7 @@ impl Membership {
             announcement: Announcement::default(),
             peers_changed_at: now.mono,
             peers: BTreeMap::new(),
-            required_level: Level::OLDEST_PEER,
+            required_level: LevelRequirement::OfCluster(Level::OLDEST_PEER),
             has_recovery: false,
             suspects: BTreeSet::new(),
             process: seed.clone().child().below(u64::MAX),

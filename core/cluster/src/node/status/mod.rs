@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     job::Job,
+    node::control::CommandError,
     options::{Differences, StoreOptions},
     placement::{
         layout::Parameters,
@@ -107,6 +108,25 @@ impl Status {
 
     pub fn is_locked_out(&self, node: NodeId) -> bool {
         self.ban.as_ref().is_some_and(|ban| !ban.members.contains(&node))
+    }
+
+    /// Checks that no refusal of a release forbids declaring these nodes lost. A refused node is
+    /// running, and would go on serving as the other side of a fork. While the level is outdated,
+    /// the same may be true of any node, because it can be reachable only through a refused relay.
+    ///
+    /// # Errors
+    /// The refusal, with its remedy.
+    pub fn check_may_be_lost(&self, lost: &[NodeId]) -> Result<(), CommandError> {
+        let mut suspects = BTreeSet::from_iter(lost.iter().copied());
+        suspects.retain(|node| !self.is_locked_out(*node));
+        if !suspects.is_empty() && self.lineage.is_level_outdated() {
+            suspects.extend(self.lineage.members());
+            suspects.retain(|node| !self.is_locked_out(*node));
+        }
+        match suspects.into_iter().find_map(|node| self.find_node(node)?.refusal.clone()) {
+            Some(refusal) => Err(CommandError::RefusedMember(refusal)),
+            None => Ok(()),
+        }
     }
 
     /// Whether a connected node lacks the key with which another one encrypts objects, or one that stored objects need.

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use mews_base::{
-    level::Level,
-    time::{Now, Timestamp},
-};
+use mews_base::time::{Now, Timestamp};
 use mews_store::block::status::{DiskErrors, DiskState, DiskStatus, ErrorRecord};
 
 use super::net::Net;
@@ -35,16 +32,14 @@ fn list_disk_codes(node: &mut Node, now: Now) -> Vec<String> {
 #[test]
 fn a_hung_disk_is_known_everywhere_within_two_seconds() {
     let mut net = Net::new(12);
-    net.machines[11].level = Level(3);
     (0..12).for_each(|host| net.start(host));
     net.run_for(30 * SECOND);
     let hung = DiskStatus { state: DiskState::Hung, ..create_disk("/a") };
     net.with_node(0, |node, now| node.record_disks(now, report(hung)));
     net.run_for(2 * SECOND);
-    for host in 0..11 {
+    for host in 0..12 {
         assert_eq!(net.with_node(host, list_disk_codes), ["disk-hung"]);
     }
-    assert_eq!(net.with_node(11, list_disk_codes), ["disk-unwritable"]);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mews_base::level::Level;
 use mews_golden::search;
 
 use super::{
@@ -370,23 +369,4 @@ fn a_quorum_waits_before_it_adopts_the_recovery_of_a_member_that_was_cut_off() {
     net.cut_pairs.clear();
     net.run_until(LONG, |net| find_fork(net.node(0)).is_some());
     net.run_until(LONG, |net| net.node(0).lineage().version() == 3);
-}
-
-#[test]
-#[ignore = "left to .ci/run"]
-fn a_fork_ends_in_a_cluster_of_an_earlier_level() {
-    let mut net = Net::new(3);
-    net.machines[2].level = Level(3);
-    (0..3).for_each(|host| net.start(host));
-    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
-    for version in [1, 2] {
-        apply_layout(&mut net, 0, &[0, 1, 2], 3);
-        net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], version));
-    }
-    recover_during_cut(&mut net);
-    heal(&mut net);
-    assert_forked(&net, &[&[0, 1], &[2]], &[2, 3]);
-    continue_with(&mut net, 0, 2);
-    assert_continued(&mut net, &[2], 4);
-    assert!(net.node(0).lineage().level() < Level(4));
 }

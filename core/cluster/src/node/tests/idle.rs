@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mews_base::level::Level;
 use mews_store::block::status::DiskStatus;
 
 use super::{
@@ -88,20 +87,15 @@ fn lines_outlast_brief_messages_and_follow_changes() {
 }
 
 #[test]
-fn node_of_level_4_gets_no_brief_message() {
-    let measure_message = |level| {
-        let mut net = Net::new(3);
-        net.machines[1].level = level;
-        (0..3).for_each(|host| net.start(host));
-        net.run_for(5 * MINUTE);
-        net.with_node(0, |node, now| {
-            let summary = node.cluster.layouts.summary();
-            let reply = node.cluster.membership.build_gossip_reply(host_id(1), now, summary);
-            let Ok(crate::rpc::Reply::Gossip(gossip)) = crate::rpc::decode_reply(&reply) else {
-                panic!("it is gossip")
-            };
-            (gossip.is_brief, gossip.peers.len(), gossip.info.network.lines.len())
-        })
-    };
-    assert_eq!([Level(4), Level(5)].map(measure_message), [(false, 1, 2), (true, 0, 0)]);
+fn gossip_omits_unchanged_peers_and_lines() {
+    let mut net = Net::running(3);
+    net.run_for(5 * MINUTE);
+    net.with_node(0, |node, now| {
+        let summary = node.cluster.layouts.summary();
+        let reply = node.cluster.membership.build_gossip_reply(host_id(1), now, summary);
+        let Ok(crate::rpc::Reply::Gossip(gossip)) = crate::rpc::decode_reply(&reply) else {
+            panic!("it is gossip")
+        };
+        assert!(gossip.is_brief && gossip.peers.is_empty() && gossip.info.network.lines.is_empty());
+    });
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mews_base::{
-    level::{Feature, Level},
+    level::{FULL_STOP_ADVICE, Level},
     time::Now,
 };
 
@@ -20,16 +20,17 @@ use crate::{
         gossip::MissingBlocks,
         jobs::CatchUpState,
     },
+    placement::lineage::Lineage,
     rpc::{self, Request},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 const OLD_LEVEL: Level = Level::OLDEST_PEER;
-/// The level of a release between the two others.
-const MIDDLE_LEVEL: Level = Level(3);
+/// The level of a release that is too old to be a peer.
+const OUTDATED_LEVEL: Level = Level(OLD_LEVEL.0 - 1);
 const NEW_LEVEL: Level = Level::CURRENT;
 
-/// Machines with the oldest release that may be a peer. The first three have a role.
+/// Machines with the previous release. The first three have a role.
 fn start_old_cluster(count: usize) -> Net {
     let mut net = Net::new(count);
     for host in 0..count {
@@ -58,7 +59,7 @@ fn list_levels(net: &Net, hosts: &[usize]) -> Vec<Level> {
 
 /// Why a host refuses an item of the new level.
 fn read_refusal(net: &Net, host: usize) -> String {
-    let checked = net.node(host).view().check_level(Feature::Relays.level());
+    let checked = net.node(host).view().check_level(NEW_LEVEL);
     checked.expect_err("the level is too low").to_string()
 }
 
@@ -94,9 +95,10 @@ fn level_rises_after_the_last_upgrade_and_survives_restarts() {
     install_release(&mut net, &[0, 1], NEW_LEVEL);
     assert!(net.is_mesh(&[0, 1, 2]));
     assert_eq!(list_levels(&net, &[0, 1, 2]), [OLD_LEVEL; 3]);
-    assert_eq!(net.machines[0].saved.layout, saved, "the release before has the same bytes");
-    let expected = format!("node {} runs 0.2.0; upgrade it first", name_host(2));
-    assert_eq!(read_refusal(&net, 0), format!("this feature needs 0.3.0 on all nodes: {expected}"));
+    assert_eq!(net.machines[0].saved.layout, saved, "the previous release has the same bytes");
+    let obstacle = format!("node {} runs {}; upgrade it first", name_host(2), OLD_LEVEL.release());
+    let expected = format!("this feature needs {} on all nodes: {obstacle}", NEW_LEVEL.release());
+    assert_eq!(read_refusal(&net, 0), expected);
     install_release(&mut net, &[2], NEW_LEVEL);
     assert_eq!(list_levels(&net, &[0, 1, 2]), [NEW_LEVEL; 3]);
     (0..3).for_each(|host| net.stop(host));
@@ -104,64 +106,74 @@ fn level_rises_after_the_last_upgrade_and_survives_restarts() {
     assert_eq!(list_levels(&net, &[1]), [NEW_LEVEL]);
 }
 
-#[test]
-fn level_rises_to_that_of_the_oldest_release_in_a_mixed_cluster() {
+/// Three stopped machines with the previous release, whose layout files name an outdated level.
+fn stop_outdated_cluster() -> Net {
     let mut net = start_old_cluster(3);
+    for host in 0..3 {
+        net.stop(host);
+        let mut lineage = read_saved_lineage(&net, host);
+        lineage.cap_levels(OUTDATED_LEVEL);
+        net.machines[host].saved.layout = Some(lineage.encode());
+    }
+    net
+}
+
+fn read_saved_lineage(net: &Net, host: usize) -> Lineage {
+    Lineage::decode(net.machines[host].saved.layout.as_deref().unwrap()).unwrap()
+}
+
+#[test]
+fn node_with_an_outdated_level_works_only_with_its_own_release() {
+    let mut net = stop_outdated_cluster();
+    (0..3).for_each(|host| net.start(host));
     install_release(&mut net, &[0], NEW_LEVEL);
-    install_release(&mut net, &[1], MIDDLE_LEVEL);
-    assert!(read_refusal(&net, 0).contains(&format!("{} runs 0.2.0", name_host(2))));
-    install_release(&mut net, &[2], NEW_LEVEL);
-    assert!(net.is_mesh(&[0, 1, 2]));
-    assert_eq!(list_levels(&net, &[0, 1, 2]), [MIDDLE_LEVEL; 3]);
-    install_release(&mut net, &[0], MIDDLE_LEVEL);
-    assert!(net.is_mesh(&[0, 1, 2]), "a node can go back");
-    install_release(&mut net, &[0, 1], NEW_LEVEL);
+    let status = net.node(0).status(net.clock(0));
+    for host in [1, 2] {
+        assert_eq!(net.node(0).link_to(host_id(host)), None);
+        let refusal = status.find_node(host_id(host)).unwrap().refusal.as_ref().unwrap();
+        assert!(refusal.contains(OLD_LEVEL.release()) && refusal.ends_with(FULL_STOP_ADVICE));
+    }
+    let skip = control::SkipDead { version: 1, nodes: vec![host_id(2)], missing_data: true };
+    let skipped = net.with_node(0, |node, now| node.control(now, skip));
+    assert!(matches!(skipped, Err(CommandError::RefusedMember(_))), "{skipped:?}");
+    install_release(&mut net, &[1, 2], NEW_LEVEL);
     assert_eq!(list_levels(&net, &[0, 1, 2]), [NEW_LEVEL; 3]);
 }
 
 #[test]
-fn cluster_below_the_level_of_its_release_is_upgraded_node_by_node() {
-    let mut net = start_old_cluster(3);
-    net.stop(2);
-    install_release(&mut net, &[0, 1], MIDDLE_LEVEL);
-    install_release(&mut net, &[0], NEW_LEVEL);
+fn outdated_cluster_uses_the_previous_level_without_recording_it() {
+    let mut net = stop_outdated_cluster();
+    net.machines.iter_mut().for_each(|machine| machine.level = NEW_LEVEL);
+    (0..2).for_each(|host| net.start(host));
+    net.run_for(30 * SECOND);
     assert!(net.is_mesh(&[0, 1]));
     assert_eq!(list_levels(&net, &[0, 1]), [OLD_LEVEL; 2]);
-    assert!(read_refusal(&net, 0).ends_with("is down; start it first"));
-    install_release(&mut net, &[1], NEW_LEVEL);
-    net.machines[2].level = NEW_LEVEL;
+    let saved = read_saved_lineage(&net, 0);
+    assert_eq!([saved.level(), saved.required_level()], [OUTDATED_LEVEL; 2]);
     net.start(2);
     net.run_until(30 * SECOND, |net| list_levels(net, &[0, 1, 2]) == [NEW_LEVEL; 3]);
 }
 
 #[test]
-#[ignore = "left to .ci/run"]
-fn cluster_of_the_previous_release_is_upgraded_from_each_level() {
-    let previous = Level(NEW_LEVEL.0 - 1);
-    for level in (OLD_LEVEL.0..=previous.0).map(Level) {
-        let mut net = start_old_cluster(3);
-        install_release(&mut net, &[0, 1, 2], level);
-        net.stop(2);
-        install_release(&mut net, &[0, 1], previous);
-        for host in [0, 1] {
-            install_release(&mut net, &[host], NEW_LEVEL);
-            assert!(net.is_mesh(&[0, 1]));
-            assert_eq!(list_levels(&net, &[0, 1]), [level; 2]);
-        }
-        net.machines[2].level = NEW_LEVEL;
-        net.start(2);
-        net.run_until(30 * SECOND, |net| list_levels(net, &[0, 1, 2]) == [NEW_LEVEL; 3]);
-    }
-}
-
-#[test]
 fn first_layout_of_two_releases_has_the_level_of_the_older_one() {
     let mut net = Net::new(3);
-    net.machines[2].level = MIDDLE_LEVEL;
+    net.machines[2].level = OLD_LEVEL;
     (0..3).for_each(|host| net.start(host));
     net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
     apply_layout(&mut net, 0, &[0, 1, 2], 3);
-    assert_eq!(net.node(0).lineage().level(), MIDDLE_LEVEL);
+    assert_eq!(net.node(0).lineage().level(), OLD_LEVEL);
+}
+
+#[test]
+fn first_layout_with_an_absent_node_has_the_level_of_the_previous_release() {
+    let mut net = Net::new(3);
+    (0..2).for_each(|host| net.start(host));
+    net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1]));
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    assert_eq!(net.node(0).lineage().level(), OLD_LEVEL);
+    net.machines[2].level = OLD_LEVEL;
+    net.start(2);
+    net.run_until(30 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
 }
 
 #[test]
@@ -261,7 +273,7 @@ fn try_to_join(net: &mut Net, host: usize, level: Level) -> String {
     assert_eq!(net.node(host).lineage().version(), 0, "it has got no layout");
     let status = net.node(0).status(net.clock(0));
     let node = status.nodes.iter().find(|node| node.id == host_id(host)).unwrap();
-    assert_eq!((node.up, node.version.as_deref()), (false, Some(level.release())));
+    assert_eq!((node.up, node.level), (false, Some(level)));
     node.refusal.clone().unwrap()
 }
 
@@ -270,8 +282,9 @@ fn a_node_below_the_level_cannot_join_until_its_upgrade() {
     let mut net = start_quickstart_mesh(2);
     let reason = try_to_join(&mut net, 1, OLD_LEVEL);
     let needed = NEW_LEVEL.release();
+    let old = OLD_LEVEL.release();
     let expected =
-        format!("runs 0.2.0, but this cluster needs {needed} or later; upgrade it first");
+        format!("runs {old}, but this cluster needs {needed} or later; upgrade it first");
     assert_eq!(reason, format!("node {} {expected}", name_host(1)));
     let stage = control::Stage {
         roles: vec![(host_id(1), Some(role_in_zone(1)))],
@@ -286,15 +299,16 @@ fn a_node_below_the_level_cannot_join_until_its_upgrade() {
 }
 
 #[test]
-fn a_node_of_the_first_release_is_refused_with_the_advice_to_stop_all() {
-    let mut net = start_old_cluster(4);
-    install_release(&mut net, &[0], NEW_LEVEL);
-    let reason = try_to_join(&mut net, 3, Level(1));
-    assert!(reason.contains("runs 0.1.0") && reason.contains("stop all nodes"), "{reason}");
+fn node_without_a_layout_refuses_releases_before_the_previous_one() {
+    let mut net = Net::running(2);
+    let reason = try_to_join(&mut net, 1, OUTDATED_LEVEL);
+    assert!(reason.contains(&format!("runs {}", OUTDATED_LEVEL.release())), "{reason}");
+    install_release(&mut net, &[1], OLD_LEVEL);
+    net.run_until(120 * SECOND, |net| net.is_mesh(&[0, 1]));
 }
 
 #[test]
-fn only_gossip_passes_until_the_release_of_a_peer_is_known() {
+fn only_gossip_passes_after_a_peer_has_gone_back_to_a_refused_release() {
     let mut node = crate::testing::create_single_node(Now::default());
     let now = Now::default();
     // As if its earlier process, of this release, had lost its power.

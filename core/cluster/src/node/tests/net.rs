@@ -217,13 +217,7 @@ impl Net {
             bootstrap: machine.bootstrap.clone(),
             saved: machine.saved.clone(),
         };
-        let mut node = crate::testing::create_idle_node(setup, now);
-        if machine.level == Level(1) {
-            // Its gossip is all that it has of release 0.1.0.
-            node.cluster.membership.info.handed_over = None;
-            node.cluster.membership.info.version = "0.1.0".to_owned();
-        }
-        machine.node = Some(node);
+        machine.node = Some(crate::testing::create_idle_node(setup, now));
         machine.update_timeout();
         machine.syncing = None;
     }

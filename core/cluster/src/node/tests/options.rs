@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use mews_base::level::Level;
-
 use super::{
     forks::start_cluster,
     net::{Net, host_id},
@@ -48,16 +46,6 @@ fn each_node_names_a_difference_until_it_ends() {
     assert_eq!([0, 1, 2].map(|host| find_difference(&net, host)), [None, None, None]);
     let peers = net.node(0).cluster.membership.peers.values();
     assert_eq!(peers.filter(|peer| peer.lacks_options).count(), 0, "values are not repeated");
-}
-
-#[test]
-fn a_node_of_an_earlier_release_differs_from_none() {
-    let mut net = Net::new(2);
-    net.machines[1].level = Level(4);
-    (0..2).for_each(|host| net.start(host));
-    net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1]));
-    limit_retention(&mut net, 0, 30);
-    assert_eq!([0, 1].map(|host| find_difference(&net, host)), [None, None]);
 }
 
 #[test]

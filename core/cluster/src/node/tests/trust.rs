@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use mews_base::level::Level;
-
 use super::{
     forks::{heal, set_cut, start_cluster},
     layouts::{role_in_zone, start_quickstart_mesh},
@@ -156,18 +154,6 @@ fn rival_ban_is_a_fork_until_the_operator_repeats_the_ban() {
     heal(&mut net);
     assert!(net.is_mesh(&[0, 1, 2]) && is_alone(&net, 3));
     assert_eq!(net.node(1).keyring(), net.node(2).keyring());
-}
-
-#[test]
-fn node_of_the_previous_release_can_be_banned_but_cannot_stay() {
-    let mut net = Net::new(3);
-    net.machines[2].level = Level(3);
-    (0..3).for_each(|host| net.start(host));
-    heal(&mut net);
-    assert!(ban_host(&mut net, 0, 1, &[0, 2]).unwrap_err().to_string().contains("upgrade it"));
-    ban_host(&mut net, 0, 2, &[0, 1]).unwrap();
-    heal(&mut net);
-    assert!(net.is_mesh(&[0, 1]) && is_alone(&net, 2));
 }
 
 #[test]

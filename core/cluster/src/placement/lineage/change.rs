@@ -128,7 +128,7 @@ impl Lineage {
 
 #[cfg(test)]
 mod tests {
-    use mews_base::{id::ClusterId, level::Level, time::Timestamp};
+    use mews_base::{id::ClusterId, time::Timestamp};
 
     use super::*;
     use crate::{
@@ -153,7 +153,6 @@ mod tests {
         let roles = zones.chars().enumerate().map(|(at, zone)| (node_id(at), build_role(zone)));
         let layout = solve::compute_layout(None, 1, roles.collect(), parameters).expect("a layout");
         let mut lineage = Lineage::new(ClusterId([1; 16]), layout);
-        lineage.raise_level(Level::CURRENT);
         finish_change(&mut lineage);
         lineage
     }
@@ -274,21 +273,12 @@ mod tests {
         let role = Role { zone: DEFAULT_ZONE.to_owned(), ..build_role('a') };
         let mut lineage =
             Lineage::new(ClusterId([1; 16]), Layout::single(node_id(0), role.clone()));
-        lineage.raise_level(Level::CURRENT);
         let find_holder = |lineage: &Lineage| Some(lineage.current()?.find_unchosen_holder()?.0);
         let roles = BTreeMap::from([(node_id(0), None), (node_id(1), Some(role))]);
         apply_change(&mut lineage, &Change { roles, ..Change::default() });
         assert_eq!(find_holder(&lineage), Some(node_id(1)));
         apply_change(&mut lineage, &Change { wanted_copies: Some(1), ..Change::default() });
         assert_eq!(find_holder(&lineage), None);
-    }
-
-    #[test]
-    fn a_cluster_below_level_5_stores_no_wish() {
-        let mut lineage = build_lineage("abc", Parameters::default());
-        lineage.cap_levels(Level(4));
-        let draft = lineage.draft_without(vec![node_id(2)]).expect("a layout");
-        assert_eq!(draft.layout.parameters.wanted, None);
     }
 
     #[test]

@@ -111,7 +111,7 @@ pub struct PendingStep {
 }
 
 impl Lineage {
-    /// The lineage of a new cluster with this first layout.
+    /// The lineage of a new cluster of this release, with this first layout.
     pub fn new(cluster: ClusterId, layout: Layout) -> Self {
         let version = layout.version;
         Self {
@@ -119,6 +119,8 @@ impl Lineage {
             layouts: BTreeMap::from([(version, Arc::new(layout))]),
             oldest_active: version,
             oldest_kept: version,
+            required_level: Level::CURRENT,
+            level: Level::CURRENT,
             ..Self::default()
         }
     }
@@ -200,9 +202,22 @@ impl Lineage {
         self.forced_version
     }
 
-    /// The level of the cluster: nodes may send and store its items.
+    /// The level that the cluster has recorded. Only the two steps of an upgrade raise it.
     pub fn level(&self) -> Level {
         self.level
+    }
+
+    /// The level whose items nodes may send and store. Never record it: a recorded level spreads to
+    /// all peers, which would then refuse their older peers for good.
+    pub fn usable_level(&self) -> Level {
+        self.level.max(Level::OLDEST_PEER)
+    }
+
+    /// Whether the cluster has recorded a lower level than that of the previous release. Its nodes
+    /// may then run releases that misread this one's rows, and even the previous release would pass
+    /// such rows on to them. Therefore this node works only with nodes of its own release.
+    pub fn is_level_outdated(&self) -> bool {
+        self.version() > 0 && self.level < Level::OLDEST_PEER
     }
 
     /// The level below which nodes are refused as peers. It rises before the [level](Self::level) does.

@@ -257,6 +257,8 @@ mod tests {
     /// A lineage with these versions, all in force.
     fn build_lineage(versions: &[u64]) -> Lineage {
         let mut lineage = Lineage::new(ClusterId([9; 16]), build_layout(versions[0]));
+        // The recorded encoding names no level.
+        lineage.cap_levels(Level::default());
         for version in versions {
             lineage.layouts.insert(*version, Arc::new(build_layout(*version)));
         }

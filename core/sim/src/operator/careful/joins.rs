@@ -244,15 +244,6 @@ impl CarefulOperator<'_> {
 
     fn request_role(&mut self, host: usize, join: &JoinProgress) -> Result<String, String> {
         let seed = self.operator.rng.seed();
-        let stress = &mut *self.operator.stress;
-        let view = stress.cluster.hosts[host].view().ok_or("the new node is down")?;
-        let (task, slot) = join::create_role_task(view, join, seed);
-        stress.cluster.start_task(host, task);
-        loop {
-            match slot.get() {
-                Some(answer) => return answer.clone(),
-                None => stress.step()?,
-            }
-        }
+        self.operator.stress.request_role(host, join, seed)
     }
 }
