@@ -86,16 +86,7 @@ jobs:
         run: shell-tokio/packaging/check-cluster.sh --no-build
 
   advisories:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo install --locked cargo-deny@0.19.0
-      - name: Check the dependencies against RustSec's advisories
-        run: cargo deny --locked check advisories
+    uses: ./.github/workflows/advisories.yml
 
   release:
     needs: [checks, packages, install, cluster, advisories]
