@@ -20,7 +20,7 @@ jobs:
       # The version of `rust-version` in Cargo.toml.
       RUSTUP_TOOLCHAIN: "1.100"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal

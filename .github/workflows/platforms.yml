@@ -19,7 +19,7 @@ jobs:
       # The version of `rust-version` in Cargo.toml.
       RUSTUP_TOOLCHAIN: "1.100"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
@@ -40,7 +40,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: docker build -f shell-tokio/packaging/Dockerfile -t mews .

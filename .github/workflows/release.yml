@@ -35,7 +35,7 @@ jobs:
           - { arch: armv7, target: armv7-unknown-linux-gnueabihf, compiler: crossbuild-essential-armhf }
           - { arch: armv6, target: arm-unknown-linux-gnueabi, compiler: crossbuild-essential-armel }
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag names the version
@@ -47,7 +47,7 @@ jobs:
           sudo apt-get install -y --no-install-recommends rpm qemu-user-static ${{ matrix.compiler }}
       - name: Build and test the packages, the image and the licence notices
         run: shell-tokio/packaging/build.sh ${{ matrix.arch }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-${{ matrix.arch }}
           # All jobs write the same bill of materials and notices.
@@ -58,7 +58,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # Git does not push from a shallow clone.
@@ -71,10 +71,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true
@@ -95,10 +95,10 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true
