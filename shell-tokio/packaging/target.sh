@@ -34,16 +34,11 @@ describe() {
   export arch="$1" daemon run deb rpm oci
 }
 
-# Whether rustup or Debian has installed Rust's library for the target.
-has_library() {
-  [ -d "$("${RUSTC:-rustc}" --print target-libdir --target "$target")" ]
-}
-
 # Prints why this machine cannot build for the architecture.
 obstacle() {
   has() { command -v "$1" > /dev/null; }
-  if ! has_library && [ ! -d /usr/lib/rustlib/src/rust/library ]; then
-    echo "no Rust library; run: rustup target add $target; or, if Debian has a new enough Rust: apt install cargo-web rust-web-src, or see debian-rust.sh"
+  if [ ! -d "$(rustc --print target-libdir --target "$target")" ]; then
+    echo "no Rust library; run: rustup target add $target"
   elif [ -n "$run" ] && ! has "$gcc-gcc"; then
     echo "no $gcc-gcc; on Debian, run: apt install gcc-$(echo "$gcc" | tr _ -)"
   elif [ -n "$run" ] && ! has "${run%% *}"; then
@@ -59,15 +54,10 @@ compile() {
   done
   set -- build --config $from/static.toml --profile "$profile" --locked --target "$target" "$@"
   [ -z "$run" ] || set -- "$@" --config "target.$target.linker='$gcc-gcc'"
-  if has_library; then
-    if [ -n "${records:-}" ]; then
-      set -- "$@" --config "target.$target.rustflags=['-Cprofile-generate=$records']"
-    elif [ -f "$profile_data" ]; then
-      set -- "$@" --config "target.$target.rustflags=['-Cprofile-use=$profile_data']"
-    fi
-    cargo "$@"
-  else
-    # Debian's compiler builds the library from its source.
-    env PATH="/usr/bin:$PATH" RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_STD=std,panic_unwind cargo "$@"
+  if [ -n "${records:-}" ]; then
+    set -- "$@" --config "target.$target.rustflags=['-Cprofile-generate=$records']"
+  elif [ -f "$profile_data" ]; then
+    set -- "$@" --config "target.$target.rustflags=['-Cprofile-use=$profile_data']"
   fi
+  cargo "$@"
 }

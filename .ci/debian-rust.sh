@@ -1,16 +1,16 @@
 #!/bin/sh
-# For Debian 12 where rustup cannot add a target: unpacks Debian's Rust compiler into target/tools, with the libraries for
-# further architectures, and prints its path. It installs nothing.
-#   RUSTC=$(debian-rust.sh arm64 armhf) build.sh
+# For the type check of .ci/release on Debian 12, where rustup cannot add a target: unpacks Debian's
+# Rust compiler and its library for ARMv7 into target/tools, and prints the compiler's path.
+# It installs nothing. That compiler is older than `rust-version`, so it builds no packages.
 set -eu
-cd "$(dirname "$0")/../.."
-dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools/debian-rust-$(echo "$*" | tr ' ' -)")
+cd "$(dirname "$0")/.."
+dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools/debian-rust-armhf")
 
 if [ ! -x "$dir/rustc" ]; then
   rm -rf "$dir"
   mkdir -p "$dir/apt/lists/partial"
   cd "$dir/apt"
-  set -- "$(dpkg --print-architecture)" "$@"
+  set -- "$(dpkg --print-architecture)" armhf
   architectures=$(echo "$*" | tr ' ' ,)
   # With package lists of its own, the machine needs no foreign architecture.
   run_apt() {
