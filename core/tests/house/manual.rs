@@ -9,17 +9,15 @@ use mews_core::level::Level;
 
 use crate::{list_sources, read_code};
 
-/// The pages and sections that released programs name.
-const LINKS_OF_EARLIER_RELEASES: [&str; 7] = [
-    // Messages of 0.2.0 and 0.3.0.
-    "docs/cluster.md#a-node-that-was-cut-off",
-    "docs/cluster.md#distant-sites",
-    "docs/upgrades.md",
-    // `mewsd config-reference` of 0.4.0 to 0.8.0.
+/// The pages and sections that the programs of the previous release name.
+const LINKS_OF_PREVIOUS_RELEASE: [&str; 5] = [
+    // An error of `mews backup`.
+    "docs/backup.md#off-site-and-cloud-backups",
+    // `mewsd config-reference`.
     "docs/alerts.md#mail",
     "docs/cluster.md#options-of-the-store",
     "docs/ports.md#one-public-port",
-    // The systemd unit of each release.
+    // The systemd unit.
     "CONFIGURATION.md",
 ];
 
@@ -80,9 +78,9 @@ fn links_lead_to_existing_pages_and_sections() {
 }
 
 #[test]
-fn links_that_earlier_releases_print_still_exist() {
+fn links_that_the_previous_release_prints_still_exist() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("CONFIGURATION.md");
-    for link in LINKS_OF_EARLIER_RELEASES {
+    for link in LINKS_OF_PREVIOUS_RELEASE {
         assert!(link_exists(&page, link), "keep {link}, at least with a link to its new place");
     }
 }
@@ -123,15 +121,16 @@ fn mentions_other_release(line: &str) -> bool {
 }
 
 #[test]
-fn only_the_upgrade_page_mentions_other_releases() {
+fn only_the_pages_on_upgrades_mention_other_releases() {
     assert!(mentions_other_release("It needs 0.3.0."));
     assert!(mentions_other_release("docker load -i mews-0.9.0-x86_64.image.tar"));
     assert!(!mentions_other_release(Level::CURRENT.release()));
     assert!(!mentions_other_release("Listen on 0.0.0.0:3900, with restic 0.14.0."));
 
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut pages = list_pages("docs");
-    pages.retain(|page| !page.ends_with("upgrades.md"));
+    let mut pages = ["docs", "architecture"].map(list_pages).concat();
+    // The page on levels describes the migrations of stored formats.
+    pages.retain(|page| !page.ends_with("upgrades.md") && !page.ends_with("levels.md"));
     pages.extend(["../README.md", "CONFIGURATION.md", "METRICS.md"].map(|name| core.join(name)));
     let mut remarks = Vec::new();
     for page in pages {
