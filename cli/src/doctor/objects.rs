@@ -35,27 +35,20 @@ fn list_page(session: &mut Session, query: &str) -> Result<HttpResponse, Request
     session.require(S3Request::bucket("GET").query(format!("list-type=2&{query}")))
 }
 
-fn parse_keys(page: &HttpResponse) -> Vec<String> {
+fn parse_keys(page: &HttpResponse) -> Result<Vec<String>, RequestError> {
     let text = page.text();
     let keys = text.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
-    keys.map(unescape_xml).collect()
+    keys.map(decode_text).collect()
 }
 
 /// The keys on the first page of a listing.
 fn list_keys(session: &mut Session, prefix: &str) -> Result<Vec<String>, RequestError> {
-    Ok(parse_keys(&list_page(session, &format!("prefix={}", uri_encode(prefix, false)))?))
+    parse_keys(&list_page(session, &format!("prefix={}", uri_encode(prefix, false)))?)
 }
 
-fn unescape_xml(text: &str) -> String {
-    let pairs = [
-        ("&lt;", "<"),
-        ("&gt;", ">"),
-        ("&quot;", "\""),
-        ("&#39;", "'"),
-        ("&apos;", "'"),
-        ("&amp;", "&"),
-    ];
-    pairs.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
+fn decode_text(text: &str) -> Result<String, RequestError> {
+    let decoded = quick_xml::escape::unescape(text);
+    Ok(decoded.map_err(|error| format!("the listing is not valid XML: {error}"))?.into_owned())
 }
 
 fn read_after_write(session: &mut Session) -> ProbeResult {
@@ -124,12 +117,13 @@ fn list_pages(session: &mut Session) -> ProbeResult {
             query += &format!("&continuation-token={}", uri_encode(token, false));
         }
         let response = list_page(session, &query)?;
-        let page = parse_keys(&response);
+        let page = parse_keys(&response)?;
         if page.len() > 3 {
             return Ok(Finding::ignored(format!("{} keys for max-keys=3", page.len())));
         }
         found.extend(page);
-        token = response.element("NextContinuationToken").as_deref().map(unescape_xml);
+        token =
+            response.element("NextContinuationToken").as_deref().map(decode_text).transpose()?;
         if token.is_none() {
             break;
         }
