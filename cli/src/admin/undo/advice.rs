@@ -3,17 +3,15 @@
 use mews_admin_api::{
     api::{
         GetClusterStatusResponse, HistoryEntry, ListHistoryRequest, OmissionReason, UndoPage,
-        UndoRequest, UndoResp,
+        UndoRequest,
     },
     call,
     node_names::NodeNames,
 };
 use mews_base::shell;
 
-use super::deletions::{
-    Choice, UNKNOWN_START, cover_group, fetch_bursts, list_groups, may_be_accident,
-};
-use crate::admin::{Client, Failure, find::fetch_status, value::format_time};
+use super::deletions::{UNKNOWN_START, fetch_bursts, may_be_accident};
+use crate::admin::{Client, value::format_time};
 
 /// A deletion that the operator may want to undo.
 #[derive(Clone, Copy, Debug)]
@@ -40,12 +38,8 @@ pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
         }
         return Some(format!("Deletions cannot be undone: a disk on {full} is nearly full."));
     };
-    let way = if undo.is_available {
-        ": `mews undo BUCKET`."
-    } else {
-        " with `mewsd export --at`. `mews undo` needs 0.6.0 on all nodes."
-    };
-    let mut line = format!("Deletions since {} can be undone{way}", format_time(since));
+    let mut line =
+        format!("Deletions since {} can be undone: `mews undo BUCKET`.", format_time(since));
     if !full.is_empty() {
         line += &format!(" A nearly full disk on {full} has shortened this period.");
     } else if undo.has_dropped_early {
@@ -63,7 +57,7 @@ pub fn describe_reach(status: &GetClusterStatusResponse) -> Option<String> {
 
 /// The lines that tell how to undo an accident. They are only a hint, so a failure leaves them out.
 pub fn advise_undo(client: &Client, accident: Accident<'_>) -> Vec<String> {
-    choose_advice(client, fetch_reach(client).as_ref(), accident, None)
+    choose_advice(client, accident, None)
 }
 
 /// The advice below the entries that `mews history` shows for a filter.
@@ -73,27 +67,20 @@ pub fn advise_after_history(
     shown: &[HistoryEntry],
 ) -> Vec<String> {
     let Some(last) = shown.iter().rfind(|entry| may_be_accident(entry)) else { return Vec::new() };
-    let reach = fetch_reach(client);
     // Groups have no cursor, so the time of the last entry stands for `--before`.
     let until = Some(last.time.clone());
     let filter = ListHistoryRequest { until, ..filter.clone() };
-    let choice = if let Ok(Some(menu)) = fetch_bursts(client, &filter) {
-        menu.choices.into_iter().next()
-    } else {
-        // A node before 0.6.0 makes no groups either.
-        let groups = list_groups(client, filter.clone()).unwrap_or_else(|_| shown.to_vec());
-        select_largest(&groups, reach.as_ref().and_then(find_oldest_time)).and_then(cover_group)
-    };
-    let Some(Choice { deletions, period }) = choice else { return Vec::new() };
-    let Some(bucket_id) = &deletions.bucket_id else { return Vec::new() };
+    let Ok(menu) = fetch_bursts(client, &filter) else { return Vec::new() };
+    let Some(burst) = menu.bursts.first() else { return Vec::new() };
+    let Some(bucket_id) = &burst.entry.bucket_id else { return Vec::new() };
     let accident = Accident {
         bucket_id,
-        bucket_name: deletions.bucket.as_deref(),
-        since: &period.since,
+        bucket_name: burst.entry.bucket.as_deref(),
+        since: &burst.since,
         prefix: filter.key.as_deref().or(filter.prefix.as_deref()),
     };
-    let mut lines = choose_advice(client, reach.as_ref(), accident, period.until.as_deref());
-    if period.is_start_unknown && !lines.is_empty() {
+    let mut lines = choose_advice(client, accident, Some(&burst.until));
+    if burst.is_start_unknown && !lines.is_empty() {
         lines.push(format!(
             "{UNKNOWN_START} To find the start, run `mews undo` without --since and --until."
         ));
@@ -101,40 +88,10 @@ pub fn advise_after_history(
     lines
 }
 
-/// `None` if the token may not read the status.
-fn fetch_reach(client: &Client) -> Option<UndoResp> {
-    fetch_status(client).ok()?.undo
-}
-
-/// Deletions from this time on are in a snapshot or in the trash.
-fn find_oldest_time(reach: &UndoResp) -> Option<&str> {
-    [&reach.since, &reach.trash_since].into_iter().flatten().map(String::as_str).min()
-}
-
-/// The last deletion is often harmless, such as that of a lock file. Of equal groups, the first is
-/// chosen, because its undo covers the later ones.
-fn select_largest<'a>(
-    groups: &'a [HistoryEntry],
-    oldest_time: Option<&str>,
-) -> Option<&'a HistoryEntry> {
-    // The times have one format, so their texts sort like them.
-    let is_reached = |group: &HistoryEntry| oldest_time.is_none_or(|at| at <= group.time.as_str());
-    let candidates = groups.iter().filter(|group| may_be_accident(group) && is_reached(group));
-    candidates.rev().max_by_key(|group| group.count.unwrap_or(1))
-}
-
-fn choose_advice(
-    client: &Client,
-    reach: Option<&UndoResp>,
-    accident: Accident<'_>,
-    until: Option<&str>,
-) -> Vec<String> {
-    if let Some(undo) = reach.filter(|undo| !undo.is_available) {
-        return advise_export(undo, accident);
-    }
+fn choose_advice(client: &Client, accident: Accident<'_>, until: Option<&str>) -> Vec<String> {
     // The name may mean another bucket by now, or be a local alias.
     for bucket in accident.bucket_name.into_iter().chain([accident.bucket_id]) {
-        let mut request = UndoRequest {
+        let request = UndoRequest {
             as_deleted: true,
             bucket: Some(bucket.to_owned()),
             since: accident.since.to_owned(),
@@ -143,13 +100,7 @@ fn choose_advice(
             dry_run: true,
             ..UndoRequest::default()
         };
-        let mut answer = client.post(call::UndoDeletions, &request);
-        if matches!(answer, Err(Failure::Api { status: 400, .. })) {
-            // A node before 0.9.0 refuses the field.
-            request.as_deleted = false;
-            answer = client.post(call::UndoDeletions, &request);
-        }
-        let page = answer.and_then(|json| json.parse());
+        let page = client.post(call::UndoDeletions, &request).and_then(|json| json.parse());
         let Some(page) = page.ok().filter(|page| page.bucket_id == accident.bucket_id) else {
             continue;
         };
@@ -166,13 +117,6 @@ fn choose_advice(
 fn is_promising(page: &UndoPage) -> bool {
     let has_new_objects = page.omitted.iter().any(|it| it.reason == OmissionReason::TooNew);
     page.deleted.objects > 0 || (page.next.is_some() && !has_new_objects)
-}
-
-fn advise_export(undo: &UndoResp, accident: Accident<'_>) -> Vec<String> {
-    if undo.since.as_deref().is_none_or(|oldest| oldest > accident.since) {
-        return Vec::new();
-    }
-    format_export(accident.bucket_id, accident.since)
 }
 
 /// The command for a request. It never has `--allow-access`: each run asks for that anew.
@@ -202,18 +146,6 @@ pub(super) fn format_times(request: &UndoRequest) -> String {
     flags
 }
 
-/// Names no node: the one with the oldest snapshot may have been off, and lack most objects.
-pub(super) fn format_export(bucket: &str, since: &str) -> Vec<String> {
-    let introduction = "`mews undo` needs 0.6.0 on all nodes. Until then, run these commands with \
-                        a new directory DIR, on a node that was up during the day before the \
-                        deletion:";
-    vec![
-        introduction.to_owned(),
-        format!("  mewsd export DIR --at {since} --bucket {}", shell::quote(bucket)),
-        "  mews restore DIR".to_owned(),
-    ]
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -224,20 +156,19 @@ mod tests {
     const OLDEST: &str = "2026-03-02T03:00:00.000Z";
 
     #[test]
-    fn status_names_the_way_that_works() {
+    fn status_names_the_reach_of_the_undo() {
         let describe = |undo: Value| {
-            let nodes = json!([{ "id": "aa", "hostname": "attic" }]);
+            let nodes = json!([{ "id": "aa", "hostname": "attic", "displayName": "attic" }]);
             describe_reach(&sample(&json!({ "nodes": nodes, "undo": undo }))).unwrap_or_default()
         };
         assert_eq!(
-            describe(json!({ "trashSince": OLDEST, "trashBytes": 12, "isAvailable": true })),
+            describe(json!({ "trashSince": OLDEST, "trashBytes": 12 })),
             "Deletions since 2026-03-02T03:00:00Z can be undone: `mews undo BUCKET`."
         );
         let later = "2026-03-03T00:00:00.000Z";
         for (undo, part) in [
             (json!({ "since": OLDEST, "trashSince": later }), "go back to 2026-03-02T03:00:00Z"),
-            (json!({ "since": OLDEST, "isAvailable": true }), "less than a day old may not"),
-            (json!({ "since": OLDEST }), "with `mewsd export --at`. `mews undo` needs 0.6.0"),
+            (json!({ "since": OLDEST }), "less than a day old may not"),
             (json!({ "since": OLDEST, "nearlyFullNodes": ["aa"] }), "on attic has shortened"),
             (json!({ "trashSince": OLDEST, "hasDroppedEarly": true }), "were purged early"),
             (json!({ "nearlyFullNodes": ["aa"] }), "cannot be undone: a disk on attic"),
@@ -245,32 +176,7 @@ mod tests {
             let line = describe(undo);
             assert!(line.contains(part), "{line}");
         }
-        assert_eq!(describe(json!({ "isAvailable": true })), "");
-    }
-
-    #[test]
-    fn export_is_advised_only_within_the_reach_of_snapshots() {
-        let advise = |oldest: Option<&str>, since: &str| {
-            let accident = Accident { bucket_id: "ab", bucket_name: None, since, prefix: None };
-            advise_export(&sample(&json!({ "since": oldest })), accident)
-        };
-        let lines = advise(Some(OLDEST), "2026-03-02T12:00:00Z");
-        assert_eq!(lines[1], "  mewsd export DIR --at 2026-03-02T12:00:00Z --bucket ab");
-        assert!(advise(Some(OLDEST), "2026-03-01T12:00:00Z").is_empty());
-        assert!(advise(None, "2026-03-02T12:00:00Z").is_empty());
-    }
-
-    #[test]
-    fn advice_takes_the_beginning_of_the_largest_deletion_within_reach() {
-        let groups: Vec<HistoryEntry> = sample(&json!([
-            { "kind": "deletion", "time": "2026-03-01T10:00:00.000Z", "count": 900 },
-            { "kind": "deletion", "time": "2026-03-02T09:00:00.000Z", "count": 800, "actorKind": "lifecycle" },
-            { "kind": "deletion", "time": "2026-03-02T10:20:00.000Z", "count": 10, "firstTime": "2026-03-02T10:00:00.500Z" },
-            { "kind": "deletion", "time": "2026-03-02T11:00:00.000Z", "count": 10 },
-            { "kind": "deletion", "time": "2026-03-02T12:00:00.000Z" },
-        ]));
-        let choice = select_largest(&groups, Some(OLDEST)).and_then(cover_group).unwrap();
-        assert_eq!(choice.period.since, "2026-03-02T09:59:00Z");
+        assert_eq!(describe(json!({})), "");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Finds the times of an accident in the history, and shows the menu. The node chooses its bursts.
 
 use mews_admin_api::{
-    api::{DeletionBurst, HistoryEntry, ListHistoryRequest, UndoRequest},
+    api::{DeletionBurst, HistoryEntry, ListHistoryRequest, ListHistoryResponse, UndoRequest},
     call,
 };
 use mews_base::{date, time::Timestamp};
@@ -24,12 +24,6 @@ use crate::{
     times::format_with_age,
 };
 
-/// The length of the menu if the nodes find no bursts.
-const GROUPS_MAX: usize = 5;
-
-const NO_BURSTS: &str = "Undoing a single burst of deletions from the menu needs 0.8.0 on all \
-                         nodes.";
-
 pub(super) const UNKNOWN_START: &str =
     "The start of these deletions is no longer in the history, so they may have begun earlier.";
 
@@ -44,25 +38,9 @@ pub(super) struct Period {
     pub is_start_unknown: bool,
 }
 
-/// Deletions that one undo brings back.
-pub(super) struct Choice {
-    pub deletions: HistoryEntry,
-    pub period: Period,
-}
-
 /// The `--since` that covers a deletion at this time.
 pub fn subtract_margin(deleted_at: Timestamp) -> String {
     format_time(&date::to_iso8601(deleted_at.before(DeletionBurst::MARGIN)))
-}
-
-/// The undo of a group and of all later deletions.
-pub(super) fn cover_group(group: &HistoryEntry) -> Option<Choice> {
-    let first_time = group.first_time.as_ref().unwrap_or(&group.time);
-    let since = subtract_margin(date::parse_iso8601(first_time.as_bytes())?);
-    Some(Choice {
-        deletions: group.clone(),
-        period: Period { since, until: None, is_start_unknown: false },
-    })
 }
 
 /// The work of a lifecycle rule is no accident, and an undo leaves it alone.
@@ -70,63 +48,13 @@ pub(super) fn may_be_accident(entry: &HistoryEntry) -> bool {
     entry.kind == EntryKind::Deletion.name() && entry.actor_kind != ActorKind::Lifecycle.name()
 }
 
-/// The groups of deletions that match a filter, oldest first.
-pub(super) fn list_groups(
-    client: &Client,
-    filter: ListHistoryRequest,
-) -> Result<Vec<HistoryEntry>, Failure> {
-    let request = ListHistoryRequest {
-        kind: Some(EntryKind::Deletion.name().to_owned()),
-        before: None,
-        limit: Some(ListHistoryRequest::LIMIT_MAX),
-        group: true,
-        ..filter
-    };
-    let mut groups = client.post(call::ListHistory, &request)?.parse()?.entries;
-    groups.retain(may_be_accident);
-    Ok(groups)
-}
-
-pub(super) struct Menu {
-    pub choices: Vec<Choice>,
-    /// Sentences about deletions that the choices may lack or include.
-    warnings: Vec<String>,
-    expiries: Option<DeletionBurst>,
-}
-
-/// The largest bursts that match a filter, and then the newest. `None` if a node is older than 0.8.0.
+/// The largest bursts that match a filter, and then the newest.
 pub(super) fn fetch_bursts(
     client: &Client,
     filter: &ListHistoryRequest,
-) -> Result<Option<Menu>, Failure> {
+) -> Result<ListHistoryResponse, Failure> {
     let request = ListHistoryRequest { before: None, bursts: true, ..filter.clone() };
-    let answer = match client.post(call::ListHistory, &request) {
-        // An old node refuses the field with 400, and a new one with old peers with 501.
-        Err(Failure::Api { status: 400 | 501, .. }) => return Ok(None),
-        answer => answer?.parse()?,
-    };
-    let choices = answer.bursts.into_iter().map(|burst| Choice {
-        deletions: burst.entry,
-        period: Period {
-            since: burst.since,
-            until: Some(burst.until),
-            is_start_unknown: burst.is_start_unknown,
-        },
-    });
-    Ok(Some(Menu {
-        choices: choices.collect(),
-        warnings: answer.warnings,
-        expiries: answer.expiries,
-    }))
-}
-
-fn fetch_menu(client: &Client, filter: ListHistoryRequest) -> Result<Menu, Failure> {
-    if let Some(menu) = fetch_bursts(client, &filter)? {
-        return Ok(menu);
-    }
-    let groups = list_groups(client, filter)?;
-    let choices = groups.iter().rev().filter_map(cover_group).take(GROUPS_MAX).collect();
-    Ok(Menu { choices, warnings: vec![NO_BURSTS.to_owned()], expiries: None })
+    client.post(call::ListHistory, &request)?.parse()
 }
 
 /// Lets the operator choose among the deletions in a bucket.
@@ -141,14 +69,15 @@ pub(super) fn ask_for_period(client: &Client, wanted: &UndoRequest) -> Result<Pe
         prefix: prefix.map(str::to_owned),
         ..ListHistoryRequest::default()
     };
-    let Menu { choices, warnings, expiries } = fetch_menu(client, filter).map_err(|failure| {
+    let history = fetch_bursts(client, &filter).map_err(|failure| {
         Failure::Failed(format!("cannot read the history: {failure}\nInstead, {SINCE_ADVICE}"))
     })?;
+    let ListHistoryResponse { bursts, warnings, expiries, .. } = history;
     terminal::print_to_stderr(&warnings.iter().fold(Page::new(), Page::warning));
     let place = format!("{bucket}{}", describe_prefix(prefix));
     let expiries = expiries.map(|expiries| describe_expiries(expiries, bucket, wanted));
     let overwrites = advise_on_overwrites(bucket, prefix);
-    let Some(first) = choices.first() else {
+    if bursts.is_empty() {
         if let Some(line) = expiries {
             return Err(Failure::Usage(format!(
                 "the history shows only lifecycle expirations in {place}\n{line}\n{overwrites}"
@@ -158,21 +87,21 @@ pub(super) fn ask_for_period(client: &Client, wanted: &UndoRequest) -> Result<Pe
         lines.extend(prefix.map(|prefix| advise_on_prefix(bucket, prefix)));
         lines.push(overwrites);
         return Err(Failure::Usage(lines.join("\n")));
-    };
-    let (heading, question) = match first.period.until {
-        Some(_) => ("Largest and most recent deletions", "Undo which one? "),
-        None => ("Most recent deletions", "Undo which one (and all later ones)? "),
-    };
-    let heading = Page::new().line(format!("{heading} in {place}:"));
-    let menu = heading.lines(format_choices(&choices)).lines(expiries).line(overwrites);
+    }
+    let heading = Page::new().line(format!("Largest and most recent deletions in {place}:"));
+    let menu = heading.lines(format_bursts(&bursts)).lines(expiries).line(overwrites);
     terminal::print_to_stderr(&menu);
     loop {
-        let answer = ask_for_line(question).ok_or_else(abort)?;
+        let answer = ask_for_line("Undo which one? ").ok_or_else(abort)?;
         let index = answer.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        if let Some(choice) = index.and_then(|index| choices.get(index)) {
-            return Ok(choice.period.clone());
+        if let Some(burst) = index.and_then(|index| bursts.get(index)) {
+            return Ok(Period {
+                since: burst.since.clone(),
+                until: Some(burst.until.clone()),
+                is_start_unknown: burst.is_start_unknown,
+            });
         }
-        terminal::print_message(&format!("Enter a number from 1 to {}.", choices.len()));
+        terminal::print_message(&format!("Enter a number from 1 to {}.", bursts.len()));
     }
 }
 
@@ -195,13 +124,13 @@ fn describe_expiries(expiries: DeletionBurst, bucket: &str, wanted: &UndoRequest
     )
 }
 
-fn format_choices(choices: &[Choice]) -> Vec<String> {
+fn format_bursts(bursts: &[DeletionBurst]) -> Vec<String> {
     // The times have one format, so their texts sort like them.
-    let newest = choices.iter().map(|choice| &choice.deletions.time).max();
-    let lines = choices.iter().zip(1..).map(|(Choice { deletions, period }, number)| {
-        let mark = if Some(&deletions.time) == newest { "  (newest)" } else { "" };
-        let loss = if period.is_start_unknown { "  (start no longer in the history)" } else { "" };
-        format!("  {number}  {}{mark}{loss}", format_deletions(deletions))
+    let newest = bursts.iter().map(|burst| &burst.entry.time).max();
+    let lines = bursts.iter().zip(1..).map(|(burst, number)| {
+        let mark = if Some(&burst.entry.time) == newest { "  (newest)" } else { "" };
+        let loss = if burst.is_start_unknown { "  (start no longer in the history)" } else { "" };
+        format!("  {number}  {}{mark}{loss}", format_deletions(&burst.entry))
     });
     lines.collect()
 }

@@ -19,10 +19,7 @@ pub(super) use advice::{Accident, advise_after_history, advise_undo, describe_re
 pub use args::UndoArgs;
 pub(super) use deletions::subtract_margin;
 use deletions::{Period, UNKNOWN_START};
-use mews_admin_api::{
-    api::{ErrorCode, UndoPage, UndoRequest, UndoTargetState},
-    call,
-};
+use mews_admin_api::api::{UndoPage, UndoRequest, UndoTargetState};
 use mews_base::date;
 use pages::{Printer, Sums, read_pages};
 pub(super) use pause::describe_pause;
@@ -40,10 +37,6 @@ use crate::{page::Page, terminal::StatusLine};
 
 /// The characters of the progress bar.
 const BAR_WIDTH: u64 = 20;
-
-const NO_AS_DELETED: &str = "This node is older than 0.9.0 and does not support --as-deleted. \
-                             Objects will be restored as they were at the start of the period, \
-                             without later changes.";
 
 const WITH_OVERWRITE: &str =
     "With --overwrite, objects are restored as they were at the start of the period.";
@@ -125,11 +118,11 @@ impl Mode {
 
 fn plan_and_undo(
     client: &Client,
-    mut wanted: UndoRequest,
+    wanted: UndoRequest,
     mode: Mode,
     printer: Printer,
 ) -> Result<Output, Failure> {
-    let (mut request, mut plan) = show_plan(client, &mut wanted, mode, printer)?;
+    let (mut request, mut plan) = show_plan(client, &wanted, mode, printer)?;
     if mode.is_dry_run {
         return Ok(report_outcome(client, &request, &plan, None, 0, mode));
     }
@@ -180,29 +173,20 @@ fn plan_and_undo(
     Ok(report_outcome(client, &request, &plan, work.as_ref(), total, mode))
 }
 
-/// Makes and prints the plan, and returns it with its request. At a node before 0.9.0, the menu's `wanted` loses `as_deleted`.
+/// Makes and prints the plan, and returns it with its request.
 fn show_plan(
     client: &Client,
-    wanted: &mut UndoRequest,
+    wanted: &UndoRequest,
     mode: Mode,
     printer: Printer,
 ) -> Result<(UndoRequest, Sums), Failure> {
     let mut notes = Page::new();
     let mut request = wanted.clone();
-    let mut plan = make_plan(client, &mut request, mode.is_dry_run, printer);
-    if plan.as_ref().is_err_and(is_bad_request) && wanted.as_deleted && !mode.has_as_deleted_flag {
-        // Behind a load balancer, any page can reach an old node. All pages need one meaning, so the plan begins again.
-        wanted.as_deleted = false;
-        request = wanted.clone();
-        plan = make_plan(client, &mut request, mode.is_dry_run, printer);
-        notes = notes.warning(NO_AS_DELETED);
-    } else if mode.is_from_menu && wanted.overwrite && !wanted.as_deleted {
+    let plan = make_plan(client, &mut request, mode.is_dry_run, printer)?;
+    if mode.is_from_menu && wanted.overwrite && !wanted.as_deleted {
         notes = notes.line(WITH_OVERWRITE);
     }
     let bucket = wanted.bucket.as_deref().unwrap_or_default();
-    let plan = plan
-        .map_err(|failure| explain_refused_flag(client, failure, wanted))
-        .map_err(|failure| add_export_advice(failure, bucket, &wanted.since))?;
     if mode.is_from_menu {
         notes = notes.line(format!("Equivalent command: {}", advice::format_undo(bucket, wanted)));
     }
@@ -266,7 +250,7 @@ fn make_plan(
         printer.print_exceptions(page, &Sums::default())
     })?;
     let exceeds_quota = plan.quota_room.is_some_and(|room| !room.admits_growth(plan.growth));
-    let must_skip = exceeds_quota && plan.short_lived.objects > 0 && plan.supports_until;
+    let must_skip = exceeds_quota && plan.short_lived.objects > 0;
     request.skip_short_lived |= must_skip;
     if must_skip || (has_quota && lists_keys) {
         return sum_plan(client, request, print_keys);
@@ -288,41 +272,6 @@ fn sum_plan(
         Ok(())
     })?;
     Ok(plan)
-}
-
-fn is_bad_request(failure: &Failure) -> bool {
-    matches!(failure, Failure::Api { status: 400, .. })
-}
-
-/// An old node refuses `until` and `as_deleted` like any invalid request. A dry run without both shows whether that is the cause.
-fn explain_refused_flag(client: &Client, failure: Failure, dry_run: &UndoRequest) -> Failure {
-    if (dry_run.until.is_none() && !dry_run.as_deleted) || !is_bad_request(&failure) {
-        return failure;
-    }
-    let request = UndoRequest { until: None, as_deleted: false, ..dry_run.clone() };
-    match client.post(call::UndoDeletions, &request).and_then(|json| json.parse()) {
-        Ok(_) if dry_run.as_deleted => Failure::failed(
-            "--as-deleted needs 0.9.0 on this node; nothing was changed. Upgrade the node, or omit \
-             --as-deleted to restore objects as they were at --since",
-        ),
-        Ok(page) if page.supports_until => failure,
-        Ok(_) => Failure::failed(
-            "--until needs 0.8.0 on this node; nothing was changed. Upgrade the node, or omit \
-             --until, in which case all later deletions are undone as well",
-        ),
-        Err(other_failure) => other_failure,
-    }
-}
-
-/// A cluster with a node before 0.6.0 has only the export. The error names the node to upgrade.
-fn add_export_advice(failure: Failure, bucket: &str, since: &str) -> Failure {
-    let is_too_old = matches!(failure, Failure::Api { status: 501, .. })
-        || failure.has_code(ErrorCode::NoSuchCall);
-    if !is_too_old {
-        return failure;
-    }
-    let advice = advice::format_export(bucket, since).join("\n");
-    failure.map_reason(|reason| format!("{reason}\n{advice}"))
 }
 
 /// `--yes` does not answer this question.
@@ -527,19 +476,6 @@ mod tests {
             let reason = describe_missing_snapshots(&plan, "--since 2026-01-02T03:04:05Z");
             assert!(reason.contains(advice), "{reason}");
             assert!(reason.contains("--since 2026-01-02T03:04:05Z"), "{reason}");
-        }
-    }
-
-    #[test]
-    fn only_the_refusal_of_an_earlier_release_advises_the_export() {
-        for (status, code, is_advised) in [
-            (501, ErrorCode::NotImplemented, true),
-            (400, ErrorCode::NoSuchCall, true),
-            (404, ErrorCode::NoSuchBucket, false),
-        ] {
-            let failure = Failure::Api { status, code, refusal: None, message: "no".to_owned() };
-            let text = add_export_advice(failure, "photos", "2026-03-02T12:00:00Z").to_string();
-            assert_eq!(text.contains("mewsd export DIR --at 2026"), is_advised, "{text}");
         }
     }
 }

@@ -9,9 +9,6 @@ use crate::admin::value::format_count;
 const ADVICE: &str = "If you suspect ransomware, open the objects below and run the first command \
                       whose object is damaged, which also reverts later edits and deletions:";
 
-const UNKNOWN_COUNT: &str =
-    "This plan cannot show when objects were overwritten because a node is older than 0.10.0.";
-
 /// The commands are aligned behind labels up to this length. One long key must not move them all.
 const LABEL_WIDTH_MAX: usize = 50;
 
@@ -32,10 +29,9 @@ pub(super) fn describe_planned(
 ) -> Vec<String> {
     let kept = &plan.kept_overwrites;
     match kept.count_objects() {
-        None => describe_unknown(plan),
-        Some(0) if is_dry_run => describe_absence(plan),
-        Some(0) => Vec::new(),
-        Some(total) => {
+        0 if is_dry_run => describe_absence(plan),
+        0 => Vec::new(),
+        total => {
             let objects = format_count(total, "object", "objects");
             let hours =
                 if is_dry_run { kept.list_hours() } else { kept.select_hours(&request.since) };
@@ -59,7 +55,7 @@ pub(super) fn describe_earlier_gap(plan: &Sums) -> Option<String> {
 
 /// The total after the work. `request` is that of the plan.
 pub(super) fn describe_remaining(work: &Sums, plan: &Sums, request: &UndoRequest) -> Vec<String> {
-    let Some(total @ 1..) = work.kept_overwrites.count_objects() else { return Vec::new() };
+    let total @ 1.. = work.kept_overwrites.count_objects() else { return Vec::new() };
     let objects = format_count(total, "object still has", "objects still have");
     let sentence = format!("{objects} contents that replaced earlier ones");
     // In a bucket that the work has created, the plan's commands could replace nothing. And the
@@ -83,20 +79,6 @@ fn describe_absence(plan: &Sums) -> Vec<String> {
                     from the menu to see earlier overwrites.";
         lines.push(line.to_owned());
     }
-    lines
-}
-
-/// Release 0.9.0 has only a time that may be that of an earlier undo, so no command is printed.
-fn describe_unknown(plan: &Sums) -> Vec<String> {
-    let mut lines = Vec::new();
-    if plan.rewritten > 0 {
-        lines.push(format!(
-            "Created since then and later overwritten: {}. The earlier contents need a later \
-             --since.",
-            format_count(plan.rewritten, "object", "objects")
-        ));
-    }
-    lines.push(UNKNOWN_COUNT.to_owned());
     lines
 }
 
@@ -201,14 +183,5 @@ mod tests {
         }
         let line = describe_earlier_gap(&plan).unwrap();
         assert!(line.contains("a gap up to 2026-03-02T05:00:00Z"), "{line}");
-    }
-
-    #[test]
-    fn page_of_an_old_node_gives_no_total_and_no_command() {
-        let mut plan = sum_hours(&json!({ "id": "ab", "state": "same" }), &[3]);
-        plan.add_page(sample(&json!({})));
-        assert_eq!(describe_planned(&plan, &build_request(), true), [UNKNOWN_COUNT]);
-        assert!(describe_remaining(&plan, &plan, &build_request()).is_empty());
-        assert_eq!(json!(plan)["keptOverwrites"], Value::Null);
     }
 }

@@ -72,7 +72,7 @@ mod tests {
                  recovery. It is also kept until the recovery of attic has ended.",
             ),
         ] {
-            let nodes = json!([{ "id": "aa", "hostname": "attic" }]);
+            let nodes = json!([{ "id": "aa", "hostname": "attic", "displayName": "attic" }]);
             let problems = json!([{ "code": "data-loss" }]);
             let status = sample(&json!({ "nodes": nodes, "problems": problems, "undo": undo }));
             assert_eq!(describe_pause(&status), Some(format!("Deleted data is kept {line}")));

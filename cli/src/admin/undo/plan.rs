@@ -59,17 +59,12 @@ pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
         "Nothing can be restored within the current quota."
     } else if plan.deleted_later + plan.overwritten_later > 0 {
         "Nothing to restore with this --until."
-    } else if count_kept_overwrites(plan) > 0 {
+    } else if plan.kept_overwrites.count_objects() > 0 {
         "Nothing to restore in this period. To revert overwrites, use an earlier or later --since; \
          see above."
     } else {
         "There is nothing to restore."
     }
-}
-
-/// A node before 0.10.0 counts only the overwrites of the objects that are newer than `--since`.
-fn count_kept_overwrites(plan: &Sums) -> u64 {
-    plan.kept_overwrites.count_objects().unwrap_or(plan.rewritten)
 }
 
 /// Never "the original contents": an attack may have begun before the period.
@@ -112,7 +107,7 @@ fn describe_fruitless_prefix(plan: &Sums, request: &UndoRequest) -> Option<Strin
     let changed = plan.deleted.objects + plan.overwritten.objects + plan.written;
     let left_out = plan.omitted_objects + plan.skipped.objects + plan.expired;
     let at_other_times = plan.deleted_earlier + plan.deleted_later + plan.overwritten_later;
-    if changed + left_out + at_other_times + count_kept_overwrites(plan) > 0 {
+    if changed + left_out + at_other_times + plan.kept_overwrites.count_objects() > 0 {
         return None;
     }
     Some(advise_on_prefix(request.bucket.as_deref().unwrap_or(&plan.bucket_id), prefix))
@@ -156,7 +151,7 @@ fn describe_short_lived(plan: &Sums, request: &UndoRequest, is_from_menu: bool) 
     if unnamed > 0 {
         lines.push(format!("  and {unnamed} more (use --dry-run to list them)"));
     }
-    if request.until.is_none() && plan.supports_until && !is_from_menu {
+    if request.until.is_none() && !is_from_menu {
         let line = "To undo a single burst of deletions, omit --since and choose it from the menu.";
         lines.push(line.to_owned());
     }
@@ -204,10 +199,6 @@ pub(super) fn describe_changed(plan: &Sums, request: &UndoRequest) -> Vec<String
     let contents = name_contents_at_start(request);
     let fate = match (plan.changed, plan.outdated) {
         (0, 0) => return Vec::new(),
-        // A node before 0.9.0 marks no object, and has no --as-deleted.
-        (0, _) if plan.changed_keys.is_empty() => format!(
-            "The {contents} will be restored. For the newest contents, use a later --since."
-        ),
         (0, _) => {
             format!("The {contents} will be restored. For the newest contents, add --as-deleted.")
         }
@@ -379,7 +370,6 @@ pub(super) fn format_access_question(plan: &Sums) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mews_admin_api::api::UndoPage;
     use serde_json::{Value, json};
 
     use super::*;
@@ -387,7 +377,7 @@ mod tests {
 
     fn render_plan(page: &Value) -> String {
         let mut plan = Sums::default();
-        plan.add_page(UndoPage { kept_overwrites: Some(Vec::new()), ..sample(page) });
+        plan.add_page(sample(page));
         let since = "2026-03-02T12:00:00.000Z".to_owned();
         describe_plan(&plan, &UndoRequest { since, ..UndoRequest::default() }, Mode::default())
             .render(Screen::default())
@@ -397,7 +387,7 @@ mod tests {
     fn one_new_object_gets_one_sentence_unless_it_is_public() {
         let render = |is_public: bool| {
             render_plan(&json!({
-                "target": { "id": "ab", "state": "same" }, "hasTrash": true, "supportsUntil": true,
+                "target": { "id": "ab", "state": "same" }, "hasTrash": true,
                 "deleted": { "objects": 1, "bytes": 6 }, "shortLived": { "objects": 1 },
                 "returning": [{ "key": "a", "isShortLived": true, "isPublic": is_public }],
             }))

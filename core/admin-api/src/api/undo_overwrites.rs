@@ -93,9 +93,8 @@ impl OverwriteHour {
 /// The sum of [`UndoPage::kept_overwrites`] over all pages. Serialized like that field.
 #[derive(Clone, Debug, Default)]
 pub struct KeptOverwrites {
-    hours: BTreeMap<u64, HourSum>,
-    /// A page came from a node before 0.10.0, so any count or time could be wrong.
-    is_unknown: bool,
+    /// By the date and the hour, such as `2026-01-31T12`.
+    hours: BTreeMap<String, HourSum>,
 }
 
 #[derive(Clone, Debug)]
@@ -107,18 +106,12 @@ struct HourSum {
 
 impl KeptOverwrites {
     pub fn add_page(&mut self, page: &UndoPage) {
-        match &page.kept_overwrites {
-            Some(hours) => hours.iter().for_each(|hour| self.add_hour(hour)),
-            None => self.is_unknown = true,
-        }
+        page.kept_overwrites.iter().flatten().for_each(|hour| self.add_hour(hour));
     }
 
     fn add_hour(&mut self, added: &OverwriteHour) {
-        let Some(first) = date::parse_iso8601(added.first.as_bytes()) else {
-            self.is_unknown = true;
-            return;
-        };
-        let sum = self.hours.entry(find_hour(first)).or_insert_with(|| HourSum {
+        let date_and_hour = added.first.split(':').next().unwrap_or_default();
+        let sum = self.hours.entry(date_and_hour.to_owned()).or_insert_with(|| HourSum {
             hour: OverwriteHour { objects: 0, ..added.clone() },
             key_weight: 0,
         });
@@ -133,19 +126,12 @@ impl KeptOverwrites {
         }
     }
 
-    /// `None` if a page had no count.
-    pub fn count_objects(&self) -> Option<u64> {
-        if self.is_unknown {
-            return None;
-        }
-        Some(self.hours.values().map(|sum| sum.hour.objects).sum())
+    pub fn count_objects(&self) -> u64 {
+        self.hours.values().map(|sum| sum.hour.objects).sum()
     }
 
-    /// The lines of a dry run: all hours, oldest first. Empty if the count is unknown.
+    /// The lines of a dry run: all hours, oldest first.
     pub fn list_hours(&self) -> Vec<&OverwriteHour> {
-        if self.is_unknown {
-            return Vec::new();
-        }
         self.hours.values().map(|sum| &sum.hour).collect()
     }
 
@@ -165,9 +151,6 @@ impl KeptOverwrites {
 
 impl Serialize for KeptOverwrites {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.is_unknown {
-            return serializer.serialize_none();
-        }
         self.list_hours().serialize(serializer)
     }
 }
@@ -198,7 +181,7 @@ mod tests {
         for minutes in [&[59, 61][..], &[32, 30, 31], &[], &[5]] {
             kept.add_page(&build_page(minutes));
         }
-        assert_eq!(kept.count_objects(), Some(6));
+        assert_eq!(kept.count_objects(), 6);
         assert_eq!(kept.list_hours(), [&build_hour(5, 5, "31"), &build_hour(1, 61, "61")]);
     }
 

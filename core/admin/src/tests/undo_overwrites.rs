@@ -12,7 +12,6 @@ impl Store {
     fn list_overwrite_hours(&mut self, options: Value) -> Vec<OverwriteHour> {
         let mut kept = KeptOverwrites::default();
         self.run_pages(options).iter().for_each(|page| kept.add_page(page));
-        assert!(kept.count_objects().is_some(), "a page has no count");
         kept.list_hours().into_iter().cloned().collect()
     }
 

@@ -91,7 +91,7 @@ fn judge_hour(
 }
 
 fn judge_hours(kept: &KeptOverwrites, expected: &[Expectation<'_>]) -> Result<(), String> {
-    let total = kept.count_objects().ok_or("a page has no count")?;
+    let total = kept.count_objects();
     let mut lines = BTreeMap::new();
     for line in kept.list_hours() {
         lines.insert(find_hour(parse_time(&line.first)?), line);
