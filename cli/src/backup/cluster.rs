@@ -15,7 +15,7 @@ use mews_admin_api::{
     call::{self, NoBody, TypedCall},
 };
 use mews_backup::{Coverage, KeyListing, KeyRecord, ListError, ObjectReader, ReadError, Source};
-use mews_cluster::problem::{DataState, code};
+use mews_cluster::problem::code;
 use serde::de::DeserializeOwned;
 
 use crate::{
@@ -68,13 +68,7 @@ fn fetch_versions(
     query: &[(&str, &str)],
 ) -> Result<Option<api::ListObjectRecordsResponse>, Failure> {
     let skipping = [query, &[("skipDamaged", "true")]].concat();
-    match fetch_patiently(client, call::ListObjectRecords, &skipping) {
-        // Releases before 0.7.0 refuse the parameter. A damaged record fails their page.
-        Err(Failure::Api { status: 400, .. }) => {
-            fetch_patiently(client, call::ListObjectRecords, query)
-        }
-        answer => answer,
-    }
+    fetch_patiently(client, call::ListObjectRecords, &skipping)
 }
 
 /// Like [`fetch_patiently`], for a call whose answer always exists, such as a list of buckets.
@@ -85,7 +79,7 @@ pub fn fetch_list<C: TypedCall<Body = NoBody, Answer: DeserializeOwned> + Copy>(
 ) -> Result<C::Answer, Failure> {
     match fetch_patiently(client, call, query)? {
         Some(answer) => Ok(answer),
-        // Here, 404 means that the daemon is too old for the call. `Client::fetch` repeats the
+        // Here, 404 means that the daemon does not know the call. `Client::fetch` repeats the
         // call, and turns that status into the right error message.
         None => client.fetch(call, query),
     }
@@ -102,25 +96,7 @@ pub fn fetch_buckets(client: &Client) -> Result<api::ListBucketRecordsResponse, 
     Ok(all)
 }
 
-/// The codes of the cluster's problems that mean lost data or a wrong clock, such as `data-loss`.
-/// `store` is the cluster's answer to [`fetch_buckets`].
-pub fn list_loss_or_clock_codes(
-    client: &Client,
-    store: &api::ListBucketRecordsResponse,
-) -> Vec<String> {
-    if let Some(codes) = &store.doubts {
-        return codes.clone();
-    }
-    // A node of 0.4.0 sends no codes with its list of buckets, so they are taken from its status. A
-    // token for backups may not read the status. The backup then relies on its own guards against
-    // large deletions and jumping clocks.
-    let Ok(status) = client.fetch(call::GetClusterStatus, &[]) else { return Vec::new() };
-    let doubts = code::ALL.iter().filter(|code| code.data != DataState::Sound);
-    let names = doubts.map(|code| code.name.to_owned());
-    names.filter(|name| status.problems.iter().any(|problem| problem.code == *name)).collect()
-}
-
-/// Decides by the codes from [`list_loss_or_clock_codes`] whether objects may be missing from the
+/// Decides by the `doubts` from [`fetch_buckets`] whether objects may be missing from the
 /// cluster's listings. A wrong clock removes no object, and an object with lost data is still
 /// listed. Any other problem may have removed objects from the listings. That includes a code of a
 /// later release, which this program does not know.
@@ -131,7 +107,7 @@ pub fn judge_coverage(codes: &[String]) -> Coverage {
     if codes.iter().all(is_harmless) { Coverage::Whole } else { Coverage::AfterLoss }
 }
 
-/// Puts the codes from [`list_loss_or_clock_codes`] into words. `None` if there is no code.
+/// Puts the `doubts` from [`fetch_buckets`] into words. `None` if there is no code.
 pub fn describe_problem_codes(codes: &[String]) -> Option<String> {
     if codes.is_empty() {
         return None;
@@ -462,7 +438,7 @@ mod tests {
         let page = r#"{"clusterId":"c","time":"","buckets":[],"doubts":["clock-jump"]}"#;
         let client = connect_to(vec![UNAVAILABLE, response_with_body(page)]);
         let store = fetch_buckets(&client).unwrap();
-        assert_eq!(list_loss_or_clock_codes(&client, &store), ["clock-jump"]);
+        assert_eq!(store.doubts.unwrap(), ["clock-jump"]);
     }
 
     #[test]

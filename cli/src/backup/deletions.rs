@@ -25,7 +25,7 @@ pub fn list_answers(args: &BackupArgs, reports: &[BackupResp], is_first_run: boo
     answers
 }
 
-pub fn describe_deletion(deletion: &BackupDeletion) -> String {
+fn describe_deletion(deletion: &BackupDeletion) -> String {
     format!(
         "Most of the bucket {} was deleted or overwritten: {}. They stay in the backup until you \
          agree.",

@@ -66,25 +66,19 @@ pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
     Output::with_page(json, page).with_failure(failure)
 }
 
-/// Builds the report for the cluster. `result` is an error if the run could not begin. `earlier` is
-/// the previous report with this name.
+/// Builds the report for the cluster. `result` is an error if the run could not begin.
 pub fn build_request(
     args: &BackupArgs,
     dir: &Path,
     name: String,
     result: &Result<RunReport, Failure>,
-    earlier: Option<&api::BackupResp>,
 ) -> ReportBackupRequest {
     let (failure, progress) = match result {
         Ok(report) => (report.describe_failure(), report.progress),
         Err(failure) => (Some(failure.to_string()), RunProgress::default()),
     };
-    let had_deletions = earlier.is_some_and(|earlier| !earlier.deletions.is_empty());
     // `None` leaves the cluster's list of deletions as it is.
     let deletions = match result {
-        // Nodes of 0.4.0 refuse even an empty list, so an empty list is only sent to clear the
-        // deletions of an earlier report.
-        Ok(report) if report.deletions.is_empty() && !had_deletions => None,
         Ok(report) if report.abort.is_none() => Some(list_reported_deletions(report, dir)),
         // A run that has ended early may not have looked for deletions.
         Ok(_) | Err(_) => None,
@@ -124,29 +118,13 @@ fn list_reported_deletions(report: &RunReport, dir: &Path) -> Vec<api::BackupDel
 /// `is_new` tells that the cluster has not heard of this backup before.
 pub fn send_report(client: &Client, request: ReportBackupRequest, is_new: bool) {
     let warns_when_overdue = request.overdue_after_secs.is_some();
-    if let Err(failure) = post_report(client, request) {
+    if let Err(failure) = client.post(call::ReportBackup, &request) {
         terminal::print_warning(&format!("`mews status` will not show this run: {failure}"));
     } else if is_new && !warns_when_overdue {
         terminal::print_message(
             "note: for a warning in `mews status` when this backup stops running, add \
              --overdue-after 2d",
         );
-    }
-}
-
-/// Posts a report. A cluster with nodes of 0.4.0 refuses a list of deletions. Such a cluster then
-/// gets the first deletion as the failure of the run, so that its status still shows a warning.
-fn post_report(client: &Client, mut request: ReportBackupRequest) -> Result<(), Failure> {
-    match client.post(call::ReportBackup, &request) {
-        Err(Failure::Api { status: 400, .. }) if request.deletions.is_some() => {
-            let open = request.deletions.take().unwrap_or_default();
-            if let (None, Some(first)) = (&request.failure, open.first()) {
-                let question = deletions::describe_deletion(first);
-                request.failure = Some(format!("{question} See --confirm-deletion"));
-            }
-            client.post(call::ReportBackup, &request).map(drop)
-        }
-        result => result.map(drop),
     }
 }
 
@@ -167,8 +145,7 @@ mod tests {
             let json: serde_json::Value = serde_json::from_str(&json).unwrap();
             assert_eq!(json["complete"], is_complete);
             assert_eq!(failure.is_none(), is_complete);
-            let request =
-                build_request(&BackupArgs::default(), dir, "usb".into(), &Ok(report), None);
+            let request = build_request(&BackupArgs::default(), dir, "usb".into(), &Ok(report));
             assert_eq!(request.failure.is_none(), is_complete);
         }
     }

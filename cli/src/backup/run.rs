@@ -125,8 +125,8 @@ impl<'a> Backup<'a> {
 
     /// Fetches the cluster's reports about this folder: for all buckets, and for each selection.
     ///
-    /// During an upgrade from a release without reports, the call fails. A backup matters most
-    /// then, so the run goes on without the reports. The exception is a folder without a backup:
+    /// If the call fails, the run goes on without the reports, because a backup matters most while
+    /// the cluster has trouble. The exception is a folder without a backup:
     /// only the reports can tell whether that folder is new, or its disk is not mounted.
     /// `may_begin_anew` (`--new`) settles that question.
     fn fetch_reports(&self, may_begin_anew: bool) -> Result<Vec<api::BackupResp>, Failure> {
@@ -176,7 +176,7 @@ impl<'a> Backup<'a> {
         // If the very first run cannot begin, the path may be a typing error. `mews status` must
         // not warn about such a backup for ever.
         if result.is_ok() || earlier.is_some() {
-            let request = report::build_request(self.args, self.dir, name, &result, earlier);
+            let request = report::build_request(self.args, self.dir, name, &result);
             report::send_report(&self.client, request, earlier.is_none());
         }
         result
@@ -204,7 +204,7 @@ impl<'a> Backup<'a> {
         } else if keys.is_none() && folder.has_keys().map_err(Failure::failed)? {
             keys = self.refresh_keys(&mut omissions);
         }
-        let problem_codes = cluster::list_loss_or_clock_codes(client, &store);
+        let problem_codes = store.doubts.unwrap_or_default();
         let mut clocks = vec![wall_clock()];
         clocks.extend(date::parse_iso8601(store.time.as_bytes()));
         let source = ClusterSource::new(client, &args.exclude);

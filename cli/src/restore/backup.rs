@@ -279,7 +279,7 @@ fn select_states<'a>(
 
 /// Converts the state of a bucket in the backup into the form that a transfer works with.
 fn convert_state(state: &BucketState) -> InventoryBucket {
-    // An export, or a backup by an earlier release, may have recorded the marks of a restore.
+    // An export or a stored backup may have recorded the marks of a restore.
     let mut record = state.bucket.clone();
     strip_marks(&mut record);
     // Each field is named, so a restore cannot overlook a new one.

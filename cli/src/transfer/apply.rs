@@ -317,7 +317,6 @@ fn restore_creator(
     let query = [("id", bucket.id.as_str())];
     let reason = match session.client.post_with_query(call::UpdateBucket, &query, &request) {
         Ok(_) => return Ok(()),
-        Err(Failure::Api { status: 400, .. }) => "the node is older than 0.8.0",
         Err(Failure::Api { status: 403, .. }) => "the token lacks the scope UpdateBucket",
         Err(Failure::Api { status: 409, .. }) => "another key has created this bucket",
         Err(failure) => return Err(failure),

@@ -29,7 +29,7 @@ pub fn plan_removal(
     has_all_objects: bool,
 ) -> MarkRemoval {
     let creation_mark = mark::build_creation_mark(name);
-    // A restore by an earlier release sets no copy mark, so it may have been of the whole bucket.
+    // A creation mark alone names no scope, so its restore may have been of the whole bucket.
     let has_unknown_scope = before.contains(&creation_mark)
         && before.iter().all(|alias| mark::parse_copy_mark(id, alias).is_none());
     let mut removal = MarkRemoval {
