@@ -19,7 +19,7 @@ impl<T> Json<T> {
         &self.0
     }
 
-    /// Accepts the answers of all releases.
+    /// Accepts missing and unknown fields, because the daemon may be of another release.
     pub fn parse(&self) -> Result<T, Failure>
     where
         T: DeserializeOwned,

@@ -55,9 +55,6 @@ pub struct Client {
 /// The items in a page of `ListKeys` and `ListBuckets`.
 pub const LIST_PAGE_SIZE: usize = 10_000;
 
-/// The items in a default page of `ListBucketsInfo`.
-const INFO_PAGE_SIZE: usize = 1000;
-
 /// The default port of the S3 API, in Mews and in Garage.
 const S3_PORT: u16 = 3900;
 
@@ -142,7 +139,7 @@ impl Client {
         self
     }
 
-    /// The same client for many changes of buckets, whose answers then have only the `id`. Earlier releases ignore that.
+    /// The same client for many changes of buckets, whose answers then have only the `id`.
     pub fn with_minimal_responses(&self) -> Self {
         Self { is_minimal: true, ..self.clone() }
     }
@@ -187,15 +184,8 @@ impl Client {
     /// All of `ListBucketsInfo`, in the largest pages: each page makes the node scan its buckets and keys.
     pub fn get_bucket_infos(&self) -> Result<Json<Vec<GetBucketInfoResponse>>, Failure> {
         let limit = LIST_PAGE_SIZE.to_string();
-        let all =
-            match self.collect_pages(Call::ListBucketsInfo, &[("limit", &limit)], LIST_PAGE_SIZE) {
-                // Releases before 0.8.0 refuse that limit.
-                Err(Failure::Api { status: 400, .. }) => {
-                    self.send_for_pages(Call::ListBucketsInfo, INFO_PAGE_SIZE)
-                }
-                all => all,
-            };
-        all.map(Json::new)
+        let query = [("limit", limit.as_str())];
+        self.collect_pages(Call::ListBucketsInfo, &query, LIST_PAGE_SIZE).map(Json::new)
     }
 
     /// A call with a body. `Into` admits a `T` where the body is an `Option<T>`.
@@ -239,7 +229,7 @@ impl Client {
     }
 
     fn collect_pages(&self, call: Call, query: &Query, page: usize) -> Result<Value, Failure> {
-        // Earlier releases have no pages, and refuse an offset.
+        // Garage, the source of an import, has no pages. The first request therefore has no offset.
         let mut all = as_list(&self.send(call, query, None)?).to_vec();
         let mut is_full = all.len() == page;
         while is_full {
@@ -302,10 +292,14 @@ impl Client {
         let refusal = refusal.or_else(|| Refusal::from_message(&error.message));
         let message =
             terminal::escape(if error.message.is_empty() { "no message" } else { &error.message });
-        let is_unknown = code == ErrorCode::NoSuchCall || refusal == Some(Refusal::UnknownField);
         let hint = match status {
-            400 | 404 if is_unknown && !self.is_import_source => {
-                ". If the daemon is older than this `mews`, upgrade it; `mews status` shows its \
+            400 | 404 if self.is_import_source => "",
+            400 | 404 if code == ErrorCode::NoSuchCall => {
+                ". This command needs a newer release of the daemon; `mews node list` shows its \
+                 version"
+            }
+            400 if refusal == Some(Refusal::UnknownField) => {
+                ". This request may need a newer release of the daemon; `mews node list` shows its \
                  version"
             }
             401 | 403 if self.is_import_source => ". Check --token",
@@ -396,7 +390,7 @@ impl Client {
     }
 }
 
-/// Whether a failure may hide a change without saying so: that of a proxy or of an earlier release, or a garbled success.
+/// Whether a failure may hide a change without saying so: that of a proxy, or a garbled success.
 fn is_outcome_open(response: &HttpResponse) -> bool {
     let is_refusal = match response.status {
         // Without JSON, it comes from a full port, or from a proxy that has not reached the node.
@@ -515,13 +509,20 @@ mod tests {
     }
 
     #[test]
-    fn bucket_list_falls_back_to_the_pages_of_earlier_releases() {
-        let error = r#"{"code":"InvalidRequest","message":"too high"}"#;
-        let refusal: &str = response_with_body(error).replacen("200", "400", 1).leak();
-        let (addr, server) = start_server(vec![vec![refusal], vec![response_with_body("[]")]]);
-        assert!(client_at(&format!("http://{addr}")).get_bucket_infos().is_ok());
-        let requests = server.join().unwrap();
-        assert!(requests[0].contains("limit=10000") && !requests[1].contains("limit"));
+    fn unknown_call_or_field_names_the_need_for_a_newer_release() {
+        for (code, message, needs_release) in [
+            (ErrorCode::NoSuchCall, "no such call", true),
+            (ErrorCode::InvalidRequest, "unknown field `color`", true),
+            (ErrorCode::InvalidRequest, "the limit is too high", false),
+        ] {
+            let error = json!({ "code": code.as_str(), "message": message }).to_string();
+            let refusal: &str = response_with_body(&error).replacen("200", "400", 1).leak();
+            let (addr, _server) = start_server(vec![vec![refusal]]);
+            let client = Client { is_import_source: false, ..client_at(&format!("http://{addr}")) };
+            let text = client.get_bucket_infos().map(drop).unwrap_err().to_string();
+            assert!(text.starts_with(message), "{text}");
+            assert_eq!(text.contains("a newer release"), needs_release, "{text}");
+        }
     }
 
     #[test]

@@ -4,25 +4,23 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    advice,
     api::{
         Advice, GetClusterHealthResponse, GetClusterStatisticsResponse, GetClusterStatusResponse,
-        HealthStatus, LocalGetNodeInfoResponse, PerNode, ProblemResp, ZoneLineResp,
+        HealthStatus, ZoneLineResp,
     },
     call,
 };
 use mews_base::{rate, release::Build};
-use mews_cluster::problem::code;
 
 use super::{
     Client, Failure, Output,
     backups::show_backups,
     layout::format_role_capacity,
     status::{
-        describe_state, describe_unoptimised_nodes, format_free_space, has_remedies, is_deliberate,
-        show_summary, sort_nodes,
+        describe_state, describe_unoptimised_nodes, format_free_space, is_deliberate, show_summary,
+        sort_nodes,
     },
-    value::{has_field, or_dash, shorten_id},
+    value::{or_dash, shorten_id},
 };
 use crate::page::Page;
 
@@ -66,22 +64,13 @@ pub fn run_status(client: &Client, args: &StatusArgs, as_json: bool) -> Result<O
     let health = client.fetch(call::GetClusterHealth, &[])?;
     let status = client.call(call::GetClusterStatus, &[])?;
     let parsed = status.parse()?;
-    if !args.verbose && has_remedies(&status) {
+    let details = if args.verbose {
+        show_status(parsed)
+    } else {
         let deleted_data = if as_json { None } else { describe_deleted_data(client) };
-        let summary = show_summary(&parsed, deleted_data);
-        let page = summarize_health(&health).blank_line().append(summary);
-        return Ok(Output::with_page(status, page));
-    }
-    let syncing = match client.fetch(call::GetNodeInfo, &[("node", "*")]) {
-        Ok(answer) => warn_of_disabled_fsync(&answer, &parsed.problems)
-            .map_texts(|text| client.name_nodes(text)),
-        // The token may lack this permission.
-        Err(reason) => {
-            Page::new().line(format!("Cannot check metadata_fsync on all nodes: {reason}."))
-        }
+        show_summary(&parsed, deleted_data)
     };
-    let page = summarize_health(&health).blank_line().append(show_status(parsed));
-    Ok(Output::with_page(status, page.append(syncing)))
+    Ok(Output::with_page(status, summarize_health(&health).blank_line().append(details)))
 }
 
 /// The figure of `mews stats`. The gossiped sizes in the status lack the deletions of the last 20 minutes.
@@ -96,27 +85,6 @@ fn describe_deleted_data(client: &Client) -> Option<String> {
     Some(format!("Deleted data, kept for the undo: {size} for each copy."))
 }
 
-/// Nodes that acknowledge writes before they are synced to disk, from the answer of `GetNodeInfo`. Nodes before
-/// 0.4.0 do not report this as a problem.
-fn warn_of_disabled_fsync(
-    infos: &PerNode<LocalGetNodeInfoResponse>,
-    problems: &[ProblemResp],
-) -> Page {
-    let is_reported = |node: &String| {
-        problems
-            .iter()
-            .any(|it| it.code == code::NO_FSYNC.name && it.subject.node.as_ref() == Some(node))
-    };
-    let unsynced = infos.success.iter().filter(|(_, info)| info.metadata_fsync == Some(false));
-    unsynced.filter(|(node, _)| !is_reported(node)).fold(Page::new(), |page, (node, _)| {
-        page.warning(format!(
-            "{} runs with metadata_fsync = false: a power failure loses its newest metadata, which \
-             it then fetches from replicas.",
-            shorten_id(node)
-        ))
-    })
-}
-
 /// `mews health`.
 pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure> {
     if args.strict && args.serving {
@@ -125,16 +93,15 @@ pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure>
     let json = client.call(call::GetClusterHealth, &[])?;
     let health = json.parse()?;
     let unavailable = health.status == HealthStatus::Unavailable;
-    // Release 0.1.0 counts neither full disks nor missing blocks.
-    let has_counts = has_field(json.raw(), "partitionsWritable");
-    let full = has_counts && health.partitions_writable < health.partitions;
+    let full = health.partitions_writable < health.partitions;
     let lacks_blocks = health.blocks_failed > 0 && health.storage_nodes_up == health.storage_nodes;
     let unreadable = health.nodes_with_unreadable_data > 0
         || health.partitions_lacking_blocks > 0
         || lacks_blocks;
-    let fails = match health.is_serving {
-        Some(is_serving) if args.serving => !is_serving,
-        Some(_) | None => unavailable || full || (unreadable && !args.serving),
+    let fails = if args.serving {
+        health.is_serving != Some(true)
+    } else {
+        unavailable || full || unreadable
     };
     let failure = match fails {
         true => Some("the cluster is unavailable for some data; see `mews status`".to_owned()),
@@ -144,7 +111,7 @@ pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure>
     if args.quiet {
         return Ok(Output::text(String::new()).with_failure(failure.map(|_| String::new())));
     }
-    Ok(Output::with_page(json, show_health(&health, has_counts)).with_failure(failure))
+    Ok(Output::with_page(json, show_health(&health)).with_failure(failure))
 }
 
 fn find_strict_failure(
@@ -161,19 +128,12 @@ fn find_strict_failure(
 /// `mews stats`.
 pub fn run_stats(client: &Client) -> Result<Output, Failure> {
     let show = |statistics: GetClusterStatisticsResponse| Page::from(statistics.freeform);
-    let mut json = client.call(call::GetClusterStatistics, &[])?;
-    // Releases before 0.4.0 refuse the parameter.
-    if has_field(json.raw(), "usage") {
-        json = client.call(call::GetClusterStatistics, &[("showUsage", "true")])?;
-    }
+    let json = client.call(call::GetClusterStatistics, &[("showUsage", "true")])?;
     Output::parse(json, show)
 }
 
 pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
     let note = describe_unoptimised_nodes(&status);
-    // Prefer the daemon's advice, because a later release knows of more problems. Release 0.1.0 gives none.
-    let advice =
-        if status.advice.is_empty() { advice::describe_status(&status) } else { status.advice };
     let headings = ["node", "host", "address", "state", "zone", "capacity", "free", "version"];
     let rows = sort_nodes(&status.nodes).into_iter().map(|node| {
         let state = describe_state(node);
@@ -195,7 +155,7 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
         [] => page,
         _ => page.append(show_backups(&status.backups)).blank_line(),
     };
-    advice.into_iter().fold(page.lines(note), append_advice)
+    status.advice.into_iter().fold(page.lines(note), append_advice)
 }
 
 fn show_zone_links(lines: Vec<ZoneLineResp>) -> Page {
@@ -216,21 +176,13 @@ fn append_advice(page: Page, Advice { is_warning, text }: Advice) -> Page {
     if is_warning { page.warning(text) } else { page.line(text) }
 }
 
-/// The daemon's sentence about the cluster's health. Earlier releases have none.
+/// The daemon's sentence about the cluster's health.
 pub(super) fn summarize_health(health: &GetClusterHealthResponse) -> Page {
-    let text = match health.message.as_str() {
-        "" => format!(
-            "The cluster is {}: {} of {} storage nodes are up.",
-            health.status, health.storage_nodes_up, health.storage_nodes
-        ),
-        message => message.to_owned(),
-    };
     let is_warning = health.status != HealthStatus::Healthy;
-    append_advice(Page::new(), Advice { is_warning, text })
+    append_advice(Page::new(), Advice { is_warning, text: health.message.clone() })
 }
 
-fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
-    let count = |number: u64| or_dash(has_counts.then_some(number));
+fn show_health(health: &GetClusterHealthResponse) -> Page {
     let page = Page::new().line(format!(
         "{}: {} of {} partitions have a quorum, {} have all their nodes; {} of {} storage nodes \
          are up, {} of {} nodes connected; {} blocks lack a replica. {} storage nodes have a full \
@@ -243,10 +195,10 @@ fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
         health.storage_nodes,
         health.connected_nodes,
         health.known_nodes,
-        count(health.blocks_missing),
-        count(health.storage_nodes_full as u64),
-        count(health.unwritable_directories),
-        count(health.failed_requests),
+        health.blocks_missing,
+        health.storage_nodes_full,
+        health.unwritable_directories,
+        health.failed_requests,
     ));
     match health.partitions_lacking_blocks {
         0 => page,
@@ -254,30 +206,5 @@ fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
             "In {lacking} partitions, no reachable node is known to have all blocks. `mews lost` \
              lists the objects that cannot be read."
         )),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::{admin::value::sample, page::Screen};
-
-    #[test]
-    fn status_warns_of_nodes_without_metadata_fsync() {
-        let infos = json!({
-            "success": {
-                "1f3a1f3a1f3a1f3a1f3a": { "metadataFsync": false },
-                "2b2b2b2b2b2b2b2b2b2b": { "metadataFsync": true },
-            },
-            "error": { "3c3c3c3c3c3c3c3c3c3c": "it is down" },
-        });
-        let text = warn_of_disabled_fsync(&sample(&infos), &[]).render(Screen::default());
-        assert!(
-            text.starts_with("1f3a1f3a1f3a1f3a runs with metadata_fsync = false: a power failure"),
-            "{text}"
-        );
-        assert!(!text.contains("2b2b") && !text.contains("3c3c"), "{text}");
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn ask_for_line(question: &str) -> Option<String> {
     Some(answer.trim().to_owned()).filter(|answer| !answer.is_empty())
 }
 
-/// Asks at a terminal, and only warns elsewhere: scripts of earlier releases have no flag for this.
+/// Asks at a terminal, and only warns elsewhere, because these commands have no `--yes`.
 pub fn confirm_or_warn(effect: &str) -> Result<(), Failure> {
     if can_ask() {
         return require_confirmation(false, effect);

@@ -27,10 +27,6 @@ const LINK_TOKEN_NAME: &str = "console link";
 pub fn run_console(client: &Client) -> Result<Output, Failure> {
     let url = format!("{}/console/", client.url());
     let status = find::fetch_status(client)?;
-    if status.advice.is_empty() {
-        let reason = "the daemon runs 0.1.0, which has no web console; upgrade it first";
-        return Err(Failure::Failed(reason.to_owned()));
-    }
     let sign_in_by_hand = |reason: &str| {
         let place = client.token_file().map(|path| format!(" in {}", path.display()));
         let hint = format!("Sign in with the admin token{}{reason}.", place.unwrap_or_default());
@@ -47,16 +43,7 @@ pub fn run_console(client: &Client) -> Result<Output, Failure> {
         session: true,
         scope: Some(vec!["*".to_owned()]),
     };
-    let answer = match client.post(call::CreateAdminToken, &request) {
-        // Some nodes run a release without sessions.
-        Err(failure)
-            if failure.is_refusal(api::Refusal::UnknownField)
-                || failure.has_code(api::ErrorCode::NotImplemented) =>
-        {
-            client.post(call::CreateAdminToken, &api::TokenChange { session: false, ..request })
-        }
-        answer => answer,
-    };
+    let answer = client.post(call::CreateAdminToken, &request);
     let token: api::CreateAdminTokenResponse = match answer {
         // The admin token itself stays out of the link, because browsers keep a history.
         Err(Failure::Api { status: 503, .. }) => {

@@ -101,11 +101,6 @@ fn rotate_key(client: &Client, _: EncryptionRotate) -> Result<Output, Failure> {
 /// The nodes with a role, or with data that they still hand over.
 fn fetch_members(client: &Client) -> Result<Vec<NodeResp>, Failure> {
     let status = find::fetch_status(client)?;
-    if status.level.release.is_empty() {
-        return Err(Failure::Failed(
-            "this command needs a daemon of 0.3.0 or later; upgrade it".to_owned(),
-        ));
-    }
     Ok(status.nodes.into_iter().filter(|node| node.role.is_some() || node.draining).collect())
 }
 

@@ -153,10 +153,8 @@ struct BucketRestore<'a> {
 fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
     const FOLDER: &str = "held-objects";
     let mut buckets = BTreeMap::<&str, BucketRestore<'_>>::new();
-    for object in held.iter().filter(|it| it.upload_id.is_none()) {
-        let Some(name) = &object.export_bucket else {
-            return Some(Page::new().line(format!("Upgrade {node} to export these objects.")));
-        };
+    for object in held {
+        let Some(name) = &object.export_bucket else { continue };
         let new = BucketRestore { target: &object.bucket, is_deleted: false, may_conflict: false };
         let restore = buckets.entry(name).or_insert(new);
         restore.is_deleted |= object.obstacle == Some(HeldObstacle::BucketDeleted);
@@ -213,7 +211,7 @@ fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
 pub fn describe_deletion(client: &Client, nodes: &str) -> String {
     let held = match fetch_held(client, nodes, NAMED_MAX) {
         Ok(held) => held,
-        // Releases before 0.4.0 cannot list them.
+        // The token may lack this call.
         Err(reason) => {
             return format!(
                 "This deletes the objects and uploads that the node holds back, which may be the \
@@ -293,10 +291,9 @@ mod tests {
     }
 
     #[test]
-    fn export_is_not_advised_for_uploads_or_an_earlier_release() {
-        let of_old_node = HeldObject { export_bucket: None, ..build_held("photos", None) };
-        let upload = HeldObject { upload_id: Some("1".to_owned()), ..build_held("photos", None) };
-        assert_eq!(render_export(&[of_old_node]), "Upgrade office to export these objects.\n");
+    fn export_is_not_advised_for_uploads() {
+        let upload_id = Some("1".to_owned());
+        let upload = HeldObject { upload_id, export_bucket: None, ..build_held("photos", None) };
         assert!(describe_export("office", &[upload]).is_none());
     }
 }

@@ -11,7 +11,6 @@ use mews_admin_api::{
     call,
     node_names::{NodeNames, capitalize_name},
 };
-use mews_base::level::Feature;
 use mews_cluster::problem::code;
 use mews_daemon::moment;
 
@@ -234,14 +233,7 @@ pub(super) fn set_node(client: &Client, args: NodeSet) -> Result<Output, Failure
     let tags = role.tags.clone();
     let json =
         apply_role(client, RoleChange { id, remove: false, zone: Some(zone), capacity, tags })?;
-    let mut page = Page::new().line(format!("Set {name} to {result}."));
-    // Earlier releases grow a store to three copies by itself only if it was never changed.
-    let forgets_growth = status.level.current < Feature::LastingWish.level().0.into();
-    if forgets_growth && status.layout_version == 1 && status.copies == Some(1) {
-        page = page
-            .line("For three copies once two more nodes have joined, run: mews settings copies 3");
-    }
-    Ok(Output::with_page(json, page))
+    Ok(Output::with_line(json, format!("Set {name} to {result}.")))
 }
 
 pub(super) fn parse_away_time(text: &str) -> Result<Duration, Failure> {

@@ -1,11 +1,11 @@
 //! `mews repair`.
 
-use std::{collections::BTreeMap, mem::discriminant};
+use std::mem::discriminant;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     advice::warn_of_lost_nodes,
-    api::{Nothing, PerNode, Refusal, RepairRequest, RepairType, ScrubAction, WorkerInfoResp},
+    api::{PerNode, Refusal, RepairRequest, RepairType, ScrubAction},
     call,
     node_names::NodeNames,
 };
@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::{
     Client, Failure, Json, Output, confirm, find, format_node_errors, value::parse_answer, wait,
-    worker::fetch_workers,
 };
 use crate::{page::Page, terminal};
 
@@ -101,7 +100,7 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
     } else if args.yes {
         return Err(Failure::usage("--yes requires the start of versions, uploads or block-refs"));
     }
-    let mut json = launch_on_nodes(client, &args.node, body)?;
+    let mut json = find::call_nodes(client, call::LaunchRepairOperation, &args.node, &body)?;
     if *kind == RepairType::HandOver {
         // With `--node '*'`, only some nodes need to have rows.
         let mut answers: PerNode<Value> = parse_answer(json.raw())?;
@@ -151,40 +150,4 @@ fn ask_about_lost_nodes(client: &Client) -> Option<bool> {
         "The repair frees nothing, and only counts. To free the data, add --yes.",
     );
     Some(false)
-}
-
-/// Starts or cancels a repair. A node before 0.8.0 refuses `freeUnclaimed`, and always frees. So it gets no such field, and no
-/// repair that must only count.
-pub fn launch_on_nodes(
-    client: &Client,
-    nodes: &str,
-    request: RepairRequest,
-) -> Result<Json<PerNode<Nothing>>, Failure> {
-    let launch = |nodes: &str, request: &RepairRequest| {
-        find::call_nodes(client, call::LaunchRepairOperation, nodes, request)
-    };
-    let knows_field =
-        |workers: &Vec<WorkerInfoResp>| workers.iter().any(|it| it.unclaimed.is_some());
-    let workers = match request.free_unclaimed.map(|_| fetch_workers(client, nodes)) {
-        Some(Ok(workers)) if !workers.success.values().all(knows_field) => workers,
-        // After a failure, the launch itself reports the unreachable or earlier nodes.
-        Some(_) | None => return launch(nodes, &request),
-    };
-    let mut answers = PerNode::<Value> { success: BTreeMap::new(), error: workers.error };
-    for (node, workers) in workers.success {
-        let mut free_unclaimed = request.free_unclaimed;
-        if !knows_field(&workers) && free_unclaimed.take() == Some(false) {
-            answers.error.insert(node, "its release cannot repair without freeing".to_owned());
-            continue;
-        }
-        match launch(&node, &RepairRequest { free_unclaimed, ..request }) {
-            Ok(json) => {
-                let answer: PerNode<Value> = parse_answer(json.raw())?;
-                answers.success.extend(answer.success);
-                answers.error.extend(answer.error);
-            }
-            Err(failure) => drop(answers.error.insert(node, failure.to_string())),
-        }
-    }
-    Ok(Json::new(json!(answers)))
 }

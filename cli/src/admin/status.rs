@@ -15,9 +15,9 @@ use mews_cluster::{
 };
 
 use super::{
-    Client, Failure, Json, Output,
+    Client, Failure, Output,
     equal_causes::group_causes,
-    value::{format_duration, format_time, has_field, or_dash, shorten_id},
+    value::{format_duration, format_time, or_dash, shorten_id},
 };
 use crate::page::Page;
 
@@ -26,11 +26,6 @@ use crate::page::Page;
 pub(super) struct Cause<'a> {
     pub problem: &'a ProblemResp,
     pub remedy: &'a RemedyResp,
-}
-
-/// Whether the daemon is of release 0.5.0 or later. A healthy one has no problem to show that by.
-pub(super) fn has_remedies(status: &Json<GetClusterStatusResponse>) -> bool {
-    has_field(status.raw(), "goneNodes")
 }
 
 pub(super) fn is_deliberate(problem: &ProblemResp) -> bool {
@@ -243,13 +238,13 @@ mod tests {
         let status = sample(&json!({
             "nodes": [
                 {
-                    "id": "aa", "hostname": "attic", "isUp": true, "role": role,
+                    "id": "aa", "hostname": "attic", "displayName": "attic", "isUp": true, "role": role,
                     "dataPartition": { "available": 2048 },
                 },
-                { "id": "bb", "hostname": "office", "lastSeenSecsAgo": 7300, "role": role, "mayBeAwaySecs": 3600 },
-                { "id": "cc", "hostname": "cabin", "isUp": true, "mayBeSwitchedOff": true },
+                { "id": "bb", "hostname": "office", "displayName": "office", "lastSeenSecsAgo": 7300, "role": role, "mayBeAwaySecs": 3600 },
+                { "id": "cc", "hostname": "cabin", "displayName": "cabin", "isUp": true, "mayBeSwitchedOff": true },
             ],
-            "level": { "release": "0.4.0", "waitingFor": [{ "node": "bb" }] },
+            "level": { "release": "0.10.0", "waitingFor": [{ "node": "bb" }] },
             "backups": [
                 { "name": "usb", "lastSuccess": "2026-12-02T03:00:00.000Z" },
                 { "name": "nas", "lastSuccess": "2026-12-01T03:00:00.000Z", "failure": "full" },
@@ -268,7 +263,7 @@ cabin   up, not in use  -     -
 Last backup: 2026-12-02T03:00:00Z (usb).
 The last run of backup nas failed; see `mews backup list`.
 The cluster no longer needs cabin: switch it off.
-The upgrade is waiting for office. Until it completes, only the features of 0.4.0 are available.
+The upgrade is waiting for office. Until it completes, only the features of 0.10.0 are available.
 office may be away for up to 1h without an alert.
 
 office is down.
@@ -280,9 +275,10 @@ office is down.
     #[test]
     fn note_names_the_running_nodes_with_an_unoptimised_build() {
         let describe = |nodes| describe_unoptimised_nodes(&sample(&json!({ "nodes": nodes })));
-        let optimised = json!({ "id": "aa", "hostname": "attic", "isUp": true });
-        let down = json!({ "id": "bb", "hostname": "office", "isUnoptimised": true });
-        let slow = json!({ "id": "cc", "hostname": "cabin", "isUp": true, "isUnoptimised": true });
+        let optimised =
+            json!({ "id": "aa", "hostname": "attic", "displayName": "attic", "isUp": true });
+        let down = json!({ "id": "bb", "hostname": "office", "displayName": "office", "isUnoptimised": true });
+        let slow = json!({ "id": "cc", "hostname": "cabin", "displayName": "cabin", "isUp": true, "isUnoptimised": true });
         assert_eq!(describe(json!([optimised, down])), None);
         let note = describe(json!([optimised, down, slow])).unwrap();
         assert!(note.starts_with("Note: an unoptimised build runs on cabin. "), "{note}");
@@ -293,7 +289,7 @@ office is down.
         let nodes = [("b", "west"), ("n10", "east"), ("a", "west"), ("n2", "east"), ("n1", "east")];
         let nodes = nodes.map(|(name, zone)| {
             let role = json!({ "zone": zone, "capacity": 1 });
-            json!({ "id": name, "hostname": name, "isUp": zone == "west", "role": role })
+            json!({ "id": name, "hostname": name, "displayName": name, "isUp": zone == "west", "role": role })
         });
         let problems = [
             ("node-down", "n10", "has been unreachable for 50 s"),

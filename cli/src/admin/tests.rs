@@ -20,21 +20,29 @@ fn render_plain(page: Page) -> String {
     page.render(Screen::default())
 }
 
+/// Renders the details of a status, with the advice that a daemon would add.
+fn render_status(status: &Value) -> String {
+    let mut status = sample(status);
+    let advice = mews_admin_api::advice::describe_status(&status);
+    status.advice = advice;
+    render_plain(cluster::show_status(status))
+}
+
 fn sample_status() -> Value {
     json!({
         "layoutVersion": 3,
         "node": NODE_ONE,
         "nodes": [
             {
-                "id": NODE_ONE, "hostname": "attic", "addr": "10.0.0.1:3901", "isUp": true,
-                "lastSeenSecsAgo": null, "garageVersion": "0.1.0", "draining": false,
+                "id": NODE_ONE, "hostname": "attic", "displayName": "attic", "addr": "10.0.0.1:3901", "isUp": true,
+                "lastSeenSecsAgo": null, "garageVersion": "0.9.0", "draining": false,
                 "role": { "zone": "home", "capacity": 2_000_000_000_000_u64, "tags": ["ssd"] },
                 "dataPartition": { "available": 1_000_000_000_000_u64, "total": 2_000_000_000_000_u64 },
                 "clockSkewMillis": null, "recovering": false,
             },
             {
-                "id": NODE_TWO, "hostname": "cellar", "addr": "10.0.0.2:3901", "isUp": false,
-                "lastSeenSecsAgo": 7300, "garageVersion": "0.1.0", "draining": true, "role": null,
+                "id": NODE_TWO, "hostname": "cellar", "displayName": "cellar", "addr": "10.0.0.2:3901", "isUp": false,
+                "lastSeenSecsAgo": 7300, "garageVersion": "0.9.0", "draining": true, "role": null,
                 "dataPartition": null, "clockSkewMillis": -5200, "recovering": false,
             },
         ],
@@ -46,29 +54,29 @@ fn sample_status() -> Value {
 fn status_shows_a_node_table_and_advice() {
     let expected = "\
 node              host    address        state         zone  capacity  free     version
-1111111111111111  attic   10.0.0.1:3901  up            home  2 TB      931 GiB  0.1.0
-1122222222222222  cellar  10.0.0.2:3901  down for 2 h  -     leaving   -        0.1.0
+1111111111111111  attic   10.0.0.1:3901  up            home  2 TB      931 GiB  0.9.0
+1122222222222222  cellar  10.0.0.2:3901  down for 2 h  -     leaving   -        0.9.0
 
 Layout version 3.
 ";
-    assert_eq!(render_plain(cluster::show_status(sample(&sample_status()))), expected);
+    assert_eq!(render_status(&sample_status()), expected);
 }
 
 #[test]
 fn the_status_shows_commits_refused_nodes_and_an_unfinished_upgrade() {
     let mut status = sample_status();
-    status["nodes"][0]["garageVersion"] = json!("0.3.0");
+    status["nodes"][0]["garageVersion"] = json!("0.11.0");
     status["nodes"][0]["commit"] = json!("1a2b3c4");
     let waiting =
-        json!([{ "node": NODE_TWO, "reason": "node cellar runs 0.2.0; upgrade it first" }]);
-    status["level"] = json!({ "release": "0.2.0", "waitingFor": waiting });
-    let text = render_plain(cluster::show_status(sample(&status)));
-    assert!(text.contains("931 GiB  0.3.0 (1a2b3c4)\n"), "{text}");
+        json!([{ "node": NODE_TWO, "reason": "node cellar runs 0.10.0; upgrade it first" }]);
+    status["level"] = json!({ "release": "0.10.0", "waitingFor": waiting });
+    let text = render_status(&status);
+    assert!(text.contains("931 GiB  0.11.0 (1a2b3c4)\n"), "{text}");
     let note =
-        "Only the features of 0.2.0 are available: node cellar runs 0.2.0; upgrade it first.";
+        "Only the features of 0.10.0 are available: node cellar runs 0.10.0; upgrade it first.";
     assert!(text.contains(note), "{text}");
-    status["nodes"][1]["refusal"] = json!("node cellar runs 0.1.0");
-    let text = render_plain(cluster::show_status(sample(&status)));
+    status["nodes"][1]["refusal"] = json!("node cellar runs 0.9.0");
+    let text = render_status(&status);
     assert!(text.contains(" refused "), "{text}");
     assert!(!text.contains(note), "{text}");
 }
@@ -90,7 +98,7 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
     status["copying"] = missing;
     status["nodes"][1]["mayBeSwitchedOff"] = json!(true);
     status["nodes"][1]["isUp"] = json!(true);
-    let text = render_plain(cluster::show_status(sample(&status)));
+    let text = render_status(&status);
     for line in [
         "7 blocks remain to be copied (about 7.0 MiB).",
         "1 of them failed on all nodes",
@@ -103,7 +111,8 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
 
 #[test]
 fn health_fails_if_no_reachable_node_has_all_blocks() {
-    let health = json!({ "status": "degraded", "partitionsLackingBlocks": 3 }).to_string();
+    let health = json!({ "status": "degraded", "partitionsLackingBlocks": 3, "isServing": true });
+    let health = health.to_string();
     for (serving, fails) in [(false, true), (true, false)] {
         let (address, _server) = start_server(vec![vec![response_with_body(&health)]]);
         let url = Some(address.to_string());
@@ -205,17 +214,19 @@ fn nodes_are_found_by_id_prefix_or_hostname() {
 #[test]
 fn a_name_of_two_nodes_is_refused_with_their_states() {
     let mut status = sample_status();
+    status["nodes"][0]["displayName"] = json!("the new attic");
     status["nodes"][1]["hostname"] = json!("attic");
+    status["nodes"][1]["displayName"] = json!("the old attic");
     let text = find::node_id_for_removal(&sample(&status), "attic").unwrap_err().to_string();
-    let ids = "\n  attic (1111111111111111): up\n  attic (1122222222222222): down for 2 h, leaving";
+    let ids = "\n  the new attic (1111111111111111): up\
+               \n  the old attic (1122222222222222): down for 2 h, leaving";
     assert!(text.ends_with(ids), "{text}");
 }
 
 #[test]
 fn a_gone_node_is_found_by_its_name_unless_another_has_it() {
     let mut status = sample_status();
-    status["goneNodes"] =
-        json!([{ "id": "33aa", "hostname": "attic" }, { "id": "44bb", "hostname": "cell" }]);
+    status["goneNodes"] = json!([{ "id": "33aa", "hostname": "attic", "displayName": "attic" }, { "id": "44bb", "hostname": "cell", "displayName": "cell" }]);
     let pick = |name| find::node_id_for_removal(&sample(&status), name).ok();
     assert_eq!(pick("attic").as_deref(), Some(NODE_ONE));
     assert_eq!(pick("33").as_deref(), Some("33aa"));
@@ -286,11 +297,11 @@ fn admin_url_is_read_from_the_data_directory() {
 #[test]
 fn health_fails_for_blocks_that_no_node_has_unless_one_is_down() {
     for (up, serving, fails) in [(3, false, true), (3, true, false), (2, false, false)] {
-        let body = format!(
-            r#"{{"status": "degraded", "blocksFailed": 1, "storageNodes": 3, "storageNodesUp": {up}}}"#
-        );
-        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let (client, _server) = serve_once(answer.leak());
+        let health = json!({
+            "status": "degraded", "isServing": true, "blocksFailed": 1,
+            "storageNodes": 3, "storageNodesUp": up,
+        });
+        let (client, _server) = serve_once(response_with_body(&health.to_string()));
         let done =
             run_health(&client, &cluster::HealthArgs { strict: false, quiet: true, serving })
                 .expect("an answer");
@@ -348,15 +359,6 @@ queue   idle   2       -      -         next run in 1 s, failed 2 h ago: no spac
 sync    idle   0       -      -         next run in 1 s
 ";
     assert_eq!(render_plain(worker::show_workers(sample(&workers))), expected);
-}
-
-#[test]
-fn health_summary_is_the_daemons_message_or_else_its_counts() {
-    let mut health = json!({ "status": "degraded", "storageNodes": 3, "storageNodesUp": 2 });
-    let said = render_plain(cluster::summarize_health(&sample(&health)));
-    assert_eq!(said, "The cluster is degraded: 2 of 3 storage nodes are up.\n");
-    health["message"] = json!("A later sentence.");
-    assert_eq!(render_plain(cluster::summarize_health(&sample(&health))), "A later sentence.\n");
 }
 
 #[test]

@@ -8,16 +8,11 @@ use serde_json::{Map, Value};
 use super::Failure;
 pub use crate::times::parse_duration;
 
-/// Converts an answer of a daemon of any release.
+/// Converts an answer, whose daemon may be of another release.
 /// For parts of answers. A whole one has its type: see [`Json`](super::Json).
 pub(super) fn parse_answer<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
     api::read_answer(answer)
         .map_err(|error| Failure::Failed(format!("invalid answer of the Admin API: {error}")))
-}
-
-/// Whether the release of the daemon has this field. [`parse_answer`] takes a missing number for zero.
-pub fn has_field(answer: &Value, name: &str) -> bool {
-    answer.get(name).is_some()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use mews_cluster::placement::explain::BinarySize;
 use super::repair::name_repair;
 use super::{
     Client, Failure, format_node_errors,
-    value::{format_duration, has_field, or_dash, shorten_id},
+    value::{format_duration, or_dash, shorten_id},
     worker::{WorkersByNode, fetch_workers},
 };
 use crate::terminal;
@@ -99,14 +99,8 @@ fn assess_repair(answer: &WorkersByNode, repair: RepairType) -> Result<WaitStatu
             bad => format!("{bad} were damaged or missing and have been repaired"),
         };
         WaitStatus::Complete(format!("Scrub complete: {checked} blocks checked; {found}.\n"))
-    } else if nodes.values().all(|workers| reports_leftovers(workers)) {
-        WaitStatus::Complete(format!("{}Repair complete.\n", list_unclaimed(answer, repair)))
     } else {
-        WaitStatus::Complete(
-            "Repair ended. Nodes that run earlier releases report remaining items only in their \
-             logs.\n"
-                .to_owned(),
-        )
+        WaitStatus::Complete(format!("{}Repair complete.\n", list_unclaimed(answer, repair)))
     })
 }
 
@@ -139,11 +133,6 @@ fn needs_fetches(workers: &[WorkerInfoResp], repair: RepairType) -> bool {
         || (is_scrub(repair) && find_pass(workers).is_some_and(|it| it.bad_blocks > 0))
 }
 
-/// Releases before 0.3.0 do not report unrepaired items.
-fn reports_leftovers(workers: &[WorkerInfoResp]) -> bool {
-    workers.iter().any(|worker| worker.unrepaired.is_some())
-}
-
 /// Describes the items that a finished repair could not fix on one node.
 fn find_leftovers(workers: &[WorkerInfoResp], repair: RepairType) -> Option<String> {
     let unfetched: u64 = workers.iter().filter_map(|worker| worker.persistent_errors).sum();
@@ -163,13 +152,6 @@ fn find_leftovers(workers: &[WorkerInfoResp], repair: RepairType) -> Option<Stri
         )
     } else if needs_fetches(workers, repair) && unfetched > 0 {
         Some(format!("{unfetched} blocks could not be fetched; see `mews block list-errors`"))
-    } else if repair == RepairType::Rebalance && !reports_leftovers(workers) {
-        // The next step would be to remove a disk.
-        Some(
-            "its release does not report whether all blocks have moved; upgrade it before you \
-             remove a disk"
-                .to_owned(),
-        )
     } else {
         workers
             .iter()
@@ -242,19 +224,13 @@ impl ProgressPrinter {
 
 /// The progress of a layout change, which includes copying all blocks.
 fn poll_layout_change(client: &Client) -> Result<WaitStatus, Failure> {
-    let json = client.call(call::GetClusterLayoutHistory, &[])?;
-    let history = json.parse()?;
-    // Release 0.1.0 does not count missing copies. Only its fetch queues show them.
-    let counts_copies = has_field(json.raw(), "copying");
+    let history = client.fetch(call::GetClusterLayoutHistory, &[])?;
     if is_layout_complete(&history) {
         return Ok(WaitStatus::Complete(LAYOUT_COMPLETE.to_owned()));
     }
     let blocks_left = format_blocks_left(&fetch_workers(client, "*")?);
     let mut steps = advice::describe_waiting(&history.waiting_for);
     if steps.is_empty() {
-        if !counts_copies && blocks_left.is_none() {
-            return Ok(WaitStatus::Complete(LAYOUT_COMPLETE.to_owned()));
-        }
         steps = advice::describe_copying(&history.copying);
     }
     let parts: Vec<String> = [steps.join(" ")].into_iter().chain(blocks_left).collect();
@@ -393,17 +369,6 @@ mod tests {
             };
             assert_eq!(found, expected, "{answer}");
         }
-    }
-
-    #[test]
-    fn no_repair_of_an_earlier_release_is_called_complete() {
-        let answer = json!({ "success": { "aa": [{ "name": "repair" }] } });
-        assert!(matches!(
-            assess_repair(&sample(&answer), RepairType::Rebalance),
-            Ok(WaitStatus::Failed(_))
-        ));
-        assert!(matches!(assess_repair(&sample(&answer), RepairType::Tables),
-                Ok(WaitStatus::Complete(words)) if !words.contains("complete")));
     }
 
     #[test]

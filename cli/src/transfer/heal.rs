@@ -302,7 +302,7 @@ pub fn heal_objects(session: &Session<'_>, lost: &LostObjects, summary: &mut Sum
 
 /// Starts a repair on all nodes. It is no failure if the repair is running already.
 fn launch_repair(session: &Session<'_>, request: api::RepairRequest, summary: &mut Summary) {
-    let launched = crate::admin::repair::launch_on_nodes(session.client, "*", request);
+    let launched = session.client.post_with_query(call::LaunchRepairOperation, ALL_NODES, &request);
     if let Err(failure) = launched
         && !failure.is_refusal(api::Refusal::RepairRunning)
     {

@@ -1,7 +1,5 @@
 //! The details of the status in sentences: for `mews status --verbose` and the console. A warning is a
 //! [problem](mews_cluster::problem), and is not worded here. Nor is the health, which only the daemon judges.
-//!
-//! The sentences are made from answers of the Admin API, so that `mews` also has them for answers of earlier releases.
 
 mod zones;
 

@@ -1,6 +1,6 @@
 //! Names of nodes in texts for people.
 //!
-//! Most texts are written where only IDs are known, or by other releases. So the names replace the IDs in finished texts.
+//! Most texts are written where only IDs are known. So the names replace the IDs in finished texts.
 //!
 //! During a replacement, two nodes have one host name. A sentence then says "the old office" or "the new office". A
 //! command has the ID instead, because the name would be refused, or would mean the successor.
@@ -55,7 +55,7 @@ impl NodeNames {
         Self(names)
     }
 
-    /// Uses the names that the daemon has chosen. Releases before 0.6.0 choose none.
+    /// Uses the names that the daemon has chosen.
     pub fn from_answer(status: &GetClusterStatusResponse) -> Self {
         let present = status.nodes.iter();
         let present = present.map(|it| (&it.id, &it.hostname, &it.display_name, Stage::InUse));
@@ -67,7 +67,7 @@ impl NodeNames {
             hostname: hostname.as_deref(),
             stage,
         }));
-        for (id, _, chosen, _) in all.filter(|(_, _, chosen, _)| !chosen.is_empty()) {
+        for (id, _, chosen, _) in all {
             if let Some(name) = names.0.get_mut(&shorten_id(id)) {
                 name.in_sentence.clone_from(chosen);
             }

@@ -2,7 +2,6 @@
 
 use crate::call::Call;
 
-/// Absent before 0.5.0.
 pub const HEADER: &str = "x-mews-outcome";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,31 +15,15 @@ pub const NOTHING_HELD: &str = "this node has no rows to hand over";
 pub const ALREADY_RUNNING: &str = "already running";
 
 impl Refusal {
-    /// For errors without the header: those of release 0.4.0 and earlier, of the JSON parser, and of other nodes in a
+    /// For errors without the header: those of the JSON parser, and of other nodes in a
     /// [`PerNode`](crate::api::PerNode).
     pub fn from_message(message: &str) -> Option<Self> {
         let known = [
             ("unknown field", Self::UnknownField),
             ("unknown variant", Self::UnknownField),
-            ("not empty", Self::HasObjects),
-            ("token has no access to", Self::OutOfScope),
-            ("was deleted, and the ID of a deleted key is never used again", Self::DeletedKey),
             (ALREADY_RUNNING, Self::RepairRunning),
             (NOTHING_HELD, Self::NothingHeld),
         ];
         known.into_iter().find(|(words, _)| message.contains(words)).map(|(_, refusal)| refusal)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn held_objects_are_told_from_others_in_the_words_of_0_4_0() {
-        let others = "the bucket is not empty: it has 2 objects; delete them first";
-        assert_eq!(Refusal::from_message(others), Some(Refusal::HasObjects));
-        let held = "a node holds objects of this bucket back; publish or discard them first";
-        assert_eq!(Refusal::from_message(held), None);
     }
 }

@@ -110,7 +110,7 @@ fn summarize_bucket(view: &View, id: BucketId, bucket: &BucketRow) -> api::ListB
         created: date::to_iso8601(bucket.created),
         global_aliases: bucket::list_aliases_by_age(bucket),
         local_aliases: Vec::new(),
-        public_access: Some(describe_public_access(view, bucket)),
+        public_access: describe_public_access(view, bucket),
     }
 }
 
@@ -234,7 +234,7 @@ fn build_info(
         website_config: website,
         cors_rules: (!cors.is_empty()).then_some(cors),
         lifecycle_rules: lifecycle::to_json(&bucket.lifecycle.value),
-        revision: Some(compute_bucket_revision(bucket)),
+        revision: compute_bucket_revision(bucket),
         keys,
         objects: usage.objects,
         bytes: usage.bytes,
@@ -252,7 +252,7 @@ fn build_info(
         acl: canned_name(bucket.acl.value).to_owned(),
         policy: policy::is_public(bucket)
             .map(|is_public| if is_public { "public" } else { "private" }.to_owned()),
-        public_access: Some(describe_public_access(cx.view(), bucket)),
+        public_access: describe_public_access(cx.view(), bucket),
         public_read: api::GetBucketInfoPublicRead {
             enabled: public.is_some(),
             prefixes: public.iter().flat_map(|public| &public.prefixes).cloned().collect(),

@@ -5,8 +5,8 @@ use std::{
     path::Path,
 };
 
-use mews_admin_api::api::{self, GetClusterStatusResponse, ZoneRedundancy};
-use mews_base::{id::NodeId, level::Feature};
+use mews_admin_api::api::{self, ZoneRedundancy};
+use mews_base::id::NodeId;
 use mews_cluster::placement::{
     layout::{Parameters, Redundancy, Role},
     lineage::{ACTIVE_MAX, ApplyError},
@@ -43,16 +43,6 @@ pub fn check_changes(
     mistakes
         .extend(check_layout(changes, current).err().map(|reason| format!("[layout] {reason}")));
     if mistakes.is_empty() { Ok(()) } else { Err(mistakes) }
-}
-
-pub fn find_primary_zone_obstacle(status: &GetClusterStatusResponse) -> Option<String> {
-    let needed = Feature::PrimaryZone.level();
-    // A cluster has no level before its first layout.
-    let level =
-        if status.layout_version == 0 { status.level.supported } else { status.level.current };
-    (level < needed.0.into()).then(|| {
-        format!("a primary zone needs {} on all nodes; see `mews status`", needed.release())
-    })
 }
 
 /// The cluster after the changes so far. It identifies buckets and keys by their IDs, and new ones by their names in the file.
@@ -117,9 +107,6 @@ impl<'a> ChangeChecker<'a> {
             Change::ImportKeyFile { id, secret_file, .. } => {
                 self.named_ids.insert(id);
                 Ok(key::check_credentials(id, &read_secret(&self.dir.join(secret_file))?)?)
-            }
-            Change::Parameters(new) if matches!(new.primary_zone, Some(Some(_))) => {
-                self.current.primary_zone_obstacle.clone().map_or(Ok(()), Err)
             }
             Change::MakeBucket { bucket, alias, key } | Change::Alias { bucket, alias, key } => {
                 self.add_alias(bucket, key.as_ref().map(|key| self.key_id(key)), alias)?;
@@ -302,22 +289,10 @@ mod tests {
         assert_eq!(find_mistakes(&valid, |_| ()), "");
         let found = find_mistakes(&valid, |state| state.refuses_public_access = true);
         assert!(found.ends_with("allow_public_access = false"), "{found}");
-        let refused = BTreeMap::from([("1f".repeat(32), "it runs 0.1.0".to_owned())]);
+        let refused = BTreeMap::from([("1f".repeat(32), "it runs another release".to_owned())]);
         let found = find_mistakes(&valid, |state| state.refused_nodes = refused.clone());
-        assert!(found.ends_with(": it runs 0.1.0"), "{found}");
+        assert!(found.ends_with(": it runs another release"), "{found}");
         let found = find_mistakes(&valid, |state| state.active_layouts = ACTIVE_MAX);
         assert!(found.starts_with("[layout] 5 layout versions are already active"), "{found}");
-    }
-
-    #[test]
-    fn primary_zone_needs_an_upgraded_cluster() {
-        let find = |current: u8| {
-            let level = json!({ "current": current, "supported": 3 });
-            find_primary_zone_obstacle(&sample(&json!({ "layoutVersion": 1, "level": level })))
-        };
-        assert_eq!(find(3), None);
-        let text = "[layout]\nprimary_zone = 'home'";
-        let found = find_mistakes(text, |state| state.primary_zone_obstacle = find(2));
-        assert!(found.contains("a primary zone needs 0.3.0 on all nodes"), "{found}");
     }
 }

@@ -131,13 +131,11 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
     if wanted.buckets.values().any(|bucket| matches!(bucket.public, Some(Some(_)))) {
         // The token may lack this call. Then only the change itself shows the refusal.
         let info = client.fetch(call::GetNodeInfo, &[]);
-        current.refuses_public_access = info.is_ok_and(|info| {
-            info.success.values().any(|node| node.allow_public_access == Some(false))
-        });
+        current.refuses_public_access =
+            info.is_ok_and(|info| info.success.values().any(|node| !node.allow_public_access));
     }
     if !wanted.nodes.is_empty() || wanted.parameters != NewParameters::default() {
         let status = find::fetch_status(client)?;
-        current.primary_zone_obstacle = check::find_primary_zone_obstacle(&status);
         let without_role = status.nodes.iter().filter(|node| node.role.is_none());
         let refused =
             without_role.filter_map(|node| Some((node.id.clone(), node.refusal.clone()?)));
@@ -221,7 +219,7 @@ fn read_buckets(
 ) -> Result<BTreeMap<String, GetBucketInfoResponse>, Failure> {
     let is_wanted = |name: &String| wanted.buckets.contains_key(name);
     let mut found = BTreeMap::new();
-    // The token or the daemon may lack this call. Other failures repeat below.
+    // The token may lack this call. Other failures repeat below.
     if wanted.buckets.len() >= BULK_READ_MIN_BUCKETS
         && let Ok(infos) = client.get_bucket_infos()
     {

@@ -30,8 +30,6 @@ pub struct CurrentState {
     pub listed_buckets: Vec<api::ListBucketsResponseItem>,
     /// Whether the node refuses public access. Only known if the file enables some.
     pub refuses_public_access: bool,
-    /// Why the cluster cannot have a primary zone yet.
-    pub primary_zone_obstacle: Option<String>,
     /// The IDs of imported keys in the file that belong to deleted keys.
     pub deleted_key_ids: BTreeSet<String>,
     /// The number of layouts in force. Only known if the file has a layout.

@@ -56,7 +56,7 @@ fn build_rule(origins: Vec<String>) -> CorsRuleSpec {
 fn allow_origin(client: &Client, bucket: &str, address: &str) -> Result<Output, Failure> {
     let origin = require_origin(address).map_err(Failure::Usage)?;
     let added = build_rule(vec![origin.clone()]);
-    // Release 0.8.0 wrote this rule, which would hide a new one behind it.
+    // A stored rule for this origin that exposes only the ETag would hide the new one behind it.
     let outdated = CorsRuleSpec { expose: vec!["ETag".to_owned()], ..added.clone() };
     let json = edit_rules(client, &find::bucket_id_for_grant(client, bucket)?, |bucket| {
         let mut rules = list_rules(bucket);

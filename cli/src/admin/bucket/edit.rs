@@ -34,8 +34,7 @@ pub fn edit_bucket(
     edit_json(client, calls, id, |bucket| Ok(json!(change(&bucket.parse()?)?)))
 }
 
-/// `change` maps the answer of the first call to the body of the second. Access keys have no revision, and nor have the
-/// buckets of a node before 0.9.0.
+/// `change` maps the answer of the first call to the body of the second. Access keys have no revision.
 pub fn edit_json<G: TypedCall<Body = NoBody>, U: TypedCall>(
     client: &Client,
     _: (G, U),
@@ -43,21 +42,15 @@ pub fn edit_json<G: TypedCall<Body = NoBody>, U: TypedCall>(
     mut change: impl FnMut(&Json<G::Answer>) -> Result<Value, Failure>,
 ) -> Result<Json<U::Answer>, Failure> {
     let query = [("id", id)];
-    let mut names_revision = true;
     repeat_on_conflict(|| {
         let present = Json::new(client.send(G::CALL, &query, None)?);
         let mut body = change(&present)?;
-        if names_revision && let Some(revision) = present.raw().get("revision") {
+        if let Some(revision) = present.raw().get("revision") {
             body["ifRevision"] = revision.clone();
         }
         match client.send(U::CALL, &query, Some(&body)) {
             Ok(answer) => Ok(Some(Json::new(answer))),
             Err(failure) if failure.is_refusal(Refusal::Outdated) => Ok(None),
-            // Behind a load balancer, an earlier release may get the write.
-            Err(failure) if names_revision && failure.is_refusal(Refusal::UnknownField) => {
-                names_revision = false;
-                Ok(None)
-            }
             Err(failure) => Err(failure),
         }
     })

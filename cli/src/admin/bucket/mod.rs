@@ -71,7 +71,7 @@ fn list_buckets(client: &Client) -> Result<Output, Failure> {
     let json = client.get_all(call::ListBuckets, LIST_PAGE_SIZE)?;
     let buckets = json.parse()?;
     let mut json = Value::from(json);
-    // The sizes need another scope, a later release and more nodes than the names.
+    // The sizes need another scope and more nodes than the names.
     let infos = client.get_bucket_infos();
     let infos: Vec<GetBucketInfoResponse> = match infos {
         Ok(infos) => infos.parse()?,

@@ -34,18 +34,18 @@ pub fn change_public_access(client: &Client, args: &BucketPublic) -> Result<Outp
 
 fn describe_change(bucket: &GetBucketInfoResponse, is_off: bool) -> Page {
     let name = show::display_name(bucket);
-    let is_public = bucket.public_access.as_ref().map(|it| it.is_public);
-    if is_off && is_public == Some(true) {
+    let is_public = bucket.public_access.is_public;
+    if is_off && is_public {
         let page = Page::new().line(format!("Removed the public prefixes of bucket {name}."));
         return page.append(warn_if_public(bucket));
     }
     let page = Page::new()
         .line(format!("Public read access to bucket {name}: {}.", describe_prefixes(bucket)));
     match (is_off, is_public) {
-        (true, _) if bucket.public_access.as_ref().is_some_and(|it| it.object_acls) => {
+        (true, _) if bucket.public_access.object_acls => {
             page.line(format!("Still, {OBJECT_ACL_NOTE}; --all ends that, too."))
         }
-        (false, Some(false)) => page.warning(
+        (false, false) => page.warning(
             "This has no effect while the public access block of the bucket has \
              RestrictPublicBuckets.",
         ),
@@ -61,7 +61,7 @@ fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure>
     let before = fetch_bucket(client, &id)?;
     let change = UpdateBucketRequest { close_public_access: Some(true), ..Default::default() };
     let json = update_bucket(client, &id, &change)?;
-    let openings = before.public_access.iter().flat_map(|access| &access.openings);
+    let openings = before.public_access.openings.iter();
     let page = Page::new().lines(openings.map(|it| describe_closing(&before, &it.setting)));
     let name = show::display_name(&json.parse()?);
     let page = page.line(format!("Bucket {name} is private.")).line(
@@ -93,7 +93,7 @@ pub fn warn_if_public(bucket: &GetBucketInfoResponse) -> Page {
 }
 
 fn list_openings(bucket: &GetBucketInfoResponse) -> Vec<&str> {
-    let openings = bucket.public_access.iter().flat_map(|access| &access.openings);
+    let openings = bucket.public_access.openings.iter();
     openings.map(|opening| opening.text.as_str()).collect()
 }
 
@@ -105,11 +105,12 @@ pub fn summarize_access(access: PublicAccessResp) -> String {
 
 /// For `bucket info`.
 pub fn describe_access(bucket: &GetBucketInfoResponse) -> String {
-    match &bucket.public_access {
-        Some(access) if access.is_public => format!("yes: {}", list_openings(bucket).join("; ")),
-        Some(access) if access.object_acls => format!("no, but {OBJECT_ACL_NOTE}"),
-        Some(_) => "no".to_owned(),
-        None => format!("{}, apart from website, policy and ACLs", describe_prefixes(bucket)),
+    if bucket.public_access.is_public {
+        format!("yes: {}", list_openings(bucket).join("; "))
+    } else if bucket.public_access.object_acls {
+        format!("no, but {OBJECT_ACL_NOTE}")
+    } else {
+        "no".to_owned()
     }
 }
 

@@ -78,8 +78,7 @@ pub fn send_request(
 pub fn check_response(response: HttpResponse) -> Result<HttpResponse, Failure> {
     if response.status == 404 && response.code().is_empty() {
         return Err(Failure::failed(
-            "this node has `console = false` in [admin], or runs 0.1.0. Use another node, or \
-             an S3 client",
+            "this node has `console = false` in [admin]. Use another node, or an S3 client",
         ));
     }
     response.require_success().map_err(Failure::Failed)

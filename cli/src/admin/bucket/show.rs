@@ -39,7 +39,7 @@ pub fn bucket_table(
             or_dash(bytes.map(BinarySize)),
             format_time(&bucket.created),
             join_or_dash(&names.collect::<Vec<_>>()),
-            or_dash(bucket.public_access.map(public::summarize_access)),
+            public::summarize_access(bucket.public_access),
         ]
     });
     let mut rows: Vec<_> = rows.collect();
@@ -87,8 +87,7 @@ pub fn bucket_details(bucket: GetBucketInfoResponse) -> Page {
     rows.push(labelled_row("website", site::summarize_website(&bucket)));
     rows.extend(site::list_rule_rows(&bucket));
     rows.push(labelled_row("public", public::describe_access(&bucket)));
-    // Older daemons have neither.
-    if !matches!(bucket.acl.as_str(), "" | "private") {
+    if bucket.acl != "private" {
         rows.push(labelled_row("acl", &bucket.acl));
     }
     match bucket.policy.as_deref() {
@@ -246,7 +245,7 @@ mod tests {
             "unfinishedMultipartUploads": 2, "unfinishedMultipartUploadParts": 3,
             "unfinishedMultipartUploadBytes": 1024,
             "quotas": { "maxSize": 200_000_000_000_u64, "maxObjects": null },
-            "publicRead": { "enabled": true, "prefixes": ["img/", "doc/"] },
+            "publicRead": { "enabled": true, "prefixes": ["img/", "doc/"] }, "acl": "private",
             "publicAccess": {
                 "isPublic": true, "objectAcls": true,
                 "openings": [{ "setting": "website", "text": "the website serves all objects" }],
@@ -297,7 +296,7 @@ GK1f        phone  read         mine
         let expected = "\
 bucket          id                objects  size     created               aliases   public
 photos          8e1a23f0c4d5b697  12       3.0 MiB  2026-11-30T01:02:03Z  pictures  yes (website)
-tmp (key GK1f)  1234              -        -        2026-11-30T01:02:03Z  -         -
+tmp (key GK1f)  1234              -        -        2026-11-30T01:02:03Z  -         no
 ";
         assert_eq!(render_plain(bucket_table(sample(&answer), &usage)), expected);
         assert!(render_plain(bucket_table(Vec::new(), &usage)).contains("mews bucket create"));

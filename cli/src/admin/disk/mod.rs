@@ -84,7 +84,7 @@ fn show_disks(status: &api::GetClusterStatusResponse) -> Page {
         if !node.is_up {
             notes = notes.line(format!("{name} is down, so the state of its disks is unknown."));
         } else if node.disks.is_empty() {
-            notes = notes.line(format!("{name} has reported no disks; that needs release 0.4.0."));
+            notes = notes.line(format!("{name} has not reported any disks."));
         }
         rows.extend(node.disks.iter().map(|disk| {
             [

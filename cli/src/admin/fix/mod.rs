@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::{
     Client, Failure, Json, Output, address, confirm, held,
     plan::{Action, Plan, require_destroyed, show_result},
-    status::{Cause, describe_accepted, has_remedies, is_deliberate, list_causes},
+    status::{Cause, describe_accepted, is_deliberate, list_causes},
     trust,
     value::{as_list, format_count},
 };
@@ -49,8 +49,6 @@ pub struct FixArgs {
     yes: bool,
 }
 
-const NO_REMEDIES: &str = "this node is too old for `mews fix`; upgrade it to 0.5.0 or later";
-
 /// `mews fix`.
 pub fn run_fix(client: &Client, args: &FixArgs, as_json: bool) -> Result<Output, Failure> {
     let answer = match &args.words[..] {
@@ -64,9 +62,8 @@ pub fn run_fix(client: &Client, args: &FixArgs, as_json: bool) -> Result<Output,
     };
     let json = client.call(call::GetClusterStatus, &[])?;
     match answer {
-        Some(_) if !has_remedies(&json) => Err(Failure::failed(NO_REMEDIES)),
         Some((problem, choice)) => apply_answer(client, &json.parse()?, problem, choice, args),
-        None if has_remedies(&json) && confirm::can_ask() && !as_json => dialog::run(client, args),
+        None if confirm::can_ask() && !as_json => dialog::run(client, args),
         None => report_problems(&json, &|node| held::show_export(client, node)),
     }
 }
@@ -92,23 +89,6 @@ fn report_problems(
     let is_cause = |problem: &&Value| problem["remedy"]["causedBy"].is_null();
     let causes: Vec<&Value> = as_list(&json.raw()["problems"]).iter().filter(is_cause).collect();
     let document = json!({ "problems": causes });
-    if !has_remedies(json) {
-        // Releases before 0.4.0 have only warnings.
-        let warnings =
-            status.advice.iter().filter(|it| it.is_warning && status.problems.is_empty());
-        let problems = status.problems.iter().filter(|it| !is_deliberate(it)).map(|it| it.text());
-        let texts: Vec<String> = problems.chain(warnings.map(|it| it.text.clone())).collect();
-        if texts.is_empty() {
-            return Ok(Output::with_line(
-                document,
-                format!("No problem is known, but {NO_REMEDIES}."),
-            ));
-        }
-        let failure = format!("{NO_REMEDIES}, or follow the advice");
-        return Ok(
-            Output::with_page(document, Page::new().lines(texts)).with_failure(Some(failure))
-        );
-    }
     let page = list_open_causes(&status).fold(Page::new(), |page, cause| {
         let page = page.append(explain_cause(cause)).append(show_commands(&cause.remedy.choices));
         match find_node_to_export(&cause.remedy.choices).map(show_export) {

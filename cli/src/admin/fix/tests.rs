@@ -78,9 +78,9 @@ fn run_does_not_end_before_the_consequences_of_its_step_are_known() {
     assert_eq!(take_turns(agenda, &[], now), "settle");
     assert_eq!(take_turns(agenda, &[], now + REPORT_TIME), "end");
 
-    let changing = json!({ "goneNodes": [], "waitingFor": [{ "version": 2 }] });
+    let changing = json!({ "waitingFor": [{ "version": 2 }] });
     let counting = json!({
-        "goneNodes": [], "layoutVersion": 2,
+        "layoutVersion": 2,
         "nodes": [{ "id": "aa", "isUp": true }], "copying": { "unknown": ["aa"] },
     });
     for status in [changing, counting] {
@@ -96,7 +96,7 @@ fn run_does_not_end_before_the_consequences_of_its_step_are_known() {
 fn report_has_the_command_of_each_choice_and_fails() {
     let problems =
         [build_problem("down", "question", &["replace"]), build_problem("disk", "outside", &[])];
-    let (text, failure) = render_ending(json!({ "goneNodes": [], "problems": problems }));
+    let (text, failure) = render_ending(json!({ "problems": problems }));
     let expected = "\
 down is wrong.
 What now?
@@ -115,17 +115,9 @@ Nothing was changed. Run one of these commands, or run `mews fix` in a terminal.
 #[test]
 fn deliberate_problems_are_no_failure() {
     let problems = [build_problem("no-fsync", "outside", &[])];
-    let (text, failure) = render_ending(json!({ "goneNodes": [], "problems": problems }));
+    let (text, failure) = render_ending(json!({ "problems": problems }));
     assert_eq!(text, "No problem is left.\nBy your choice: no-fsync is wrong.\n");
     assert_eq!(failure, None);
-}
-
-#[test]
-fn an_earlier_daemon_gets_its_advice_printed_and_the_upgrade_named() {
-    let problem = json!({ "code": "node-down", "seen": "Seen.", "advice": "Advice." });
-    let (text, failure) = render_ending(json!({ "problems": [problem] }));
-    assert_eq!(text, "Seen. Advice.\n");
-    assert!(failure.is_some_and(|reason| reason.contains("upgrade it")));
 }
 
 #[test]
@@ -133,7 +125,7 @@ fn export_is_printed_at_once_if_no_restoration_is_offered() {
     let render_choices = |choices| {
         let mut problem = build_problem("held-rows", "question", choices);
         problem["remedy"]["choices"][0]["nodes"] = json!(["office"]);
-        render_ending(json!({ "goneNodes": [], "problems": [problem] })).0
+        render_ending(json!({ "problems": [problem] })).0
     };
     assert!(render_choices(&["export", "discard"]).contains("Export office."));
     assert!(!render_choices(&["export", "restore"]).contains("Export office."));

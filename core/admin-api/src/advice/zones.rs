@@ -1,4 +1,4 @@
-//! Sentences about copies, zones and relays. Answers of earlier releases lack these fields.
+//! Sentences about copies, zones and relays.
 
 use std::collections::BTreeMap;
 

@@ -13,9 +13,7 @@ pub struct ListBucketsResponseItem {
     pub created: String,
     pub global_aliases: Vec<String>,
     pub local_aliases: Vec<BucketLocalAlias>,
-    // Earlier releases lack it.
-    #[cfg_attr(test, schemars(with = "PublicAccessResp"))]
-    pub public_access: Option<PublicAccessResp>,
+    pub public_access: PublicAccessResp,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,9 +46,7 @@ pub struct GetBucketInfoResponse {
     pub unfinished_multipart_upload_parts: u64,
     pub unfinished_multipart_upload_bytes: u64,
     pub quotas: NewQuotas,
-    // Earlier releases lack it.
-    #[cfg_attr(test, schemars(with = "PublicAccessResp"))]
-    pub public_access: Option<PublicAccessResp>,
+    pub public_access: PublicAccessResp,
     pub public_read: GetBucketInfoPublicRead,
     #[cfg_attr(test, schemars(extend("enum" = ["Enabled", "Suspended", null])))]
     pub versioning: Option<String>,
@@ -68,9 +64,7 @@ pub struct GetBucketInfoResponse {
     #[cfg_attr(test, schemars(with = "Option<Vec<serde_json::Map<String, Value>>>"))]
     pub lifecycle_rules: Option<Vec<Value>>,
     /// Changes with `corsRules`, `publicRead`, `websiteConfig` and `quotas`. See `ifRevision` of UpdateBucket.
-    // Earlier releases lack it.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub revision: Option<String>,
+    pub revision: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,7 +82,7 @@ pub struct CorsRuleResponse {
     pub expose_header: Vec<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PublicAccess"))]
 #[serde(rename_all = "camelCase")]
 pub struct PublicAccessResp {

@@ -9,7 +9,7 @@ pub struct ListCertificatesResponseItem {
     pub domain: String,
     /// Changes with each renewal. Null without a certificate.
     pub id: Option<String>,
-    /// The authority of the certificate. Null if release 0.2.0 has ordered it.
+    /// The authority of the certificate. Null if the stored certificate does not record it.
     pub directory: Option<String>,
     pub expiration: Option<String>,
     /// Null if the next order waits for a client.

@@ -26,7 +26,7 @@ pub struct GetClusterStatusResponse {
     /// Further reachable copies, which are being checked: after a restart or a lost connection, or while clients write.
     pub copies_being_checked: Option<u64>,
     /// The copies of each object on reachable nodes, unless they are known to be incomplete. It also counts them without a
-    /// quorum, when they may lack the latest writes. Absent before 0.6.0.
+    /// quorum, when they may lack the latest writes.
     pub reachable_copies: Option<u64>,
     pub staged: Option<StagedLayout>,
     pub zones: Vec<ZoneResp>,
@@ -37,13 +37,12 @@ pub struct GetClusterStatusResponse {
     pub gone_nodes: Vec<GoneNodeResp>,
     /// The IDs of the nodes that were declared lost and have no role, as far as the last layouts
     /// remember them, and of removed nodes that have left `nodes` without being drained. Absent if
-    /// there never was such a loss, and before 0.8.0.
+    /// there never was such a loss.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_nodes: Option<Vec<String>>,
     pub jobs: Vec<JobResp>,
     /// The reports of backups that this node has.
     pub backups: Vec<BackupResp>,
-    /// Absent before 0.5.0.
     pub undo: Option<UndoResp>,
     pub advice: Vec<Advice>,
     /// Everything that needs attention, the most severe first. `advice` has each as a warning.
@@ -64,7 +63,7 @@ pub struct UndoResp {
     pub nodes: Vec<String>,
     /// The IDs of the nodes that give up deleted data early, because a disk is nearly full.
     pub nearly_full_nodes: Vec<String>,
-    /// All nodes support `UndoDeletions`. Otherwise, only `mewsd export --at` brings objects back.
+    /// Always true: all nodes support `UndoDeletions`.
     #[serde(default)]
     pub is_available: bool,
     /// The settings of this node turn the undo off, and the other nodes cannot make up for that.
@@ -116,7 +115,6 @@ pub struct ProblemResp {
     pub seen: String,
     /// What to do: the step of the remedy.
     pub advice: String,
-    /// Absent before 0.5.0.
     pub remedy: Option<RemedyResp>,
 }
 
@@ -252,7 +250,7 @@ pub struct NodeResp {
     pub id: String,
     pub garage_version: Option<String>,
     pub commit: Option<String>,
-    /// Its daemon was compiled without optimisation. Absent before 0.9.0.
+    /// Its daemon was compiled without optimisation.
     #[serde(default)]
     pub is_unoptimised: bool,
     pub refusal: Option<String>,
@@ -266,7 +264,6 @@ pub struct NodeResp {
     pub draining: bool,
     pub data_partition: Option<FreeSpaceResp>,
     pub metadata_partition: Option<FreeSpaceResp>,
-    /// Empty for nodes before 0.4.0.
     pub disks: Vec<super::DiskResp>,
     pub rtt_millis: Option<f64>,
     pub clock_skew_millis: Option<i64>,
@@ -376,10 +373,10 @@ pub struct GetClusterHealthResponse {
     pub blocks_missing: u64,
     pub blocks_failed: u64,
     pub bytes_missing: u64,
-    /// Null unless the cluster is healthy, and before 0.6.0.
+    /// Null unless the cluster is healthy.
     pub survival: Option<SurvivalResp>,
     /// Whether a health check should keep the node in service. Disks that uploads have filled leave it true, so that
-    /// deletions still arrive. Null before 0.6.0.
+    /// deletions still arrive.
     pub is_serving: Option<bool>,
 }
 
@@ -484,7 +481,7 @@ pub struct ListLostObjectsResponse {
     pub unreachable_nodes: Vec<String>,
     /// Reasons why objects may be lost that are not listed.
     pub doubts: Vec<String>,
-    /// The undos that bring back earlier contents of these objects. Absent before 0.8.0.
+    /// The undos that bring back earlier contents of these objects.
     #[serde(default)]
     pub undo: UndoOffers,
     /// The progress of the whole check.

@@ -28,10 +28,9 @@ pub struct ListHistoryRequest {
     #[cfg_attr(test, schemars(range(min = 1, max = ListHistoryRequest::LIMIT_MAX)))]
     pub limit: Option<u32>,
     /// Join the deletions of one actor in one bucket, and the pages of an undo, unless five minutes lie between them. Not with `before`.
-    // Nodes before 0.6.0 refuse the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub group: bool,
-    /// Find the `bursts` for the menu of an undo, instead of entries. Ignores `kind`, `limit` and `group`; not with `before`. Needs 0.8.0 on all nodes.
+    /// Find the `bursts` for the menu of an undo, instead of entries. Ignores `kind`, `limit` and `group`; not with `before`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bursts: bool,
 }
@@ -59,7 +58,7 @@ pub struct ListHistoryResponse {
     /// Only with `bursts`: the objects that lifecycle rules have deleted, whatever the pauses between them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiries: Option<DeletionBurst>,
-    /// Only with `bursts`, and from 0.9.0 on. For each `actorKind` whose older deletions may be dropped: the time from which none is.
+    /// Only with `bursts`. For each `actorKind` whose older deletions may be dropped: the time from which none is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_since: Option<BTreeMap<String, String>>,
 }

@@ -1,4 +1,4 @@
-//! Reads the answers of earlier and later releases.
+//! Reads the answers of a daemon, which may be one release older or newer than its client.
 
 use serde::{
     Deserialize, Deserializer,
@@ -10,7 +10,7 @@ use serde::{
 };
 use serde_json::{Error, Value};
 
-/// Converts an answer of any release. Unknown fields are ignored, and missing ones are zero, `false`, empty or `None`.
+/// Converts an answer. Unknown fields are ignored, and missing ones are zero, `false`, empty or `None`.
 /// An unknown variant counts as the first one.
 pub fn read_answer<'a, T: Deserialize<'a>>(answer: &'a Value) -> Result<T, Error> {
     T::deserialize(LenientValue(answer))
@@ -126,7 +126,7 @@ mod tests {
         });
         let bucket: GetBucketInfoResponse = read_answer(&answer).unwrap();
         assert_eq!((bucket.quotas.max_size, bucket.objects, &*bucket.id), (Some(5), 0, ""));
-        assert!(bucket.keys[0].permissions.read && bucket.public_access.is_none());
+        assert!(bucket.keys[0].permissions.read && bucket.public_access.openings.is_empty());
     }
 
     #[test]

@@ -17,16 +17,12 @@ pub struct LocalGetNodeInfoResponse {
     pub rust_version: String,
     pub db_engine: String,
     pub program: String,
-    // Earlier releases lack it.
-    #[cfg_attr(test, schemars(with = "bool"))]
-    pub metadata_fsync: Option<bool>,
-    // Earlier releases lack it.
-    #[cfg_attr(test, schemars(with = "bool"))]
-    pub allow_public_access: Option<bool>,
+    pub metadata_fsync: bool,
+    pub allow_public_access: bool,
     pub region: String,
     pub s3_api: NodeEndpoint,
     pub s3_web: NodeEndpoint,
-    /// By node ID: the `HOST:PORT` at which this node knows each other one, and its own in its local network. Absent before 0.6.0.
+    /// By node ID: the `HOST:PORT` at which this node knows each other one, and its own in its local network.
     #[serde(default)]
     pub node_addresses: BTreeMap<String, Vec<String>>,
 }
@@ -76,7 +72,7 @@ pub struct LocalGetNodeStatisticsResponse {
     pub uploads: u64,
     /// `null` if the node cannot read the metadata for it; its log says why.
     pub usage: Option<super::SpaceUsage>,
-    /// The size of the node's newest daily snapshot. Null without one, and before 0.9.0.
+    /// The size of the node's newest daily snapshot. Null without one.
     #[serde(rename = "snapshotBytes")]
     pub snapshot_bytes: Option<u64>,
 }

@@ -13,7 +13,7 @@ pub struct ListBucketRecordsResponse {
     /// The clock of the node.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub time: String,
-    /// The codes of the problems that suggest lost data or a wrong clock. A backup expires nothing then. Null before 0.5.0.
+    /// The codes of the problems that suggest lost data or a wrong clock. A backup expires nothing then.
     pub doubts: Option<Vec<String>>,
     pub buckets: Vec<BucketRecord>,
     /// The parameter `after` for the next page. Null on the last page.
@@ -34,7 +34,7 @@ pub struct BucketRecord {
     pub public_prefixes: Option<Vec<String>>,
     /// The documents that S3 returns, by their query parameters, such as `lifecycle`. `acl` is the name of a canned ACL.
     pub settings: BTreeMap<String, String>,
-    /// Missing if no access key has created the bucket, and before 0.8.0.
+    /// Missing if no access key has created the bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub creator: Option<BucketCreator>,
 }

@@ -1,7 +1,7 @@
 //! The bodies of requests.
 //!
-//! A daemon refuses a field that it does not know, even if it is `null`. So clients omit the unset fields that an earlier
-//! release may lack.
+//! A daemon refuses a field that it does not know, even if it is `null`. A new field is therefore omitted
+//! unless it is set, so that the previous release accepts the request.
 
 use mews_domain::{
     cors::CorsRuleSpec,
@@ -151,7 +151,6 @@ pub struct UpdateKeyRequest {
     pub allow: Option<KeyFlags>,
     pub deny: Option<KeyFlags>,
     /// The quotas of all buckets that the key owns together. Replaces both.
-    // Earlier releases refuse the field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quotas: Option<super::NewQuotas>,
 }
@@ -317,7 +316,7 @@ pub struct RepairRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_secs: Option<u64>,
     /// Whether `versions`, `multipartUploads` or `blockRefs` frees unclaimed data, or only counts it. By default, it frees the
-    /// data unless the cluster's status has `lostNodes`. Since 0.8.0.
+    /// data unless the cluster's status has `lostNodes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub free_unclaimed: Option<bool>,
 }

@@ -19,7 +19,7 @@ pub struct UndoRequest {
     /// Undo the deletions from this time on.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub since: String,
-    /// The end of the accident. Versions from after this time are ignored, and objects that were first deleted or overwritten after it stay as they are. It may be in the future. Nodes before 0.8.0 refuse this field.
+    /// The end of the accident. Versions from after this time are ignored, and objects that were first deleted or overwritten after it stay as they are. It may be in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: Option<String>,
@@ -30,13 +30,13 @@ pub struct UndoRequest {
     /// Also bring back the earlier contents of overwritten objects.
     #[serde(default)]
     pub overwrite: bool,
-    /// Bring each deleted object back in the version that its last deletion within the period removed, and not as it was at `since`. Nodes before 0.9.0 refuse this field.
+    /// Bring each deleted object back in the version that its last deletion within the period removed, and not as it was at `since`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub as_deleted: bool,
     /// Keep public ACLs, and bring back objects that get new readers. Needs the scope `UpdateBucket`.
     #[serde(default)]
     pub allow_access: bool,
-    /// Leave out the objects that were created after `since`. Set it if the plan exceeds a quota, so that temporary files do not take the room of older objects. Nodes before 0.8.0 refuse this field.
+    /// Leave out the objects that were created after `since`. Set it if the plan exceeds a quota, so that temporary files do not take the room of older objects.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_short_lived: bool,
     /// Only count the objects.
@@ -86,7 +86,7 @@ pub struct UndoPage {
     /// In a dry run: the times of these deletions, joined up to pauses of a minute, oldest first.
     #[serde(default)]
     pub earlier_spans: Vec<DeletionSpan>,
-    /// The node accepts `until` and `skipShortLived`.
+    /// Always true: the node accepts `until` and `skipShortLived`.
     #[serde(default)]
     pub supports_until: bool,
     /// Objects that were deleted after `until`, and stay deleted.
@@ -129,7 +129,7 @@ pub struct UndoPage {
     /// Such a `since`: the earliest of their last overwrites. Take the minimum of all pages.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub first_rewrite: Option<String>,
-    /// The objects whose contents after this undo replaced other contents, at any time that an undo can still reach. One entry for each hour, oldest first. Over all pages, add the `objects` of each hour, and keep its earliest `first`. Nodes before 0.10.0 omit this field, and the sum is then unknown.
+    /// The objects whose contents after this undo replaced other contents, at any time that an undo can still reach. One entry for each hour, oldest first. Over all pages, add the `objects` of each hour, and keep its earliest `first`.
     pub kept_overwrites: Option<Vec<OverwriteHour>>,
     /// The end of a gap in the trash before `since`. `keptOverwrites` may lack the overwrites up to this time. Null if a quorum has no such gap. Take the maximum of all pages.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]

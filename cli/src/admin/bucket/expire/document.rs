@@ -19,8 +19,7 @@ pub struct StoredRules {
     pub rules: Vec<LifecycleRule>,
     /// The node's time, because the clock of this machine does not decide what is due.
     pub now: Timestamp,
-    /// `None` from a node before 0.9.0.
-    revision: Option<String>,
+    revision: String,
 }
 
 pub fn fetch_rules(client: &Client, id: &str) -> Result<StoredRules, Failure> {
@@ -28,16 +27,26 @@ pub fn fetch_rules(client: &Client, id: &str) -> Result<StoredRules, Failure> {
     let now = response.header("date").and_then(|text| date::parse_http(text.as_bytes()));
     let now = now.unwrap_or_else(wall_clock);
     let revision = response.header(REVISION_HEADER).map(str::to_owned);
-    if response.code() == "NoSuchLifecycleConfiguration" {
-        return Ok(StoredRules { rules: Vec::new(), now, revision });
-    }
-    // The parser refuses unknown elements, so no condition of a later release gets lost.
-    let rules = parse_document(&check_response(response)?.body).map_err(|error| {
+    let rules = if response.code() == "NoSuchLifecycleConfiguration" {
+        Vec::new()
+    } else {
+        parse_rules(&check_response(response)?.body)?
+    };
+    let revision = revision.ok_or_else(|| {
         Failure::Failed(format!(
-            "cannot read the lifecycle rules; use the `mews` of the node's release: {error}"
+            "the response lacks the header {REVISION_HEADER}; check that no proxy removes it"
         ))
     })?;
     Ok(StoredRules { rules, now, revision })
+}
+
+fn parse_rules(document: &[u8]) -> Result<Vec<LifecycleRule>, Failure> {
+    // The parser refuses unknown elements, so no condition of a later release gets lost.
+    parse_document(document).map_err(|error| {
+        Failure::Failed(format!(
+            "cannot read the lifecycle rules; use the `mews` of the node's release: {error}"
+        ))
+    })
 }
 
 /// Applies an idempotent change to the present rules, and returns the new ones.
@@ -54,9 +63,8 @@ pub fn update_rules(
         } else {
             ("PUT", build_document(&rules)?)
         };
-        let condition = stored.revision.as_deref().map(|revision| (IF_REVISION_HEADER, revision));
-        let response =
-            client.send_to_bucket_with_headers(method, id, QUERY, &body, condition.as_slice())?;
+        let condition = [(IF_REVISION_HEADER, stored.revision.as_str())];
+        let response = client.send_to_bucket_with_headers(method, id, QUERY, &body, &condition)?;
         if response.status == 412 {
             return Ok(None);
         }
