@@ -38,8 +38,7 @@ check(Math.ceil(5 * 2 ** 40 / format.partSize(5 * 2 ** 40)) <= 10000, "the large
 const files = ["b10", "b2"].map((name) => ({ name, isFolder: false })).concat({ name: "z/", isFolder: true });
 equal(format.sorted(files, "name", false).map(({ name }) => name), ["z/", "b2", "b10"]);
 equal([format.ticks(0), format.ticks(9), format.ticks(3000, 1024)], [[0, 1], [0, 2.5, 5, 7.5, 10], [0, 1024, 2048, 3072]]);
-const nameOf = format.nameNodes([["a", "pi"], ["b", "nas"], ["c", "nas"], ["d", null]].map(([id, hostname]) => ({ id, hostname })));
-equal([..."abde"].map(nameOf), ["pi", "nas (b)", "d", "e"]);
+equal(["a", "b"].map(format.nameNodes([{ id: "a", displayName: "pi" }])), ["pi", "b"]);
 // Every length around the ends of the first blocks.
 for (let length = 0; length < 200; length += 1) {
   const bytes = Buffer.from(Array.from({ length }, (_, at) => at * 37));
@@ -385,12 +384,12 @@ equal(markers, [false, true, false]);
 await request("DELETE", { key: "quick" });
 step("restoring keeps the order of versions, and older delete markers");
 
-// The late failures of release 0.5.0, and of a later one behind a proxy that hides the broken connection.
-for (const [end, status] of [["<Error><Code>PreconditionFailed</Code></Error>", 412], ["<!-- InternalError", 503], ["", 503]]) {
+// Late failures behind a proxy that hides the broken connection.
+for (const end of ["<!-- InternalError", ""]) {
   const body = `<?xml version="1.0" encoding="UTF-8"?>\n  ${end}`;
   await page.route(/key=late/, (route) => route.fulfill({ contentType: "application/xml", body }), { times: 1 });
   const copy = async () => (await import("./api.js")).s3("PUT", "bucket", { key: "late" }).then(() => 200, (error) => error.status);
-  equal(await page.evaluate(copy), status);
+  equal(await page.evaluate(copy), 503);
 }
 step("a copy that fails after its 200");
 

@@ -60,12 +60,10 @@ for (const count of COUNTS) {
 console.log("ok empty a bucket");
 
 const readNumber = (route, name) => Number(new URL(route.request().url()).searchParams.get(name));
-// Releases before 0.8.0 refuse the larger pages.
-for (const [max, count] of [PAGE, 10 * PAGE].flatMap((max) => [max - 1, max, 2 * max + 1].map((count) => [max, count]))) {
+for (const count of [10 * PAGE - 1, 10 * PAGE, 20 * PAGE + 1]) {
   const all = listNumbers(0, count);
   await page.route(/ListKeysInfo/, (route) => {
     const limit = readNumber(route, "limit");
-    if (limit > max) return route.fulfill({ status: 400, json: { code: "InvalidRequest", message: "the limit is too high" } });
     return route.fulfill({ json: all.slice(readNumber(route, "offset")).slice(0, limit) });
   });
   deepEqual(await page.evaluate(async () => (await import("./api.js")).getAll("ListKeysInfo")), all);
@@ -153,10 +151,9 @@ console.log("ok undo later deletions within a quota");
 // Ransomware has overwritten eleven objects, and the history has lost the start of their deletion.
 const minutesAgo = (minutes) => new Date(Date.parse(emptyPlan.time) - minutes * 60000).toISOString();
 const cutBurst = { entry: { time: since, bucketId: files, count: 35 }, since: minutesAgo(125), until: since, isStartUnknown: true };
-for (const { isOld, clicks, expected } of [
+for (const { clicks, expected } of [
   { clicks: ["Include the earlier deletions", "Use the contents as of"], expected: [minutesAgo(131), undefined] },
   { clicks: ["The changes were harmless"], expected: [cutBurst.since, true] },
-  { isOld: true, clicks: [], expected: [cutBurst.since, undefined] },
 ]) {
   const works = [];
   await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [cutBurst], expiries: cutBurst, warnings: [] } }));
@@ -164,7 +161,6 @@ for (const { isOld, clicks, expected } of [
     const { since, asDeleted, dryRun, cursor } = route.request().postDataJSON();
     const span = (first, last) => ({ first: minutesAgo(first), last: minutesAgo(last) });
     if (!cursor) return route.fulfill({ json: { ...emptyPlan, earlierSpans: [span(127, 126)], next: "second" } });
-    if (isOld && asDeleted) return route.fulfill({ status: 400, json: { code: "InvalidRequest", message: "unknown field" } });
     if (!dryRun) works.push([since, asDeleted]);
     const deleted = { objects: 11, bytes: 0 };
     const returning = [{ key: "<b>thesis", size: 0, lastModified: since, isChanged: true }];
@@ -174,11 +170,9 @@ for (const { isOld, clicks, expected } of [
   await page.getByText(/Expired by lifecycle rules: 35 objects.* --as-deleted/).waitFor();
   await page.getByText("Show the plan").click();
   await page.getByText(/were deleted between .*\(2 h 5 min ago\)/).waitFor();
-  await page.getByText(isOld ? "older than 0.9.0" : "11 objects, such as <b>thesis").waitFor();
-  if (!isOld) {
-    await page.getByText("Restore objects").click();
-    await page.getByText("Choose either the newest contents or the contents as of").waitFor();
-  }
+  await page.getByText("11 objects, such as <b>thesis").waitFor();
+  await page.getByText("Restore objects").click();
+  await page.getByText("Choose either the newest contents or the contents as of").waitFor();
   for (const text of clicks) await page.locator("dialog[open]").getByText(text).click();
   await page.getByRole("button", { name: "Restore objects" }).click();
   if (expected[0] === cutBurst.since) {
@@ -191,34 +185,30 @@ for (const { isOld, clicks, expected } of [
 }
 console.log("ok undo with a choice of contents and of the start");
 
-// Two pages have overwrites in eight hours, and the work creates the bucket again. An old node has no such count.
+// Two pages have overwrites in eight hours, and the work creates the bucket again.
 const inHour = (hour, objects, key, minute = 30) => ({ objects, key, first: `2020-03-02T0${hour}:${minute}:00.250Z` });
 const busyHours = [inHour(1, 9, "<b>typical"), ...[2, 3, 4, 5, 6].map((hour) => inHour(hour, 2, "sync"))];
 const quietHours = [inHour(1, 1, "edit", 10), inHour(7, 1, "edit"), inHour(8, 1, "last")];
-for (const lastHours of [quietHours, undefined]) {
+{
   await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [{ entry: { time: since }, since, until: since }], warnings: [] } }));
   await page.route(/UndoDeletions/, (route) => {
     const { dryRun, cursor } = route.request().postDataJSON();
     const deleted = { objects: 1, bytes: 0 };
     const target = { name: "files", state: "new", id: dryRun ? null : "ab" };
-    const ofPage = cursor ? { keptOverwrites: lastHours } : { keptOverwrites: busyHours, next: "second" };
+    const ofPage = cursor ? { keptOverwrites: quietHours } : { keptOverwrites: busyHours, next: "second" };
     return route.fulfill({ json: { ...emptyPlan, deleted, restored: deleted, target, ...ofPage } });
   });
   const listLines = () => page.locator("dialog[open] li").allTextContents();
   const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
   await page.getByText("Show the plan").click();
-  await page.getByText(lastHours ? "22 objects will keep contents" : "older than 0.10.0").waitFor();
+  await page.getByText("22 objects will keep contents").waitFor();
   const planned = await listLines();
   await page.getByRole("button", { name: "Restore objects" }).click();
   await page.getByText("Restored 2 objects.").waitFor();
-  if (lastHours) {
-    const firstLine = `10 objects, such as <b>typical: mews undo ${files} --since 2020-03-02T01:10:00.250Z --overwrite`;
-    deepEqual([planned[0], planned.at(-1)], [firstLine, "and 2 more hours (use mews undo --dry-run to list them)"]);
-    deepEqual(planned.slice(0, -1).map((line) => line.match(/T0(\d):/)[1]).join(""), "123458");
-    await page.getByText(`${firstLine} --to files-20200302-011000-250`).waitFor();
-  } else {
-    deepEqual(planned, []);
-  }
+  const firstLine = `10 objects, such as <b>typical: mews undo ${files} --since 2020-03-02T01:10:00.250Z --overwrite`;
+  deepEqual([planned[0], planned.at(-1)], [firstLine, "and 2 more hours (use mews undo --dry-run to list them)"]);
+  deepEqual(planned.slice(0, -1).map((line) => line.match(/T0(\d):/)[1]).join(""), "123458");
+  await page.getByText(`${firstLine} --to files-20200302-011000-250`).waitFor();
   await page.getByRole("button", { name: "Close" }).click();
   await undone;
   await page.unrouteAll();

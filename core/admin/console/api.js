@@ -207,18 +207,13 @@ function sendRequest(method, bucket, parameters, { body, headers = {}, type = "d
   });
 }
 
-/** The statuses of errors on which the console decides. */
-const LATE_STATUSES = { PreconditionFailed: 412, InternalError: 500, ServiceUnavailable: 503, SlowDown: 503 };
-
 /**
- * A long copy or completion can fail after its 200. Release 0.5.0 then sends an error document. Later ones break the
- * connection, which a proxy may turn into an incomplete document. The body of a GET may be any object.
+ * A long copy or completion can fail after its 200. The node then breaks the connection, which a
+ * proxy may turn into an incomplete document. The body of a GET may be any object.
  */
 function findLateStatus(method, request) {
-  if (request.status !== 200 || !["PUT", "POST"].includes(method) || !hasXml(request)) return undefined;
-  const document = request.responseXML;
-  if (!document) return 503;
-  return document.documentElement.localName === "Error" ? (LATE_STATUSES[text(document, "Code")] ?? 400) : undefined;
+  const isWrite = request.status === 200 && ["PUT", "POST"].includes(method);
+  return isWrite && hasXml(request) && !request.responseXML ? 503 : undefined;
 }
 
 /** Empty responses, and those of proxies, are no XML. The browser would log an error while it parses them. */
@@ -321,22 +316,15 @@ export async function endpoints(options) {
   };
 }
 
-async function getPages(name, limit, options) {
+/** The largest page of a list. Each page makes the node scan its buckets and keys. */
+const PAGE_MAX = 10000;
+
+/** All entries of a list. */
+export async function getAll(name, options) {
   const all = [];
   for (;;) {
-    const page = await get(name, { offset: all.length, limit }, options);
+    const page = await get(name, { offset: all.length, limit: PAGE_MAX }, options);
     all.push(...page);
-    if (page.length < limit) return all;
-  }
-}
-
-/** All entries of a list, in the largest pages: each page makes the node scan its buckets and keys. */
-export async function getAll(name, options) {
-  try {
-    return await getPages(name, 10000, options);
-  } catch (error) {
-    // Behind a load balancer, a node before release 0.8.0 may answer.
-    if (error.status !== 400) throw error;
-    return getPages(name, 1000, options);
+    if (page.length < PAGE_MAX) return all;
   }
 }

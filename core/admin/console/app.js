@@ -38,13 +38,10 @@ const REVOCATION_TIMEOUT_MS = 10000;
 async function signIn(given) {
   const current = await get("GetCurrentAdminTokenInfo", {}, { as: given });
   const expiration = new Date(estimateNodeTime() + SESSION - CLOCK_MARGIN_MS).toISOString();
-  const isLink = current.name === "console link";
-  // A link of an earlier release has no parent, so its deletion below would end the session.
-  const body = { name: "console", expiration, scope: current.scope, session: !isLink || Boolean(current.parent) };
+  const isLink = current.name === "console link" && Boolean(current.parent);
+  const body = { name: "console", expiration, scope: current.scope, session: true };
   try {
-    const create = (request) => post("CreateAdminToken", request, {}, { as: given });
-    // During an upgrade, a session cannot have a parent.
-    const { id, secretToken } = await create(body).catch((error) => (error.status === 501 ? create({ ...body, session: false }) : Promise.reject(error)));
+    const { id, secretToken } = await post("CreateAdminToken", body, {}, { as: given });
     token.set(secretToken, id);
   } catch (error) {
     // Before the first layout, no node can store a session. A token with a narrow scope may not create others.

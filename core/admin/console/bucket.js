@@ -116,10 +116,10 @@ async function fetchExposedHeaders() {
 
 const identifyCorsRule = (rule) => JSON.stringify([rule.AllowedOrigin, rule.AllowedMethod, rule.AllowedHeader, rule.ExposeHeader]);
 
-/** The first matching rule decides, so a rule that exposes only ETag, as earlier releases wrote it, is updated in place. */
+/** The first matching rule decides, so a stored rule that exposes only ETag is updated in place. */
 function addCorsRule(rules, added) {
-  const earlier = identifyCorsRule({ ...added, ExposeHeader: ["ETag"] });
-  return addRule(rules.map((rule) => (identifyCorsRule(rule) === earlier ? { ...rule, ...added } : rule)), added, identifyCorsRule);
+  const narrower = identifyCorsRule({ ...added, ExposeHeader: ["ETag"] });
+  return addRule(rules.map((rule) => (identifyCorsRule(rule) === narrower ? { ...rule, ...added } : rule)), added, identifyCorsRule);
 }
 
 function cors(context, bucket) {

@@ -69,8 +69,7 @@ async function create({ refresh }) {
 /** The quota of the session's access key, and the settings for its S3 clients. */
 function showOwnKey(key, reach) {
   return section("This access key", h("div", { class: "settings" },
-    // Behind a load balancer, a node before release 0.8.0 may answer, without `quotas`.
-    key.quotas && hasQuota(key.quotas) && setting("Quota", ["Across all buckets that this key owns:", showKeyQuota(key, key.buckets)]),
+    hasQuota(key.quotas) && setting("Quota", ["Across all buckets that this key owns:", showKeyQuota(key, key.buckets)]),
     setting("S3 endpoint", reach.s3 ? copyable(reach.s3) : "Ask an administrator."),
     setting("Region", copyable(reach.region))));
 }

@@ -1,5 +1,5 @@
 // Edits of a bucket's settings that never overwrite somebody else's change, however long the page has been open.
-// Each edit reads the setting again, and its write names that revision. Nodes before release 0.9.0 have no revisions.
+// Each edit reads the setting again, and its write names that revision.
 
 import { get, post, s3, sendXml } from "./api.js";
 
@@ -18,14 +18,10 @@ async function repeatOnConflict(edit) {
 }
 
 /** `change` maps the present bucket to the body of UpdateBucket. Resolves with the changed bucket. */
-export function editBucket(id, change) {
-  const update = async (namesRevision) => {
-    const bucket = await get("GetBucketInfo", { id });
-    return post("UpdateBucket", { ...change(bucket), ifRevision: namesRevision ? bucket.revision : undefined }, { id });
-  };
-  // Behind a load balancer, an earlier release may get the write, and refuse the field. Any other 400 comes again.
-  return repeatOnConflict(() => update(true).catch((error) => (error.status === 400 ? update(false) : Promise.reject(error))));
-}
+export const editBucket = (id, change) => repeatOnConflict(async () => {
+  const bucket = await get("GetBucketInfo", { id });
+  return post("UpdateBucket", { ...change(bucket), ifRevision: bucket.revision }, { id });
+});
 
 /** The content is an XML document, the text of a policy, or null if the setting is not set. */
 export async function readDocument(id, name) {
@@ -41,7 +37,7 @@ export async function readDocument(id, name) {
 /** `change` maps the present content to the new one, or to null for a deletion. */
 export const editDocument = (id, name, change) => repeatOnConflict(async () => {
   const { content, revision } = await readDocument(id, name);
-  const headers = revision ? { "x-mews-if-revision": revision } : {};
+  const headers = { "x-mews-if-revision": revision };
   const parameters = { [name]: "" };
   const body = change(content);
   if (body === null) return s3("DELETE", id, parameters, { headers });

@@ -109,14 +109,9 @@ export function exactTime(iso) {
 /** The first characters of an ID, as `mews` shows and accepts them. */
 export const shortId = (id) => id.slice(0, 16);
 
-/** A function from the ID of a node to its name. Releases before 0.6.0 choose none: then it is the host name, with the ID if that is shared. */
+/** A function from the ID of a node to its name. */
 export function nameNodes(nodes) {
-  return (id) => {
-    const { displayName, hostname: name } = nodes.find((node) => node.id === id) ?? {};
-    if (displayName) return displayName;
-    if (!name) return shortId(id);
-    return nodes.some((node) => node.hostname === name && node.id !== id) ? `${name} (${shortId(id)})` : name;
-  };
+  return (id) => nodes.find((node) => node.id === id)?.displayName ?? shortId(id);
 }
 
 /** The last segment of a key, with the slash of a folder. */
@@ -224,9 +219,10 @@ export function ticks(max, base = 10) {
 
 export const countDiskErrors = (disk) => disk.readErrors + disk.writeErrors + disk.checksumErrors;
 
-/** The worst finding about the disks of a node: `{ text, kind }`, or null. Nodes before 0.4.0 only count their faulty disks. */
+/** The worst finding about the disks of a node: `{ text, kind }`, or null. */
 export function findDiskTrouble({ disks, unwritableDirectories }) {
   const faulty = disks.find(({ state }) => !["ok", "full", "unknown"].includes(state));
+  // A disk can be unwritable in a state that this node does not know.
   if (faulty || unwritableDirectories > 0) return { text: `disk ${faulty?.state ?? "failing"}`, kind: "bad" };
   if (disks.some(({ state }) => state === "full")) return { text: "disk full", kind: "warning" };
   return disks.some(countDiskErrors) ? { text: "disk errors", kind: "warning" } : null;

@@ -134,7 +134,7 @@ async function load(options) {
   // An impossible layout is part of the answer: the operator stages more changes then.
   const draft = hasChanges ? await post("PreviewClusterLayoutChanges", undefined, {}, options).catch((error) => ({ error: error.message })) : null;
   const nameOf = nameNodes(status.nodes);
-  const nodes = status.nodes.map(({ id, hostname, displayName, isUp, dataPartition }) => ({ id, hostname, displayName, name: nameOf(id), isUp, dataPartition }));
+  const nodes = status.nodes.map(({ id, displayName, isUp, dataPartition }) => ({ id, displayName, name: nameOf(id), isUp, dataPartition }));
   return { node: status.node, nodes, layout, draft };
 }
 

@@ -49,7 +49,7 @@ function offerSteps(context, { id, name, isGone, mayBeSwitchedOff }) {
 }
 
 async function load(options) {
-  const { nodes, goneNodes = [], copies, wantedCopies } = await get("GetClusterStatus", {}, options);
+  const { nodes, goneNodes, copies, wantedCopies } = await get("GetClusterStatus", {}, options);
   // A successor has the name of the node that it has replaced.
   const gone = goneNodes.filter(({ hostname }) => !hostname || !nodes.some((node) => node.hostname === hostname));
   const nameOf = nameNodes([...nodes, ...gone]);
@@ -57,7 +57,7 @@ async function load(options) {
     ({ id, name: nameOf(id), role, refusal, isUp, recovering, mayBeSwitchedOff, isNeededAsRelay, diskTrouble: findDiskTrouble(rest) }));
   rows.sort((a, b) => a.name.localeCompare(b.name));
   rows.push(...gone.map(({ id }) => ({ id, name: nameOf(id), isGone: true })));
-  return { rows, copies, wanted: wantedCopies ?? copies };
+  return { rows, copies, wanted: wantedCopies };
 }
 
 function view(context, { rows, copies, wanted }) {

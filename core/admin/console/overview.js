@@ -21,8 +21,8 @@ async function load(options) {
   }
   const round = (value, digits) => (value === null ? null : Number(value.toPrecision(digits)));
   const lines = status.lines.map((line) => ({ ...line, rttMillis: round(line.rttMillis, 1), bytesPerSecond: round(line.bytesPerSecond, 2) }));
-  const { layoutVersion, nodes, advice, problems, acceptedProblems = [], node, relayed, backups, undo } = status;
-  const copies = { wanted: status.wantedCopies ?? status.copies, complete: status.completeCopies, beingChecked: status.copiesBeingChecked ?? 0, reachable: status.reachableCopies };
+  const { layoutVersion, nodes, advice, problems, acceptedProblems, node, relayed, backups, undo } = status;
+  const copies = { wanted: status.wantedCopies, complete: status.completeCopies, beingChecked: status.copiesBeingChecked, reachable: status.reachableCopies };
   return { health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo };
 }
 
@@ -131,12 +131,11 @@ const BACKUP_COLUMNS = [
 function describeCopies({ wanted, complete, beingChecked, reachable }) {
   if (wanted === null) return "–";
   const counted = complete + beingChecked;
-  const present = reachable ?? counted;
-  if (present === 0) return ["unknown", hint("no complete copy of some objects is reachable")];
+  if (reachable === 0) return ["unknown", hint("no complete copy of some objects is reachable")];
   return [
-    present < wanted ? `${present} of ${wanted}` : number(wanted),
+    reachable < wanted ? `${reachable} of ${wanted}` : number(wanted),
     beingChecked > 0 && hint(`${beingChecked} being checked`),
-    present > counted && hint("may lack the latest writes"),
+    reachable > counted && hint("may lack the latest writes"),
   ];
 }
 
@@ -147,15 +146,14 @@ function describePause(pause) {
 }
 
 function describeUndo(undo, nameOf) {
-  if (undo?.isOff) return h("p", { class: "hint" }, formatCommands("The undo is off. Turn it on with `mews settings undo 4d`."));
-  const full = (undo?.nearlyFullNodes ?? []).map((id) => nameOf(id)).join(", ");
-  const since = undo?.trashSince ?? undo?.since;
+  if (undo.isOff) return h("p", { class: "hint" }, formatCommands("The undo is off. Turn it on with `mews settings undo 4d`."));
+  const full = undo.nearlyFullNodes.map((id) => nameOf(id)).join(", ");
+  const since = undo.trashSince ?? undo.since;
   if (!since) return full !== "" && h("p", { class: "hint" }, `Deletions cannot be undone: a disk on ${full} is nearly full.`);
-  const way = undo.isAvailable ? " from the bucket's page." : formatCommands(" with `mewsd export --at`. `mews undo` requires 0.6.0 on all nodes.");
   const earlier = undo.since && undo.since < since ? ` Daily snapshots go back to ${time(undo.since)}.` : "";
   const trash = undo.trashSince ? earlier : " Objects that were less than a day old may not be recoverable.";
   const dropped = undo.hasDroppedEarly && " Some deleted objects were purged early because space ran out or their records were damaged.";
-  return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone`, way, full ? ` This period is shorter than usual because a disk on ${full} is nearly full.` : dropped, trash, describePause(undo.pause));
+  return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone from the bucket's page.`, full ? ` This period is shorter than usual because a disk on ${full} is nearly full.` : dropped, trash, describePause(undo.pause));
 }
 
 function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo }, stored, context) {
@@ -167,7 +165,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, acceptedP
   const boxes = placed.length === 1 && placed[0].nodes.length <= 4 ? placed[0].nodes.map((each) => ({ name: nameOf(each.id), nodes: [each] })) : placed;
   const mapped = findProblems(problems, placed.flatMap((zone) => zone.nodes));
   const hasTrouble = mapped.some(({ severity }) => severity !== "warning");
-  const withSteps = problems.map((problem) => ({ ...problem, advice: problem.remedy?.step ?? problem.advice }));
+  const withSteps = problems.map((problem) => ({ ...problem, advice: problem.remedy.step }));
   const isCounted = health.storageNodesUp === health.storageNodes;
   const missing = !isCounted ? "unknown" : health.bytesMissing ? bytes(health.bytesMissing) : health.blocksMissing ? count(health.blocksMissing, "block") : "none";
   const verdict = rateHealth(health, problems);

@@ -7,9 +7,8 @@ const BUSIEST_HOURS = 5;
 
 const BUCKET_NAME_MAX = 63;
 
-/** Adds the hours of a page to a map of the hours so far. The result is null once a node before 0.10.0 has answered. */
+/** Adds the hours of a page to a map of the hours so far. */
 export function addHours(sums, hours) {
-  if (!sums || !hours) return null;
   for (const { objects, first, key } of hours) {
     const index = Math.floor(Date.parse(first) / HOUR_MS);
     const sum = sums.get(index) ?? { objects: 0, first, key, keyWeight: 0 };
@@ -20,7 +19,6 @@ export function addHours(sums, hours) {
     if (objects > sum.keyWeight) Object.assign(sum, { key, keyWeight: objects });
     sums.set(index, sum);
   }
-  return sums;
 }
 
 export function countOverwrites(sums) {

@@ -30,8 +30,7 @@ function offerChoice({ remedy, seen, advice }, { id, kind, label, calls, command
 }
 
 function describeCause(problem, context) {
-  // Behind a load balancer, a node of an earlier release may answer.
-  const { summary, step, question, choices } = problem.remedy ?? { summary: problem.seen, step: problem.advice, choices: [] };
+  const { summary, step, question, choices } = problem.remedy;
   const buttons = choices.map((choice) => offerChoice(problem, choice, context)).filter(Boolean);
   return h("li", {},
     h("p", {}, badge(problem.severity, problem.severity === "warning" ? "warning" : "bad"), " ", h("strong", {}, formatCommands(summary))),
@@ -43,12 +42,12 @@ function describeCause(problem, context) {
 
 /** The weaknesses that the operator has accepted. They have no buttons, because they need no answer. */
 export function listAccepted(problems) {
-  const describe = ({ remedy, seen }) => h("li", {}, h("p", {}, badge("accepted"), " ", formatCommands(remedy?.summary ?? seen)));
+  const describe = ({ remedy }) => h("li", {}, h("p", {}, badge("accepted"), " ", formatCommands(remedy.summary)));
   return problems.length > 0 && h("ul", { class: "accepted", "aria-label": "Accepted problems" }, problems.map(describe));
 }
 
 /** One item for each problem that no other one explains. */
 export function listCauses(problems, context) {
-  const causes = problems.filter(({ remedy }) => !remedy?.causedBy);
+  const causes = problems.filter(({ remedy }) => !remedy.causedBy);
   return causes.length > 0 && h("ul", { class: "causes" }, causes.map((problem) => describeCause(problem, context)));
 }

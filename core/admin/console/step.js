@@ -23,7 +23,7 @@ async function findKnownAddress() {
   const [own, all] = await Promise.all([get("GetNodeInfo"), get("GetNodeInfo", { node: "*" })]);
   const { nodeId } = only(own);
   const others = Object.values(all.success).filter((info) => info.nodeId !== nodeId);
-  return others.flatMap((info) => info.nodeAddresses?.[nodeId] ?? []).find((address) => !localHint(`http://${address}`));
+  return others.flatMap((info) => info.nodeAddresses[nodeId] ?? []).find((address) => !localHint(`http://${address}`));
 }
 
 /** Proposes an address that other nodes know, or else the host name of the page. The token may not permit the former. */

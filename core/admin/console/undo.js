@@ -17,18 +17,11 @@ const SPANS_MAX = 7 * 24 * 60;
 /** If more objects were changed before their deletion, ransomware is likely, and the operator must choose their contents. */
 const HARMLESS_CHANGES_MAX = 10;
 
-const NO_AS_DELETED = "This node is older than 0.9.0, so objects will be restored as they were at the start of the period, without later changes.";
-
 const WITH_OVERWRITE = "Because overwritten objects are included, all objects are restored as they were at the start of the period.";
 
 const UNKNOWN_START = "The start of these deletions is no longer in the history, so they may have begun earlier.";
 
 const OVERWRITE_ADVICE = "If you suspect ransomware, open the objects below and run the first command whose object is damaged, which also reverts later edits and deletions:";
-
-const UNKNOWN_OVERWRITES = "This plan cannot show when objects were overwritten because a node is older than 0.10.0.";
-
-/** The length of the menu if the nodes find no bursts. */
-const GROUPS_MAX = 5;
 
 /** The number of short-lived objects, and of changed ones, that a plan names. */
 const EXAMPLES_MAX = 5;
@@ -42,7 +35,7 @@ const LISTED_MAX = 100;
 /** How often a page is repeated after a 503, at intervals of a second. */
 const RETRIES_MAX = 30;
 
-const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "changed", "deletedEarlier", "deletedLater", "overwrittenLater", "rewritten"];
+const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "changed", "deletedEarlier", "deletedLater", "overwrittenLater"];
 
 const AMOUNTS = ["deleted", "overwritten", "restored", "shortLived", "skipped", "growth"];
 
@@ -50,8 +43,8 @@ const AMOUNTS = ["deleted", "overwritten", "restored", "shortLived", "skipped", 
 export async function loadReach(options) {
   try {
     const { undo } = await get("GetClusterStatus", {}, options);
-    const [since] = [undo?.since, undo?.trashSince].filter(Boolean).sort();
-    return since && undo.isAvailable ? { since, hasTrash: Boolean(undo.trashSince) } : null;
+    const [since] = [undo.since, undo.trashSince].filter(Boolean).sort();
+    return since ? { since, hasTrash: Boolean(undo.trashSince) } : null;
   } catch (error) {
     if (error.name === "AbortError" || error.isSignedOut) throw error;
     console.info(error);
@@ -70,26 +63,11 @@ export function isUndoable({ kind, actorKind, bucketId, time }, reach) {
   return Boolean(reach && bucketId) && kind === "deletion" && actorKind !== "lifecycle" && Date.parse(time) >= Date.parse(reach.since);
 }
 
-async function fetchMenu(filter) {
-  try {
-    const { bursts = [], warnings, expiries } = await post("ListHistory", { ...filter, bursts: true });
-    return { bursts, warnings, expiries };
-  } catch (error) {
-    // A node before 0.8.0 refuses the field with 400, and a newer one with such peers with 501.
-    if (error.status !== 400 && error.status !== 501) throw error;
-  }
-  const [{ entries }, reach] = await Promise.all([post("ListHistory", { ...filter, kind: "deletion", group: true }), loadReach()]);
-  const groups = entries.filter((entry) => isUndoable(entry, reach)).slice(-GROUPS_MAX).reverse();
-  return {
-    bursts: groups.map((entry) => ({ entry, since: new Date(Date.parse(entry.firstTime ?? entry.time) - MARGIN_MS).toISOString() })),
-    warnings: ["Later deletions will also be undone. Undoing a single burst of deletions from the menu needs 0.8.0 on all nodes."],
-  };
-}
-
 /** The `bursts` that the node offers, and its `warnings`. If the token lacks the history, the operator enters a time. */
 async function loadMenu(filter) {
   try {
-    return await fetchMenu(filter);
+    const { bursts = [], warnings, expiries } = await post("ListHistory", { ...filter, bursts: true });
+    return { bursts, warnings, expiries };
   } catch (error) {
     if (error.refusal !== "OutOfScope") throw error;
     return { bursts: [], warnings: [] };
@@ -176,15 +154,6 @@ function addGap(gaps, { node, kind, until }) {
   gaps[kind].end = Math.max(gaps[kind].end, until ? Date.parse(until) : Infinity);
 }
 
-const NO_OBJECTS = { objects: 0, bytes: 0 };
-
-/** Behind a load balancer, a node of an earlier release may answer, which lacks these fields. */
-const PAGE_DEFAULTS = {
-  shortLived: NO_OBJECTS, skipped: NO_OBJECTS, growth: NO_OBJECTS,
-  changed: 0, rewritten: 0, deletedLater: 0, overwrittenLater: 0,
-  returning: [], undated: [], gaps: [], earlierSpans: [],
-};
-
 /** Adds the spans of a page to those so far, and joins them up to the pauses. */
 function joinSpans(known, ofPage) {
   const spans = known.concat(ofPage.map(({ first, last }) => ({ first: Date.parse(first), last: Date.parse(last) })));
@@ -218,13 +187,12 @@ function addPage(sums, page) {
   const examples = sums.examples.concat(page.returning.filter(({ isShortLived }) => isShortLived));
   sums.examples = examples.sort((a, b) => Boolean(b.isPublic) - Boolean(a.isPublic)).slice(0, EXAMPLES_MAX);
   sums.publicSince ??= page.publicSince;
-  sums.supportsUntil = page.supportsUntil;
   for (const gap of page.gaps) addGap(sums.gaps, gap);
   Object.assign(sums.missingNodes, page.missingNodes);
   // The times have one format, so their texts sort like them.
   if (page.lastEarlierDeletion > sums.lastEarlierDeletion) sums.lastEarlierDeletion = page.lastEarlierDeletion;
   if (page.earlierGapUntil > sums.earlierGapUntil) sums.earlierGapUntil = page.earlierGapUntil;
-  sums.keptOverwrites = addHours(sums.keptOverwrites, page.keptOverwrites);
+  addHours(sums.keptOverwrites, page.keptOverwrites);
   sums.quotaRoom ??= page.quotaRoom;
   sums.hasTrash ||= page.hasTrash;
   sums.isShortened ||= page.isShortened;
@@ -258,7 +226,7 @@ async function sumPages(request, signal, visit) {
   let cursor;
   do {
     const page = await fetchPage({ ...request, cursor }, signal);
-    addPage(sums, { ...PAGE_DEFAULTS, ...page });
+    addPage(sums, page);
     visit(sums, page);
     cursor = page.next;
   } while (cursor);
@@ -276,7 +244,7 @@ async function makePlan(request, progress) {
   const report = ({ deleted }) => progress.report(`${count(deleted.objects, "deleted object")} so far.`);
   const plan = await sumPages({ ...request, dryRun: true }, progress.signal, report);
   const exceedsQuota = Boolean(describeQuota(plan));
-  if (!exceedsQuota || plan.shortLived.objects === 0 || !plan.supportsUntil) return plan;
+  if (!exceedsQuota || plan.shortLived.objects === 0) return plan;
   const smallerPlan = await sumPages({ ...request, dryRun: true, skipShortLived: true }, progress.signal, report);
   return { ...smallerPlan, skipShortLived: true };
 }
@@ -314,7 +282,7 @@ const formatOverwrite = (bucket, since, { until, prefix, to }) => formatCommand(
 /** Never "the original contents": an attack may have begun before the period. */
 const nameContentsAtStart = ({ since }) => `contents as of ${exactTime(since)}`;
 
-/** The objects that have two contents to choose from. A node before 0.9.0 names none. */
+/** The objects that have two contents to choose from. */
 function describeChanged({ changed, outdated, changedKeys }, request) {
   const total = changed + outdated;
   const contents = nameContentsAtStart(request);
@@ -331,7 +299,7 @@ function describeOverwriteHour(hour, request, target) {
 
 /** The overwrites that the undo leaves in place. `verbs` are the singular and the plural for their total. */
 function describeKeptOverwrites({ keptOverwrites, target }, request, { verbs, isOpen }) {
-  if (!keptOverwrites?.size) return false;
+  if (keptOverwrites.size === 0) return false;
   const total = count(countOverwrites(keptOverwrites), ...verbs);
   const hours = selectHours(keptOverwrites, request.since);
   const unlisted = keptOverwrites.size - hours.length;
@@ -359,8 +327,6 @@ function describePlan(plan, request) {
     target.state === "other" && `The objects will be restored into the bucket ${target.name}. No existing objects will be replaced.`,
     plan.tooNew > 0 && `Not found in the trash or any snapshot: ${count(plan.tooNew, "object")}.`,
     plan.written > 0 && mayHideOverwrites && `Created since then: ${count(plan.written, "object")}. New objects are left unchanged.${plan.hasTrash ? "" : " If they replaced objects that were less than a day old, those cannot be restored."}`,
-    !plan.keptOverwrites && plan.rewritten > 0 && `Created since then and later overwritten: ${count(plan.rewritten, "object")}. The earlier contents need a later time.`,
-    !plan.keptOverwrites && UNKNOWN_OVERWRITES,
     plan.earlierGapUntil !== "" && `The trash has a gap up to ${timeWithAge(plan.earlierGapUntil, plan.now)}, so this plan may miss earlier overwrites.`,
     describeChanged(plan, request),
     plan.deletedEarlier > 0 && `Deleted earlier (not restored): ${count(plan.deletedEarlier, "object")}${plan.lastEarlierDeletion && `, the last at ${timeWithAge(plan.lastEarlierDeletion, plan.now)}`}. Choose an earlier time to include more.`,
@@ -483,14 +449,7 @@ function listAlternatives(plan, choice) {
 /** Shows the plan, and does the work after a confirmation. Resolves with true if the work has begun. */
 async function planAndUndo(title, choice) {
   const { request, isStartUnknown, note } = choice;
-  let plan;
-  try {
-    plan = await showWork("Planning", (progress) => makePlan(request, progress));
-  } catch (error) {
-    if (error.status !== 400 || !request.asDeleted) throw error;
-    // Behind a load balancer, any page can reach an old node. All pages need one meaning, so the plan begins again.
-    return planAndUndo(title, { ...choice, request: { ...request, asDeleted: undefined }, note: NO_AS_DELETED });
-  }
+  const plan = await showWork("Planning", (progress) => makePlan(request, progress));
   const planned = countPlanned(plan, request);
   let nextChoice = null;
   const alternatives = listAlternatives(plan, choice).map(([label, alternative]) => button(label, ({ target }) => {
