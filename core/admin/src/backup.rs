@@ -84,7 +84,7 @@ pub(super) async fn report(
 ) -> Result<api::BackupResp, AdminError> {
     check_request(&request)?;
     if let Some(deletions) = &request.deletions {
-        backup_deletion::check_deletions(cx, deletions)?;
+        backup_deletion::check_deletions(deletions)?;
     }
     let reports = backup::list_reports(cx, RowSource::Quorum).await?;
     let known = reports.iter().find(|(name, _)| *name == request.name).map(|(_, report)| report);

@@ -3,7 +3,7 @@
 //! The cluster only carries the answers. The backup applies them in its next run.
 
 use mews_admin_api::api::{self, ErrorCode, ReportBackupRequest};
-use mews_base::{date, level::Feature};
+use mews_base::date;
 use mews_cluster::{
     problem::{Problem, Subject, code},
     task::Cx,
@@ -28,13 +28,7 @@ const ANSWERS_MAX: usize = 2 * ReportBackupRequest::DELETIONS_MAX;
 /// The most bytes in the name of a bucket's folder, and in a time.
 const WORD_MAX: usize = 128;
 
-pub(crate) fn check_deletions(
-    cx: &Cx,
-    deletions: &[api::BackupDeletion],
-) -> Result<(), AdminError> {
-    if !cx.view().supports(Feature::BackupDeletions) {
-        return Err(AdminError::invalid("`deletions` needs 0.5.0 or later on all nodes"));
-    }
+pub(crate) fn check_deletions(deletions: &[api::BackupDeletion]) -> Result<(), AdminError> {
     let is_word = |text: &str| {
         text.len() <= WORD_MAX
             && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.~:".contains(c))

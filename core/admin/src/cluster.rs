@@ -13,11 +13,11 @@ use mews_cluster::{
     node::{
         Contact, control,
         copies::Availability,
-        gossip::{NoticeKind, Space},
+        gossip::Space,
         status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
     placement::layout::Role,
-    problem::{Problem, Severity},
+    problem::{Problem, Severity, code},
     task::{ChangeProgress, Cx, Reason},
     view::Consistency,
 };
@@ -79,6 +79,18 @@ pub(super) async fn get_status_with_policies(
     }
     remedy::offer_restores(&mut answer);
     Ok(answer)
+}
+
+/// The `kind` of a node's problem in the API. It is the code, except for these four documented names.
+fn name_problem_kind(problem: &Problem) -> &str {
+    let names = [
+        (code::DATA_LOSS, "loss"),
+        (code::UNREADABLE_OBJECTS, "unreadable"),
+        (code::CLOCK_JUMP, "clock"),
+        (code::NO_INODES, "inodes"),
+    ];
+    let named = names.into_iter().find(|(code, _)| problem.is(*code));
+    named.map_or(&problem.code, |(_, name)| name)
 }
 
 pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
@@ -198,7 +210,7 @@ fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::
     let seen = node.last_seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000);
     let errors = node.problems.iter().filter(|problem| problem.severity >= Severity::Error);
     let problems = errors.map(|problem| api::NodeProblem {
-        kind: NoticeKind::of(problem).map_or(&*problem.code, |kind| kind.name()).to_owned(),
+        kind: name_problem_kind(problem).to_owned(),
         text: problem.text(),
     });
     let now = status.now.wall;

@@ -4,7 +4,7 @@ use mews_admin_api::{
     api::{self, ContinueRequest},
     node_names::NodeNames,
 };
-use mews_base::{id::NodeId, level::Level};
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{control, status::Status},
     placement::lineage::{Fork, Resolution},
@@ -17,9 +17,6 @@ use crate::{
     error::AdminError,
     keyring::wait_until,
 };
-
-/// The first level whose nodes give up their own layouts.
-const YIELDING_LEVEL: Level = Level(4);
 
 const NO_FORK_MESSAGE: &str = "this node sees no fork. If `mews status` shows nodes of the other \
      side as down, start them first";
@@ -67,7 +64,6 @@ pub(super) async fn continue_and_wait(cx: &Cx, request: ContinueRequest) -> Resu
 fn resolve_fork(status: &Status, node: NodeId) -> Result<(&Fork, Resolution), AdminError> {
     let fork = status.fork.as_ref().ok_or_else(|| AdminError::invalid(NO_FORK_MESSAGE))?;
     let resolution = fork.resolve(node).map_err(|error| AdminError::invalid(error.to_string()))?;
-    check_releases(status, fork, &resolution)?;
     Ok((fork, resolution))
 }
 
@@ -96,21 +92,6 @@ pub(super) fn plan_continuation(
             .push(format!("That group also needs {down}. Requests may fail until these are back."));
     }
     Ok((lines, lineage.version()))
-}
-
-/// A node of an earlier release would merge the layouts of both sides, and so begin another fork.
-fn check_releases(status: &Status, fork: &Fork, resolution: &Resolution) -> Result<(), AdminError> {
-    let diverged = fork.sides.iter().filter(|it| it.lineage.has_diverged_from(&resolution.lineage));
-    let nodes: Vec<&NodeId> = diverged.flat_map(|side| &side.nodes).collect();
-    let mut nodes = status.nodes.iter().filter(|node| nodes.contains(&&node.id));
-    match nodes.find(|node| node.level.is_some_and(|level| level < YIELDING_LEVEL)) {
-        Some(node) => Err(AdminError::invalid(format!(
-            "node {} cannot give up its side before it runs {} or later; upgrade it first",
-            node.id,
-            YIELDING_LEVEL.release()
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// Describes what happens to each side.

@@ -130,7 +130,7 @@ async fn apply_join(
         }
         let draft = match growth::plan_join(&status, newcomer, stored_bytes) {
             Ok(Growth::Planned(draft)) => draft,
-            Ok(Growth::NeedsThirdNode) => return Ok(describe_missing_node(&status)),
+            Ok(Growth::NeedsThirdNode) => return Ok(describe_missing_node()),
             Ok(Growth::NotAutomatic) => {
                 return Ok(ask_operator("It stores nothing until you agree."));
             }
@@ -172,15 +172,12 @@ async fn apply_join(
     Ok(ask_operator("It stores nothing yet, because other nodes are joining."))
 }
 
-fn describe_missing_node(status: &Status) -> Vec<String> {
-    let two_copies = match status.lineage.supports_gone_nodes() {
-        true => "`mews settings copies 2`",
-        false => "`mews layout config --replication-factor 2` and `mews layout apply`",
-    };
+fn describe_missing_node() -> Vec<String> {
     vec![
         "The store still has one copy. It gets three when a third node joins; until then, this one \
          serves no objects."
             .to_owned(),
-        format!("For two copies on two nodes, where each write needs both, run {two_copies}."),
+        "For two copies on two nodes, where each write needs both, run `mews settings copies 2`."
+            .to_owned(),
     ]
 }

@@ -6,15 +6,14 @@ use mews_admin_api::{
     api::{self, ImportKeyRequest, KeyFlags, UpdateKeyRequest},
     call::Call,
 };
-use mews_base::{date, id::BucketId, level::Feature, time::Timestamp};
-use mews_cluster::{flow, node::turnover::QuotaHolder, task::Cx, view::View};
+use mews_base::{date, id::BucketId, time::Timestamp};
+use mews_cluster::{flow, node::turnover::QuotaHolder, task::Cx};
 use mews_daemon::identity::KeyPair;
 use mews_domain::{
     bucket,
     key::{self, KeySettings},
     quota,
 };
-use mews_s3::error::S3Error;
 use mews_store::table::access::{AccessKeyRow, Quotas};
 
 use crate::{
@@ -29,7 +28,7 @@ type BucketAliases = BTreeMap<BucketId, Vec<String>>;
 
 const OVERLAP_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-fn parse_settings(view: &View, update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
+fn parse_settings(update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
     let expiration = row::parse_expiration(update.expiration, update.never_expires)?;
     let set = |flags: Option<KeyFlags>| flags.unwrap_or_default().create_bucket;
     let create_bucket = match (set(update.allow), set(update.deny)) {
@@ -45,7 +44,6 @@ fn parse_settings(view: &View, update: UpdateKeyRequest) -> Result<KeySettings, 
         if max_size.max(max_objects).is_some_and(|max| i64::try_from(max).is_err()) {
             return Err(AdminError::invalid("a quota must be below 2^63; use null for none"));
         }
-        view.check_level(Feature::KeyQuotas.level()).map_err(S3Error::from)?;
     }
     Ok(KeySettings { name: row::check_name(update.name)?, expiration, create_bucket, quotas })
 }
@@ -197,7 +195,7 @@ pub(super) async fn create(
     cx: &Cx,
     update: Option<UpdateKeyRequest>,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let settings = parse_settings(cx.view(), update.unwrap_or_default())?;
+    let settings = parse_settings(update.unwrap_or_default())?;
     let KeyPair { id, secret } = KeyPair::from_random(cx.random());
     let key = key::create(cx, &id, secret, &settings).await?;
     build_info(cx, &id, &key, true).await
@@ -219,7 +217,7 @@ pub(super) async fn update(
     id: &str,
     update: UpdateKeyRequest,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let settings = parse_settings(cx.view(), update)?;
+    let settings = parse_settings(update)?;
     let key = key::update(cx, id, &settings).await?;
     if settings.quotas.is_some() {
         crate::quota::note_change(cx, QuotaHolder::Key(id.to_owned())).await;

@@ -12,9 +12,7 @@ use mews_admin_api::{
     call::Call,
 };
 use mews_base::{
-    date,
-    level::Feature,
-    spelling,
+    date, spelling,
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{quorum, task::Cx, view::View};
@@ -22,7 +20,6 @@ use mews_domain::{
     bucket::find::RowSource,
     pager::{Pager, Paging},
 };
-use mews_s3::error::S3Error;
 use mews_store::{
     Batch, Op, Outcome, Table,
     table::{
@@ -215,9 +212,6 @@ pub(super) async fn create(
     change: TokenChange,
 ) -> Result<api::CreateAdminTokenResponse, AdminError> {
     let is_session = change.session;
-    if is_session {
-        cx.view().check_level(Feature::TokenSessions.level()).map_err(S3Error::from)?;
-    }
     let parsed = parse_change(change)?;
     let now = cx.now().wall;
     if parsed.expires.flatten().is_some_and(|at| at <= now) {

@@ -10,7 +10,7 @@ use mews_admin_api::{
     call::Call,
     node_names::{NodeNames, capitalize_name},
 };
-use mews_base::{api::Api, date, id::BucketId, level::Feature, sort};
+use mews_base::{api::Api, date, id::BucketId, sort};
 use mews_cluster::{
     flow::{Either, either},
     node::{control, status::Status},
@@ -254,7 +254,7 @@ fn add_traffic(sum: &mut api::KeyTraffic, more: &api::KeyTraffic) {
     sum.since = sum.since.as_str().min(&more.since).to_owned();
 }
 
-/// Asks concurrently. Unlike [`per_node::fan_out`], it has a deadline, and spares nodes that are down or too old.
+/// Asks concurrently. Unlike [`per_node::fan_out`], it has a deadline, and spares nodes that are down.
 async fn ask_other_nodes<T: DeserializeOwned>(
     cx: &Cx,
     status: &Status,
@@ -264,15 +264,12 @@ async fn ask_other_nodes<T: DeserializeOwned>(
 ) -> api::PerNode<T> {
     let mut answers = api::PerNode { success: BTreeMap::new(), error: BTreeMap::new() };
     let mut replies = Vec::new();
-    let needed = Feature::Trace.level();
     for node in
         status.nodes.iter().filter(|it| it.id != status.node && !status.is_locked_out(it.id))
     {
         let id = node.id.to_string();
         if !node.up {
             answers.error.insert(id, "it is down".to_owned());
-        } else if node.level.is_some_and(|level| level < needed) {
-            answers.error.insert(id, format!("it needs an upgrade to {}", needed.release()));
         } else {
             replies.push((id, cx.call_admin(node.id, per_node::build_call(call, body))));
         }

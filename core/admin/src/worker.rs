@@ -10,10 +10,7 @@ use mews_admin_api::{
     refusal,
     value::format_duration,
 };
-use mews_base::{
-    level::Feature,
-    time::{Instant, Timestamp},
-};
+use mews_base::time::{Instant, Timestamp};
 use mews_cluster::{
     effect::PeerError,
     node::{control, status::JobError},
@@ -358,14 +355,11 @@ pub(super) async fn share_variable(
     set_at: Timestamp,
     failed: &mut BTreeMap<String, String>,
 ) -> Result<(), AdminError> {
-    let outlook = if cx.view().supports(Feature::SharedVariables) {
-        let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
-        variables::share_value(cx, variable, request.value, set_at).await?;
-        "; it gets the setting when it is back"
-    } else {
-        "; repeat this when it is back"
-    };
-    failed.values_mut().for_each(|message| message.push_str(outlook));
+    let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
+    variables::share_value(cx, variable, request.value, set_at).await?;
+    failed
+        .values_mut()
+        .for_each(|message| message.push_str("; it gets the setting when it is back"));
     Ok(())
 }
 

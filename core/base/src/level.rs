@@ -3,7 +3,7 @@
 //! A cluster has the lowest level of its nodes. A node sends and stores an item only once the cluster has its level,
 //! and understands all items up to its own level at any time.
 //!
-//! Code asks for a [`Feature`]. `testdata/encodings/level-N.txt` list the fields, tables and calls of each level. A test
+//! Code asks for a [`Feature`]. `testdata/encodings/level-N.txt` list the fields, tables and calls of the two levels. A test
 //! fails for one that is in no list, and the simulator fails if one reaches a node of a lower level.
 
 #[cfg(feature = "testing")]
@@ -22,116 +22,30 @@ const RELEASES: [&str; 11] = [
 /// The way to upgrade a cluster whose level is below [`Level::OLDEST_PEER`].
 pub const FULL_STOP_ADVICE: &str = "stop all nodes, upgrade them, and start them";
 
-/// Something that nodes of an earlier release do not understand.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Feature {
-    /// Manifests that belong to one completion of an upload.
-    CompletionManifests,
-    EncryptedChecksums,
-    /// Proposals that name their writer.
-    ClaimWriters,
-    /// Gossip about a node's data and its links.
-    Notices,
-    /// Copies that follow a write.
-    FollowingCopies,
-    Relays,
-    /// Requests that test the packet size and the rate of a path.
-    Probes,
-    PrimaryZone,
-    /// Condition keys such as `s3:object-lock-mode`.
-    PolicyConditions,
-    /// Authorities and renewal times of TLS certificates.
-    CertificateIssuance,
-    /// `BlockedEncryptionTypes` and `BucketKeyEnabled`.
-    EncryptionOptions,
-    /// Listings in which replicas skip their tombstones.
-    ListFilters,
-    /// Digests in place of a second answer.
-    DigestReads,
-    /// Connections have room for many background blocks beside rows.
-    WideFetches,
-    /// Quotas of access keys.
-    KeyQuotas,
-    /// Gossip with typed problems, and with the layout whose data a node holds.
-    TypedProblems,
-    /// Rows of the alerts that were sent.
-    Alerts,
-    /// Gossip with the host names of absent peers, and about machines that share a node ID.
-    MachineIdentity,
-    /// Admin tokens that end with another one.
-    TokenSessions,
-    /// Gossip about lines on which a node yields.
-    Yielding,
-    /// Rows with the values of variables for all nodes.
-    SharedVariables,
-    /// Gossip with bans and encryption keys.
-    Keyring,
-    /// Gossip with the state of each disk.
-    DiskStates,
-    /// Events in the format of MinIO.
-    MinioEvents,
-    /// Gossip about the deleted data that daily snapshots hold.
-    DailyHolds,
-    /// Gossip without unchanged lists of peers and lines.
-    BriefGossip,
-    /// Anti-entropy that compares recently changed rows first.
-    RecentChanges,
-    /// Anti-entropy that fetches payloads apart from their rows.
-    SortedPayloads,
-    /// Object rows with a date beside their stamp.
-    ObjectDates,
-    /// Reports of backups with deletions and answers.
-    BackupDeletions,
-    /// Layouts with the wanted copies, and lineages with nodes that are gone for good.
-    GoneNodes,
-    /// Gossip about the options of the store.
-    StoreOptions,
-    /// The row with the problems that the operator has accepted.
-    AcceptedProblems,
-    /// Layouts with the wanted zones, and with the mark of a single copy that nobody has chosen.
-    LastingWish,
-    /// Problems about disks, quotas, keys and tokens that near their end, and the row with the findings about quotas.
-    EarlyWarnings,
-    /// The row with the time that each node may be away. An earlier release would still send alerts.
-    PlannedAbsences,
-    /// Gossip about the decisions that the held rows of a node allow.
-    DoubtStates,
-    /// Reads of the snapshots of other nodes, and groups in the history.
-    Undo,
-    /// The trash, and reads of that of other nodes.
-    Trash,
-    /// Gossip about deletions that the trash has dropped early.
-    DroppedDeletions,
-    /// Nodes keep deleted data while data is in doubt, and check their objects after a loss.
-    ExpiryPause,
-    /// Calls for the trace of a node. They depend on the level of that node, not of the cluster.
-    Trace,
-    /// Nodes restore their references when another node asks for that.
-    RestorationRequests,
-    /// Scans that the answering node filters.
-    FilteredScans,
-    /// Searches of the history for bursts of deletions.
-    Bursts,
-    /// Conditional writes that remember their predecessors, and that any writer completes at once.
-    ConditionalVotes,
-    /// Loads of some pieces of a block, with their proof.
-    PartialReads,
-    /// Promotions of versions that go through the register of conditional writes.
-    AgreedPromotions,
-    /// Gossip about peers whose guessed addresses have changed.
-    MovedPeers,
-    /// Gossip about the snapshots of an earlier cluster.
-    EarlierSnapshots,
-    /// Digests of the pages that snapshots list.
-    SnapshotDigests,
+macro_rules! features {
+    ($($(#[doc = $doc:literal])* $name:ident = $level:literal,)*) => {
+        /// Something that nodes of the previous release do not understand. The next release deletes
+        /// it together with its gates, because all its peers understand it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[doc = $doc])* $name,)*
+        }
+
+        impl Feature {
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// The lowest level of a cluster that may use it.
+            pub fn level(self) -> Level {
+                match self {
+                    $(Self::$name => Level($level),)*
+                }
+            }
+        }
+    };
 }
 
-impl Feature {
-    /// The lowest level of a cluster that may use it.
-    pub fn level(self) -> Level {
-        Level::default()
-    }
-}
+// Each entry is `Name = LEVEL,`.
+features! {}
 
 /// A compatibility level; see the [module](self).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -146,14 +60,14 @@ impl Level {
     /// this one. A node uses all features of this level, even if its cluster has saved a lower one.
     pub const OLDEST_PEER: Self = Self(Self::CURRENT.0 - 1);
 
-    /// The newest protocol version that nodes of this level speak. From level 3 on, it is the level.
+    /// The newest protocol version that nodes of this level speak.
     pub const fn protocol(self) -> u8 {
-        if self.0 < 3 { 1 } else { self.0 }
+        self.0
     }
 
-    /// The level that both ends of a connection have at least. `None` for protocol 1, which levels 1 and 2 share.
-    pub fn of_protocol(version: u8) -> Option<Self> {
-        (version >= 3).then_some(Self(version))
+    /// The level that both ends of a connection have at least.
+    pub const fn of_protocol(version: u8) -> Self {
+        Self(version)
     }
 
     /// The release that has introduced this level.

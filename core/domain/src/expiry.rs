@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_base::{date, level::Feature, time::Timestamp};
+use mews_base::{date, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     problem::{self, Code, Problem, Subject, code},
@@ -37,9 +37,6 @@ pub fn label_credential(id: &str, name: &str) -> String {
 
 /// Reports the keys and tokens that expire. Reads this node's copy only.
 pub async fn report_expiries(cx: &Cx) {
-    if !cx.view().supports(Feature::EarlyWarnings) {
-        return;
-    }
     for (table, code) in
         [(Table::AccessKey, code::KEY_EXPIRY), (Table::AdminToken, code::TOKEN_EXPIRY)]
     {

@@ -85,8 +85,6 @@ pub struct EventContext {
     /// The prefix of deletion events, such as `s3:ObjectRemoved`.
     pub removed_prefix: &'static str,
     pub cause: EventSource,
-    /// Whether all nodes know the format of MinIO.
-    pub supports_minio: bool,
 }
 
 /// The change that an event is about.
@@ -112,7 +110,7 @@ impl EventContext {
             sequencer,
             version,
             object: meta.map(|meta| (meta.size, meta.etag.clone())),
-            minio_headers: (self.supports_minio && is_minio_arn(&rule.arn))
+            minio_headers: is_minio_arn(&rule.arn)
                 .then(|| meta.map(|meta| meta.headers.clone()).unwrap_or_default()),
             rule: rule.id.clone(),
             bucket: self.bucket.clone(),

@@ -2,7 +2,6 @@
 
 use mews_base::{
     id::{NodeId, Position},
-    level::Feature,
     time::Instant,
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
@@ -21,25 +20,14 @@ pub fn page_limit(table: Table) -> usize {
     if table == Table::Manifest { 2 } else { PAGE_ROWS }
 }
 
-/// One page of a filtered scan of a [holder](quorum::read_holder). Earlier releases send all rows, which are filtered here.
+/// One page of a filtered scan of a [holder](quorum::read_holder).
 pub async fn read_filtered(
     cx: &Cx,
     holder: NodeId,
     query: &FilterQuery,
 ) -> Result<FilteredPage, PeerError> {
-    if cx.view().supports(Feature::FilteredScans) {
-        let answer = quorum::read_holder(cx, holder, Read::Filter(query.clone())).await?;
-        let Answer::Filtered(page) = answer else { return Err(PeerError::Malformed) };
-        return Ok(page);
-    }
-    let pager = Pager::holder(cx, holder, query.table, (query.from.clone(), query.until.clone()));
-    let RowPage { rows, next } = pager.limit(page_limit(query.table)).first_page().await?;
-    let mut page = FilteredPage { next, ..FilteredPage::default() };
-    for (row_key, value) in &rows {
-        if !page.add_row(query, row_key, value)? {
-            break;
-        }
-    }
+    let answer = quorum::read_holder(cx, holder, Read::Filter(query.clone())).await?;
+    let Answer::Filtered(page) = answer else { return Err(PeerError::Malformed) };
     Ok(page)
 }
 

@@ -7,7 +7,6 @@
 use bytes::Bytes;
 use mews_base::{
     id::{Position, VersionId},
-    level::Feature,
     time::Timestamp,
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
@@ -27,9 +26,6 @@ use crate::{
 
 /// Version rows in each read of a search. A row has about 300 bytes.
 const PAGE_ROWS: usize = 100;
-
-/// Version rows in each read after the second, unless the replicas skip their tombstones.
-const LATER_PAGE_ROWS: usize = 1000;
 
 /// The change that deletes a version for good, given its row. A
 /// [promotion](crate::object::promotion) must follow.
@@ -131,10 +127,9 @@ async fn read_versions(
     let (mut from, until) = key::prefix_range(key::versions_prefix(row_key));
     let resume = resume.map(|id| key::version(row_key, Some(id))).unwrap_or_default();
     let mut versions = Vec::new();
-    let skips_tombstones = cx.view().supports(Feature::FilteredScans);
-    for page in 0.. {
-        let limit = if page < 2 || skips_tombstones { PAGE_ROWS } else { LATER_PAGE_ROWS };
-        let read = Read::Scan { table: Table::Object, from, until: until.clone(), limit };
+    loop {
+        let read =
+            Read::Scan { table: Table::Object, from, until: until.clone(), limit: PAGE_ROWS };
         let rows = quorum::read(cx, position, read).await?.into_rows();
         for (_, value) in &rows {
             let row: ObjectRow = table::decode(Table::Object, value).map_err(PeerError::Store)?;
@@ -143,9 +138,9 @@ async fn read_versions(
                 return Ok(versions);
             }
         }
-        let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) else { break };
+        let Some((last, _)) = rows.last().filter(|_| rows.len() == PAGE_ROWS) else { break };
         from = key::successor(last).max(resume.clone());
-        if skips_tombstones && from != resume {
+        if from != resume {
             let live = Box::pin(skip_tombstones(cx, position, (from, until.clone()))).await?;
             let Some(live) = live else { break };
             from = live;

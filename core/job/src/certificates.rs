@@ -302,8 +302,7 @@ async fn obtain_certificate(
             });
             let issuance =
                 Issuance { directory: authority.directory.clone(), obtained, first_obtained };
-            let issued =
-                Certificate { issuance: inventory.has_level.then_some(issuance), ..issued };
+            let issued = Certificate { issuance: Some(issuance), ..issued };
             write_setting(cx, &CERTIFICATES, name, Some(&issued)).await?;
             log::info!("new TLS certificate for {name}");
             OrderState { began: state.began, ..OrderState::default() }
@@ -327,7 +326,7 @@ fn record_failure(
     let delay = if is_unavailable { delay.min(OUTAGE_DELAY_MAX) } else { delay };
     // No limit of Let's Encrypt lasts longer, and a wrong header must not end all renewals.
     let retry_after = error.retry_after.unwrap_or_default().min(WEEK);
-    let has_retry_after = inventory.has_level && retry_after >= delay;
+    let has_retry_after = retry_after >= delay;
     let delay = delay.max(retry_after);
     let wait = span::format_duration(delay);
     log::warn!("cannot get a TLS certificate for {name}: {error}; retrying in {wait}");
@@ -375,7 +374,7 @@ async fn claim_order(
                 next: now.after(retry_delay(failures, inventory.is_configured(name))),
                 error: state.error,
                 has_retry_after: false,
-                directory: inventory.has_level.then(|| inventory.authority.directory.clone()),
+                directory: Some(inventory.authority.directory.clone()),
             };
             ORDERS.set(row, Some(&claimed), now);
         }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::{id::BucketId, level::Feature};
+use mews_base::id::BucketId;
 use mews_cluster::{
     effect::PeerError,
     node::{control, quota_watch::QuotaSample, turnover::QuotaHolder},
@@ -50,7 +50,7 @@ struct Quota {
 
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
-    if !view.supports(Feature::EarlyWarnings) || !view.has_role() || view.recovering {
+    if !view.has_role() || view.recovering {
         return Ok(JobOutcome::Done);
     }
     if !cx.ask(control::MarkQuotasScanned(true)).await

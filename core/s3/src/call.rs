@@ -6,10 +6,7 @@ use bytes::Bytes;
 use mews_base::{checksum::Algorithm, id::Position, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
-    bucket::find::ResolvedBucket,
-    data::Target,
-    encryption::{Encryptor, checksum::default_checksum_algorithm},
-    object::row::StoredObject,
+    bucket::find::ResolvedBucket, data::Target, encryption::Encryptor, object::row::StoredObject,
     policy::STEPS_MAX,
 };
 use mews_http::{HeaderName, ResponseHead, patience::is_patient};
@@ -155,10 +152,8 @@ impl S3Call {
         let mut decoder = self.body_decoder()?;
         // A body that only just exceeds its quota is received whole, so that the refusal has the figures.
         decoder.limit_to_quota(room.saturating_add(cx.view().config.block_size.into()));
-        let default = || default_checksum_algorithm(cx.view(), encryptor);
-        if let Some(algorithm) = checksum.or_else(|| decoder.algorithm()).or_else(default) {
-            decoder.require_checksum(algorithm)?;
-        }
+        let algorithm = checksum.or_else(|| decoder.algorithm()).unwrap_or(Algorithm::DEFAULT);
+        decoder.require_checksum(algorithm)?;
         if let Some(encryptor) = encryptor {
             decoder.encrypt(encryptor);
         }

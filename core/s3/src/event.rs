@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use mews_base::{id::Position, level::Feature, time::Timestamp};
+use mews_base::{id::Position, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     bucket::find::ResolvedBucket,
@@ -46,7 +46,6 @@ pub(super) fn build_context(
         created_event,
         removed_prefix: "s3:ObjectRemoved",
         cause: build_cause(cx, request, sender),
-        supports_minio: cx.view().supports(Feature::MinioEvents),
     }))
 }
 

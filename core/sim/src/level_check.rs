@@ -1,4 +1,4 @@
-//! Checks that a node of an earlier release receives and stores only encodings of its own level.
+//! Checks that a node of the previous release receives and stores only encodings of its own level.
 //!
 //! Such a node is today's code with a lower level, and would understand everything. So a serializer walks through each
 //! message and row, and looks up the level of each table, field and variant that is encoded.
@@ -7,12 +7,12 @@ use std::{fmt, sync::LazyLock};
 
 use mews_core::{
     level::{
-        Feature, Level,
+        Level,
         items::{self, ItemLevels},
     },
     placement::lineage::Lineage,
     rpc,
-    store::{Batch, Op, Read, Table},
+    store::{Batch, Op, Table},
     table::{
         self,
         access::{AccessKeyRow, AliasRow, BucketRow, SettingRow},
@@ -50,12 +50,6 @@ type CheckResult<T = ()> = Result<T, LevelTooNew>;
 pub(crate) fn check_request(message: &Message, level: Level) -> CheckResult {
     let request = rpc::decode_request(message).map_err(ser::Error::custom)?;
     request.serialize(LevelChecker::new(level))?;
-    // Both variants are older than their combination.
-    if matches!(request, rpc::Request::ReadSnapshot { read: Read::ListDigest(_), .. })
-        && level < Feature::SnapshotDigests.level()
-    {
-        return Err(LevelTooNew("the digest of a snapshot's page".to_owned()));
-    }
     // The payload of a probe is padding.
     if matches!(request, rpc::Request::Probe(_)) { Ok(()) } else { check_lineage(message, level) }
 }
@@ -314,14 +308,14 @@ mod tests {
 
     #[test]
     fn level_check_rejects_newer_tables_variants_and_fields() {
-        let below = LevelChecker::new(Level(1));
-        let found = |checked: CheckResult| checked.expect_err("everything needs level 2").0;
-        assert_eq!(found([Table::Part].serialize(below)), "table part needs level 2");
-        let field = "Op Remove.key needs level 2";
+        let below = LevelChecker::new(Level(9));
+        let found = |checked: CheckResult| checked.expect_err("everything needs level 10").0;
+        assert_eq!(found([Table::Part].serialize(below)), "table part needs level 10");
+        let field = "Op Remove.key needs level 10";
         let variant = LevelChecker { type_name: "Op", variant: Some("Remove"), ..below };
         assert_eq!(found(variant.check_field("key", &())), field);
         let op = Op::Remove { table: Table::Part, key: Vec::new() };
         assert_eq!(found(op.serialize(below)), field.replace(".key", ""));
-        assert_eq!(op.serialize(LevelChecker::new(Level(2))), Ok(()));
+        assert_eq!(op.serialize(LevelChecker::new(Level(10))), Ok(()));
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use mews_core::{
     admin_api::call::Call,
-    level::{Level, items::list_levels},
+    level::{Feature, Level, items::list_levels},
     s3::request::{Operation, operations},
     store::Table,
 };
@@ -14,7 +14,7 @@ use syn::{Attribute, Fields, LitStr};
 const ENCODED_TYPE_FOLDERS: [&str; 5] =
     ["base/src", "store/src", "cluster/src", "domain/src", "job/src"];
 
-/// An item as in `level-2.txt`: its kind or its type, and its name.
+/// An item as in `level-10.txt`: its kind or its type, and its name.
 type ItemName = (String, String);
 
 fn own_name((group, name): (&str, &str)) -> ItemName {
@@ -116,7 +116,7 @@ fn every_encoded_field_and_call_has_a_compatibility_level() {
     let new: Vec<_> = found.difference(&listed).collect();
     assert!(new.is_empty(), "add these to the newest testdata/encodings/level-N.txt: {new:?}");
     let gone: Vec<_> = listed.difference(&found).collect();
-    assert!(gone.is_empty(), "nodes of an earlier release still send or store these: {gone:?}");
+    assert!(gone.is_empty(), "nodes of the previous release still send or store these: {gone:?}");
 }
 
 #[test]
@@ -127,6 +127,14 @@ fn new_calls_are_gated_at_their_listed_level() {
         let needed = (level > Level::OLDEST_PEER).then_some(level);
         assert_eq!(call.level(), needed, "{call:?}");
     }
+}
+
+#[test]
+fn no_gate_of_the_previous_release_is_left() {
+    let features = Feature::ALL.iter().map(|feature| (format!("{feature:?}"), feature.level()));
+    let calls = Call::ALL.iter().filter_map(|call| Some((call.name().to_owned(), call.level()?)));
+    let old = Vec::from_iter(features.chain(calls).filter(|(_, level)| *level < Level::CURRENT));
+    assert!(old.is_empty(), "all peers understand these, so delete their gates: {old:?}");
 }
 
 #[test]

@@ -35,9 +35,6 @@ use super::{
     traffic::{RateLimits, TrafficSchedule, TrafficShare},
 };
 
-/// The first protocol version whose pongs have a time.
-const TIMED_PONG_VERSION: u8 = 4;
-
 /// A connection to one peer: encryption, streams, priorities, credit, keepalive. It uses no socket and no clock.
 pub struct Connection {
     is_dialer: bool,
@@ -192,7 +189,7 @@ impl Connection {
         let frame_start = out.len();
         let mut cargo = Cargo::Urgent;
         if let Some((token, arrived_at)) = session.keepalive.take_pong() {
-            put_pong(out, token, (session.version >= TIMED_PONG_VERSION).then_some(arrived_at));
+            put_pong(out, token, arrived_at);
         } else if let Some(token) = session.keepalive.take_ping(now, session.throttle.sent_bytes) {
             put_ping(out, token);
         } else if let Some(rate) = session.rate_meter.take_report() {

@@ -70,8 +70,8 @@ pub(super) enum Frame<'a> {
     Credit { kind: MessageKind, priority: Priority, bytes: u32 },
     /// A request for a pong with the same token.
     Ping { token: u64 },
-    /// The response to a ping, and to all before it. From version 4 on, it says when the ping arrived, by its receiver's clock.
-    Pong { token: u64, arrived_at: Option<Instant> },
+    /// The response to a ping, and to all before it. It says when the ping arrived, by its receiver's clock.
+    Pong { token: u64, arrived_at: Instant },
     /// The bytes per second at which the sender of this frame receives.
     Rate { bytes_per_second: u64 },
     /// A frame of a later release.
@@ -112,11 +112,9 @@ pub(super) fn decode_frame<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireE
             Frame::Credit { kind, priority, bytes: body.get_u32() }
         }
         PING => Frame::Ping { token: stream },
-        PONG => {
-            Frame::Pong { token: stream, arrived_at: (len >= 8).then(|| Instant(body.get_u64())) }
-        }
+        PONG if len >= 8 => Frame::Pong { token: stream, arrived_at: Instant(body.get_u64()) },
         RATE => Frame::Rate { bytes_per_second: stream },
-        REQUEST | RESPONSE | FAILED | CREDIT => return Err(TRUNCATED),
+        REQUEST | RESPONSE | FAILED | CREDIT | PONG => return Err(TRUNCATED),
         _ => Frame::Unknown,
     };
     Ok(frame)
@@ -176,11 +174,9 @@ pub(super) fn put_ping(out: &mut BytesMut, token: u64) {
     put_header(out, PING, 0, token);
 }
 
-pub(super) fn put_pong(out: &mut BytesMut, token: u64, arrived_at: Option<Instant>) {
-    put_header(out, PONG, arrived_at.map_or(0, |_| 8), token);
-    if let Some(at) = arrived_at {
-        out.put_u64(at.0);
-    }
+pub(super) fn put_pong(out: &mut BytesMut, token: u64, arrived_at: Instant) {
+    put_header(out, PONG, 8, token);
+    out.put_u64(arrived_at.0);
 }
 
 pub(super) fn put_rate(out: &mut BytesMut, bytes_per_second: u64) {

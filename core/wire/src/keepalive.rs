@@ -16,7 +16,7 @@ const PINGS_MAX: usize = 128;
 #[derive(Clone, Copy)]
 pub(super) struct Echo {
     pub sent_at: Instant,
-    /// By the peer's clock. Earlier releases do not tell it, so the arrival of their pong stands in.
+    /// By the peer's clock.
     pub arrived_at: Instant,
     pub rtt: Duration,
     /// The bytes of background blocks that were sent before it.
@@ -113,12 +113,7 @@ impl Keepalive {
     }
 
     /// Handles a pong. One that matches no ping is ignored.
-    pub fn handle_pong(
-        &mut self,
-        now: Now,
-        token: u64,
-        arrived_at: Option<Instant>,
-    ) -> Option<Echo> {
+    pub fn handle_pong(&mut self, now: Now, token: u64, arrived_at: Instant) -> Option<Echo> {
         let later = usize::try_from(self.token.checked_sub(token)?).ok()?;
         let answered = self.pings.len().checked_sub(later)?;
         let (sent_at, block_bytes) = self.pings.drain(..answered).next_back()?;
@@ -127,7 +122,7 @@ impl Keepalive {
             // RFC 6298 §2: a new sample has a weight of one eighth.
             self.rtt = Some(self.rtt.map_or(sample, |rtt| rtt - rtt / 8 + sample / 8));
         }
-        Some(Echo { sent_at, arrived_at: arrived_at.unwrap_or(now.mono), rtt: sample, block_bytes })
+        Some(Echo { sent_at, arrived_at, rtt: sample, block_bytes })
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -153,7 +148,7 @@ mod tests {
         assert_eq!(keepalive.handle_timeout(at_ms(0)), Ok(()));
         assert_eq!(keepalive.take_ping(at_ms(0), 0), Some(1));
         keepalive.mark_alive();
-        keepalive.handle_pong(at_ms(30), 1, None);
+        keepalive.handle_pong(at_ms(30), 1, Instant(0));
         assert_eq!(keepalive.rtt(), Some(Duration::from_millis(30)));
         assert_eq!(keepalive.poll_timeout(), (at_ms(5000).mono, Reason("next ping")));
         assert_eq!(keepalive.handle_timeout(at_ms(5000)), Ok(()));
@@ -182,9 +177,9 @@ mod tests {
             keepalive.handle_timeout(at_ms(begin)).expect("alive");
             let token = keepalive.take_ping(at_ms(begin), 0).expect("due");
             keepalive.mark_alive();
-            keepalive.handle_pong(at_ms(begin), token + 7, None);
-            keepalive.handle_pong(at_ms(end), token, None);
-            keepalive.handle_pong(at_ms(end + 1000), token, None);
+            keepalive.handle_pong(at_ms(begin), token + 7, Instant(0));
+            keepalive.handle_pong(at_ms(end), token, Instant(0));
+            keepalive.handle_pong(at_ms(end + 1000), token, Instant(0));
             keepalive.rtt()
         };
         assert_eq!(round(0, 80), Some(Duration::from_millis(80)));

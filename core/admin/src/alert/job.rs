@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mews_base::{backoff::Backoff, id::NodeId, level::Feature, seed::Seed, time::Timestamp};
+use mews_base::{backoff::Backoff, id::NodeId, seed::Seed, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     flow::{Either, either},
@@ -142,8 +142,7 @@ async fn send_due_message(
     let Some((message, open)) = survey.plan_message(sightings, sent.unwrap_or_default()) else {
         return;
     };
-    let nodes = if cx.view().supports(Feature::Alerts) { &survey.senders[..] } else { &[] };
-    learn_sent(cx, nodes, &key, channel).await;
+    learn_sent(cx, &survey.senders, &key, channel).await;
     if !may_send(survey, channel) {
         return;
     }
@@ -158,7 +157,7 @@ async fn send_due_message(
     SENT_ALERTS.set(&mut channel.sent, Some(&open), time);
     channel.quiet_until = cx.now().mono.after(QUIET_TIME);
     let batch = Batch::new(cx.now().wall, vec![Op::merge(&key[..], &channel.sent)]);
-    let commits = nodes.iter().map(|node| limit_wait(cx, cx.commit(*node, batch.clone())));
+    let commits = survey.senders.iter().map(|node| limit_wait(cx, cx.commit(*node, batch.clone())));
     for error in join_all(commits.collect()).await.into_iter().filter_map(Result::err) {
         log::warn!("a node has not recorded an alert, and may repeat it: {error}");
     }

@@ -5,13 +5,12 @@ use std::{cmp::Reverse, collections::BTreeMap, mem};
 use mews_admin_api::api::{
     DeletionBurst, HistoryEntry, ListHistoryRequest, ListHistoryResponse, read_answer,
 };
-use mews_base::{date, level::Feature, sort, time::Timestamp};
+use mews_base::{date, sort, time::Timestamp};
 use mews_cluster::{
     history::{ActorKind, GAP_OPERATION, search::Grouping},
     task::Cx,
 };
 use mews_domain::lifecycle::TOMBSTONE_BACKDATING;
-use mews_s3::error::S3Error;
 use serde_json::json;
 
 use super::{
@@ -31,7 +30,6 @@ pub(super) async fn list_bursts(
     cx: &Cx,
     request: ListHistoryRequest,
 ) -> Result<ListHistoryResponse, AdminError> {
-    cx.view().check_level(Feature::Bursts.level()).map_err(S3Error::from)?;
     if request.since.is_some() {
         return search_bursts(cx, &request).await;
     }

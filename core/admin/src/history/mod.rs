@@ -15,7 +15,6 @@ use mews_admin_api::{
 use mews_base::{
     date,
     id::{BucketId, NodeId},
-    level::Feature,
     time::Timestamp,
 };
 use mews_cluster::{
@@ -187,21 +186,17 @@ fn describe_entry(entry: Entry, node: &str, names: &NodeNames) -> api::HistoryEn
     }
 }
 
-/// ListHistory. The nodes get the `body` of the request as it came, unless they may not know its `group`.
+/// ListHistory. The nodes get the `body` of the request as it came.
 pub(super) async fn list_entries(
     cx: &Cx,
     request: Option<ListHistoryRequest>,
     body: &[u8],
 ) -> Result<ListHistoryResponse, AdminError> {
     let Filter { limit, grouping, .. } = parse_filter(request.clone(), cx.view().node)?;
-    let mut body = body.to_vec();
-    if !cx.view().supports(Feature::Undo) {
-        body = remove_group(&body);
-    }
     let mut list = match grouping {
-        None => search_all_nodes(cx, &body, limit).await?,
+        None => search_all_nodes(cx, body, limit).await?,
         Some(Grouping::Overview) => {
-            let mut merged = search_all_nodes(cx, &body, usize::MAX).await?;
+            let mut merged = search_all_nodes(cx, body, usize::MAX).await?;
             merged.entries = group::join_groups(merged.entries, Grouping::Overview);
             keep_newest(&mut merged, limit);
             merged
@@ -240,12 +235,6 @@ async fn ask_all_nodes(
     let call = NodeCall::ListNodeHistory(call::ListNodeHistory);
     let answers = per_node::fan_out(cx, call, Some("*"), body).await?;
     Ok((answers, NodeNames::from_status(&cluster::read_status(cx).await)))
-}
-
-fn remove_group(body: &[u8]) -> Vec<u8> {
-    let Ok(Value::Object(mut fields)) = serde_json::from_slice(body) else { return body.to_vec() };
-    fields.remove("group");
-    Value::Object(fields).to_string().into_bytes()
 }
 
 fn keep_newest(list: &mut ListHistoryResponse, limit: usize) {

@@ -7,10 +7,7 @@ use mews_admin_api::{
     call::Call,
     node_names::NodeNames,
 };
-use mews_base::{
-    id::{BucketId, NodeId},
-    level::Feature,
-};
+use mews_base::id::{BucketId, NodeId};
 use mews_cluster::{
     node::{control, layouts::spare, status::Status},
     options::{Differences, describe_differences},
@@ -178,7 +175,7 @@ impl Action {
             }
             Self::InviteSuccessor(node) => removal::plan_awaited_successor(status, *node)?,
             Self::UseNodes(change) => {
-                copies::check_can_change(status, "Until then, use `mews layout`")?;
+                copies::check_can_change(status)?;
                 copies::plan_layout(cx, status, lineage.draft_change(change)).await?
             }
             Self::Found => {
@@ -222,8 +219,6 @@ impl Action {
                 Plan::new(lines, operation, "The difference is accepted.")
             }
             Self::Accept(acceptance) => {
-                let level = cx.view().check_level(Feature::AcceptedProblems.level());
-                level.map_err(|error| AdminError::invalid(error.to_string()))?;
                 let line = "Mews will not alert you about this unless it gets worse or returns \
                     after more than a week. The status still lists it and does not say \"safe\".";
                 let operation = Operation::Accept(acceptance.clone());

@@ -29,8 +29,8 @@ pub(super) fn format_copies(copies: u16) -> String {
     if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
 }
 
-/// Refuses a change while the sides of a fork, or older nodes, would not follow it.
-pub(super) fn check_can_change(status: &Status, old_way: &str) -> Result<(), AdminError> {
+/// Refuses a change while the sides of a fork would not follow it, or before the first layout.
+pub(super) fn check_can_change(status: &Status) -> Result<(), AdminError> {
     if status.fork.is_some() {
         return Err(AdminError::invalid(
             "two groups of nodes are running separately; run `mews fix` first",
@@ -39,13 +39,7 @@ pub(super) fn check_can_change(status: &Status, old_way: &str) -> Result<(), Adm
     if status.lineage.version() == 0 {
         return Err(AdminError::invalid("no node stores data yet; run `mews fix` first"));
     }
-    match status.lineage.supports_gone_nodes() {
-        true => Ok(()),
-        false => Err(AdminError::invalid(format!(
-            "this command needs 0.5.0 on all nodes; `mews status` lists the nodes to upgrade. \
-             {old_way}"
-        ))),
-    }
+    Ok(())
 }
 
 pub(super) async fn plan_copies(cx: &Cx, status: &Status, wanted: u16) -> Result<Plan, AdminError> {
@@ -53,10 +47,7 @@ pub(super) async fn plan_copies(cx: &Cx, status: &Status, wanted: u16) -> Result
         let message = format!("the number of copies must be from 1 to {REPLICATION_MAX}");
         return Err(AdminError::invalid(message));
     }
-    let old_way = format!(
-        "Until then, run `mews layout config --replication-factor {wanted}` and `mews layout apply`"
-    );
-    check_can_change(status, &old_way)?;
+    check_can_change(status)?;
     let lineage = &status.lineage;
     let change = growth::choose_copies(status, wanted, spare::list_spare_nodes(status));
     let is_same = change.copies == Some(lineage.copies())

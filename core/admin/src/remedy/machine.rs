@@ -1,11 +1,7 @@
 //! The question about a node that is not connected.
 
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
-use mews_base::{
-    id::NodeId,
-    level::{FULL_STOP_ADVICE, Feature},
-    span,
-};
+use mews_base::{id::NodeId, level::FULL_STOP_ADVICE, span};
 use mews_cluster::{
     node::status::Status,
     placement::trackers::Step,
@@ -128,9 +124,8 @@ fn advise_reconnecting(status: &Status, node: NodeId) -> String {
 
 /// `None` if the cluster cannot store the setting now.
 fn offer_absence(status: &Status, node: NodeId) -> Option<Offer> {
-    let is_supported = status.lineage.level() >= Feature::PlannedAbsences.level();
     let is_member = status.lineage.members().contains(&node);
-    if !is_supported || !is_member || !status.assess().can_change_buckets {
+    if !is_member || !status.assess().can_change_buckets {
         return None;
     }
     let time = absence::propose_time(status, node);
@@ -168,10 +163,6 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     let reconnect = advise_reconnecting(status, node);
     if status.lineage.is_level_outdated() && !is_locked_out {
         return Remedy::outside(summary, format!("{reconnect} {}", advise_full_stop()));
-    }
-    if !status.lineage.supports_gone_nodes() {
-        let step = format!("{reconnect} {}", removal::name_old_commands(status, node));
-        return Remedy::outside(summary, step);
     }
     let declare = |kind, is_replaced, is_stolen, command: Option<&str>| {
         let removal = Removal { node, is_destroyed: true, is_replaced, is_stolen };

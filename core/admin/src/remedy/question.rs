@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
-use mews_base::{id::NodeId, level::Feature};
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{gossip::DoubtState, status::Status},
     placement::{
@@ -390,7 +390,7 @@ impl Offer {
 /// The answer that frees unclaimed data, if each storage node can take that order now.
 pub(super) fn list_freeing_choices(status: &Status) -> Vec<Choice> {
     let are_all_up = status.list_storage_nodes().into_iter().all(|node| status.is_up(node));
-    if !are_all_up || status.lineage.level() < Feature::RestorationRequests.level() {
+    if !are_all_up {
         return Vec::new();
     }
     let offer = Offer::new(ChoiceKind::FreeUnclaimed, Some(Action::FreeUnclaimed));

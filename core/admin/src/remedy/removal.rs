@@ -42,26 +42,6 @@ pub(super) fn is_running(status: &Status, id: NodeId) -> bool {
     status.find_node(id).is_some_and(runs)
 }
 
-/// The way without a destroyed node in a cluster below level 5, whose level cannot rise while that node has a role.
-pub(super) fn name_old_commands(status: &Status, node: NodeId) -> String {
-    let name = format_id(node);
-    let availability = status.assess();
-    let commands = if !status.lineage.members().contains(&node) {
-        format!("run `mews node forget {name}`")
-    } else if availability.with_quorum < availability.partitions {
-        "run `mews layout recover` with all destroyed nodes, and raise the number of copies later"
-            .to_owned()
-    } else if status.lineage.role(node).is_some() {
-        format!(
-            "let a new machine join, then run `mews node replace {name} NEW`, `mews layout apply` \
-             and `mews layout skip-dead-nodes --node {name}`"
-        )
-    } else {
-        format!("run `mews layout skip-dead-nodes --node {name}`")
-    };
-    format!("If it is destroyed and not all nodes have run 0.5.0 yet: {commands}.")
-}
-
 /// Spare nodes take the place of the leaving one if copies would be missing otherwise. If the operator has asked for a
 /// replacement, one in its zone does so in any case.
 pub(crate) fn choose_change(status: &Status, removal: Removal) -> Change {
@@ -169,11 +149,7 @@ fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(),
         let message = format!("no node has the ID {node}; see `mews status`");
         return Err(AdminError::not_found(ErrorCode::NoSuchNode, message));
     }
-    let old_way = match status.is_up(node) {
-        true => format!("Until then, run `mews node drain {name}` and `mews layout apply`"),
-        false => name_old_commands(status, node),
-    };
-    copies::check_can_change(status, &names.replace_ids(old_way.trim_end_matches('.')))?;
+    copies::check_can_change(status)?;
     if !status.is_up(node) && !is_gone {
         status.check_may_be_lost(&[node])?;
     }

@@ -103,7 +103,7 @@ pub(super) fn ask_about_copies(status: &Status, texts: Texts) -> Remedy {
     if is_complete && missing == 0 && !can_take_change(status) {
         return wait_for_changes(texts);
     }
-    if lineage.supports_gone_nodes() && is_complete && can_take_change(status) {
+    if is_complete && can_take_change(status) {
         let change = growth::choose_copies(status, goal, spare.clone());
         if growth::adds_copies(lineage, &change) {
             offers.push(Offer::set_copies(ChoiceKind::Grow, goal, &change));
@@ -193,10 +193,6 @@ pub(super) fn ask_about_zones(status: &Status, problem: &Problem, texts: Texts) 
 
 pub(super) fn ask_about_returned(status: &Status, node: NodeId, texts: Texts) -> Remedy {
     let lineage = &status.lineage;
-    if !lineage.supports_gone_nodes() {
-        let step = "Switch it off, or upgrade all nodes and run `mews fix`.";
-        return Remedy::outside(texts.summary, step);
-    }
     let spare = spare::list_spare_nodes(status);
     let present = count_present_nodes(status);
     let earlier = lineage.active().chain(lineage.retired()).map(|it| it.parameters.replication);
@@ -234,7 +230,7 @@ pub(super) fn ask_about_staged(status: &Status, texts: Texts) -> Remedy {
         let possible = count_present_nodes(status).min(growth::DEFAULT_COPIES);
         let wanted = possible.max(lineage.wanted_copies());
         let change = growth::choose_copies(status, wanted, spare::list_spare_nodes(status));
-        if lineage.supports_gone_nodes() && growth::adds_copies(lineage, &change) {
+        if growth::adds_copies(lineage, &change) {
             offers.push(Offer::set_copies(ChoiceKind::Grow, wanted, &change));
         }
         return offer_answers(Question::Spread, texts, None, offers);

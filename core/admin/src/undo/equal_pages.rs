@@ -6,10 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::{
-    id::{Hash, NodeId},
-    level::Feature,
-};
+use mews_base::id::{Hash, NodeId};
 use mews_cluster::{effect::PeerError, flow::BoxFuture, quorum, task::Cx};
 use mews_domain::undo::source::SnapshotSource;
 use mews_store::{Answer, ListQuery, Read};
@@ -47,7 +44,7 @@ pub(super) async fn read_pages(
 ) -> Vec<ListAnswer> {
     let view = cx.view();
     let reads = queries.iter().map(|(source, query)| {
-        if source.node() != view.node && view.supports(Feature::SnapshotDigests) {
+        if source.node() != view.node {
             source.read(cx, Read::ListDigest(query.clone()))
         } else {
             source.read(cx, Read::List(query.clone()))

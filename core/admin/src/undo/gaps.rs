@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_admin_api::api::{UndoGap, UndoGapKind};
-use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
+use mews_base::{date, id::NodeId, time::Timestamp};
 use mews_cluster::{node::control, task::Cx, view::Ring};
 use mews_store::table::access::BucketRow;
 
@@ -48,7 +48,7 @@ pub(crate) async fn find_horizon(cx: &Cx) -> Timestamp {
     // The unknown time of a new node counts only if no node knows its time.
     let stopped_at = stops.min_by_key(|at| (*at == Timestamp(0), *at));
     match (view.agreed_time(cx.now()), view.config.tuning.trash_lifetime()) {
-        (Some(now), Some(lifetime)) if view.supports(Feature::Trash) => {
+        (Some(now), Some(lifetime)) => {
             stopped_at.map_or(now.date(), |at| at.min(now.date())).before(lifetime)
         }
         _ => Timestamp(0),

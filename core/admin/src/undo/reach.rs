@@ -1,7 +1,7 @@
 //! How far back the daily snapshots and the trash can undo a deletion.
 
 use mews_admin_api::api;
-use mews_base::{date, id::NodeId, level::Feature, time::Timestamp};
+use mews_base::{date, id::NodeId, time::Timestamp};
 use mews_cluster::{
     node::{gossip::HoldSummary, status::Status},
     view::View,
@@ -26,7 +26,7 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         since: since.map(date::to_iso8601),
         nodes: list_nodes(&|holds| holds.since.is_some() && holds.since <= since),
         nearly_full_nodes: list_nodes(&|holds| holds.is_yielding),
-        is_available: status.lineage.level() >= Feature::Undo.level(),
+        is_available: true,
         // The status lacks the settings, so the caller decides.
         is_off: false,
         trash_since: trash_since.map(date::to_iso8601),
@@ -42,12 +42,9 @@ pub(super) fn explain_lack_of_sources(view: &View) -> &'static str {
     if !wants_daily_holds(view.config.tuning) {
         "the undo is off, so the deleted objects of this bucket are not kept. To be able to undo \
          later deletions, run `mews settings undo 4d`"
-    } else if view.supports(Feature::Trash) {
+    } else {
         "no snapshot contains this bucket, and no node keeps a trash, which requires free space \
          and daily snapshots that keep deleted data; see `mews status` and `mews settings undo`"
-    } else {
-        "no snapshot contains this bucket, and no node keeps a trash, which requires 0.7.0 on all \
-         nodes; see `mews status`"
     }
 }
 

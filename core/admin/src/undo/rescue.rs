@@ -8,7 +8,6 @@ use mews_admin_api::api::{UndoOffer, UndoOffers};
 use mews_base::{
     date,
     id::{NodeId, Position},
-    level::Feature,
     time::Timestamp,
 };
 use mews_cluster::{flow::BoxFuture, task::Cx};
@@ -49,9 +48,6 @@ pub(crate) fn find_offers<'a>(
 ) -> BoxFuture<'a, UndoOffers> {
     Box::pin(async move {
         let mut offers = UndoOffers::default();
-        if !cx.view().supports(Feature::Undo) {
-            return offers;
-        }
         let cx = &cx.for_deletion();
         let deadline = cx.now().mono.after(time);
         for (index, name) in lost.iter().filter(|name| name.upload.is_none()).enumerate() {

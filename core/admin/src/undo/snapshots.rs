@@ -6,7 +6,7 @@ use mews_admin_api::{
     api::{HeldSnapshotResp, LocalListSnapshotsResponse, LocalRequestSnapshotResponse},
     call::{self, NodeCall},
 };
-use mews_base::{date, id::NodeId, level::Feature};
+use mews_base::{date, id::NodeId};
 use mews_cluster::task::Cx;
 use mews_daemon::snapshots::{format_name, parse_name};
 use mews_domain::undo::source::SnapshotSource;
@@ -65,9 +65,7 @@ pub(super) async fn list_offers(cx: &Cx) -> Result<Offers, AdminError> {
             continue;
         };
         offers.snapshots.extend(parsed);
-        if cx.view().supports(Feature::Trash) {
-            offers.trashes.push(parse_trash(node, &answer));
-        }
+        offers.trashes.push(parse_trash(node, &answer));
         if answer.is_requested {
             offers.busy.insert(node);
         }

@@ -4,17 +4,9 @@ use std::collections::BTreeMap;
 
 use super::Level;
 
-const LISTS: [&str; Level::CURRENT.0 as usize - 1] = [
-    include_str!("../../../../testdata/encodings/level-2.txt"),
-    include_str!("../../../../testdata/encodings/level-3.txt"),
-    include_str!("../../../../testdata/encodings/level-4.txt"),
-    include_str!("../../../../testdata/encodings/level-5.txt"),
-    include_str!("../../../../testdata/encodings/level-6.txt"),
-    include_str!("../../../../testdata/encodings/level-7.txt"),
-    include_str!("../../../../testdata/encodings/level-8.txt"),
-    include_str!("../../../../testdata/encodings/level-9.txt"),
-    include_str!("../../../../testdata/encodings/level-10.txt"),
-    include_str!("../../../../testdata/encodings/level-11.txt"),
+const LISTS: [(Level, &str); 2] = [
+    (Level::OLDEST_PEER, include_str!("../../../../testdata/encodings/level-10.txt")),
+    (Level::CURRENT, include_str!("../../../../testdata/encodings/level-11.txt")),
 ];
 
 /// Levels by the kind or type of an item, and its encoded name. For a field of a variant, that is `variant.field`.
@@ -22,10 +14,10 @@ pub type ItemLevels = BTreeMap<(&'static str, &'static str), Level>;
 
 pub fn list_levels() -> ItemLevels {
     let mut levels = ItemLevels::new();
-    for (level, list) in (2..).zip(LISTS) {
+    for (level, list) in LISTS {
         for line in list.lines().filter(|line| !line.starts_with('#')) {
             let (group, names) = line.split_once(": ").expect("group: names");
-            levels.extend(names.split(' ').map(|name| ((group, name), Level(level))));
+            levels.extend(names.split(' ').map(|name| ((group, name), level)));
         }
     }
     levels

@@ -340,7 +340,7 @@ impl Node {
         let is_due = |node: &&NodeStatus| {
             !lineage.is_gone(node.id) && status.has_finished_leaving(node) == Some(true)
         };
-        for node in status.nodes.iter().filter(|_| lineage.supports_gone_nodes()).filter(is_due) {
+        for node in status.nodes.iter().filter(is_due) {
             let mut changed = self.lineage().clone();
             changed.record_drained(node.id);
             self.cluster.layouts.replace(changed);

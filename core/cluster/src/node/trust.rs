@@ -8,7 +8,6 @@ use std::{
 use bytes::Bytes;
 use mews_base::{
     id::NodeId,
-    level::Feature,
     time::{Instant, Now},
 };
 use mews_wire::Message;
@@ -384,18 +383,6 @@ impl Trust {
     ) -> Result<(), String> {
         if !members.contains(&cluster.view.node) || !members.is_disjoint(banned) {
             return Err("the nodes that stay must include this one, and no banned one".to_owned());
-        }
-        let needed = Feature::Keyring.level();
-        let old = cluster
-            .membership
-            .up_peers()
-            .find(|(id, it)| members.contains(id) && it.level < Some(needed));
-        if let Some((old, _)) = old {
-            let name = name_peer(&cluster.membership, old);
-            let release = needed.release();
-            return Err(format!(
-                "node {name} would ignore the ban; upgrade it to {release} first, or stop it"
-            ));
         }
         let share = Secret(cluster.seed.bytes());
         let earlier = cluster.membership.keyring.find_ban().unwrap_or_default();

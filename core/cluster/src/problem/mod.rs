@@ -13,8 +13,7 @@
 //! | by another job | [`report`], at each run: with no problems, it ends those of the code |
 //! | by the [`Node`](crate::node::Node) | `Problems::set`, likewise |
 //!
-//! The last three are gossiped, so that any node shows them, after the name of the reporting node. Nodes below level 4
-//! get only four codes, as a [`NoticeKind`](crate::node::gossip::NoticeKind). A new code needs no level.
+//! The last three are gossiped, so that any node shows them, after the name of the reporting node. A new code needs no level.
 //!
 //! The node remembers when it first saw each problem. If a row has the true time, pass it to [`Problem::since`].
 //!
@@ -127,7 +126,7 @@ pub struct Problem {
     /// Every node finds it by itself, so it is not gossiped.
     #[serde(skip)]
     pub is_local: bool,
-    /// Set if the operator can accept the problem; see [`Problem::acceptable`]. Not sent to nodes below level 6.
+    /// Set if the operator can accept the problem; see [`Problem::acceptable`].
     #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
     pub extent: Option<String>,
 }

@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use mews_base::{
     id::{NodeId, Position, VersionId},
-    level::Feature,
     time::{Instant, Timestamp},
 };
 use mews_store::{
@@ -102,7 +101,7 @@ pub async fn claim_key(
 ) -> Result<ClaimOutcome, PeerError> {
     let view = cx.view();
     let sets = view.ring.write_sets(position);
-    let writer = name_writer(view, Feature::ConditionalVotes);
+    let writer = Some(name_writer(view));
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: None, writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
     let answers = collect_grants(cx, &sets, batch, Step::Claim(grant)).await;
@@ -118,9 +117,7 @@ pub async fn claim_key(
     let proposal = answers.find_proposal().cloned();
     let is_completable = match &proposal {
         Some(proposal) if proposal.row.is_completed_by_vote() => {
-            // A request from before the rise of the level has not asked for the suspensions.
-            view.supports(Feature::ConditionalVotes)
-                && (answers.are_unanimous() || answers.knows_all_rivals(&sets))
+            answers.are_unanimous() || answers.knows_all_rivals(&sets)
         }
         Some(_) | None => answers.granted.iter().all(|it| it.proposal.is_none() || it.is_abandoned),
     };
@@ -137,8 +134,8 @@ pub async fn claim_key(
     })))
 }
 
-fn name_writer(view: &View, needed: Feature) -> Option<Box<ProcessId>> {
-    view.supports(needed).then(|| Box::new(ProcessId { node: view.node, boot: view.boot }))
+fn name_writer(view: &View) -> Box<ProcessId> {
+    Box::new(ProcessId { node: view.node, boot: view.boot })
 }
 
 /// Writes the latest of these rows back, like a read of these replicas. A read of others may find neither that row nor
@@ -177,7 +174,7 @@ pub async fn propose_row(
     let sets = view.ring.write_sets(position);
     let blocks = manifest.iter().cloned().map(|(key, page)| (key, Stored::Sound(page))).collect();
     let proposal = ObjectReply { row: table::encode(row), inline: payload.clone(), blocks };
-    let writer = name_writer(view, Feature::ClaimWriters);
+    let writer = Some(name_writer(view));
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
     let answers = collect_grants(cx, &sets, batch, Step::Proposal).await;

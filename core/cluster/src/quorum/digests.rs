@@ -1,6 +1,6 @@
 //! Reads in which one replica sends its answer, and the others only a digest of theirs.
 
-use mews_base::{id::NodeId, level::Feature};
+use mews_base::id::NodeId;
 use mews_store::{Answer, Read};
 
 use super::hedged::order_for_read;
@@ -21,8 +21,7 @@ pub(super) struct DigestPlan<'a> {
 impl<'a> DigestPlan<'a> {
     /// Of the `need` replicas that are asked first, only the nearest sends its whole answer.
     pub(super) fn new(view: &View, read: &'a Read, replicas: Replicas<'_>, need: usize) -> Self {
-        let is_understood = view.supports(Feature::DigestReads);
-        if !is_understood || !matches!(read, Read::Object { .. } | Read::List(_)) {
+        if !matches!(read, Read::Object { .. } | Read::List(_)) {
             return Self::without_digests(read);
         }
         let nodes = order_for_read(view, replicas.nodes).into_iter();

@@ -10,10 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::{
-    id::{BucketId, NodeId, Position},
-    level::Feature,
-};
+use mews_base::id::{BucketId, NodeId, Position};
 use mews_store::{Answer, ListEntry, ListFilter, ListQuery, Listing, Read};
 
 use super::{
@@ -101,12 +98,9 @@ async fn list_replicated(
     let mut entries: Vec<ListEntry> = Vec::new();
     // One more entry than requested shows whether there are more.
     let page = limit.saturating_add(1).max(PAGE_MIN);
-    let mut query = ListQuery { merged: true, limit: page, ..list };
-    if cx.view().supports(Feature::ListFilters) {
-        query.filter = ListFilter::Live { skips_max: cx.view().config.list_skips_max };
-        // Each further live row might lie behind many tombstones.
-        query.limit = limit.saturating_add(1);
-    }
+    let filter = ListFilter::Live { skips_max: cx.view().config.list_skips_max };
+    // No larger page, because each further live row might lie behind many tombstones.
+    let mut query = ListQuery { merged: true, filter, limit: limit.saturating_add(1), ..list };
     let mut is_first = true;
     let mut tries_digests = among.is_none();
     loop {

@@ -2,10 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use mews_base::{
-    id::{Hash, NodeId, Position},
-    level::Feature,
-};
+use mews_base::id::{Hash, NodeId, Position};
 use mews_store::block::{
     LoadForm, Payload,
     pieces::{LoadTarget, LoadedRange, PieceRange},
@@ -167,23 +164,19 @@ pub async fn load_range(
     let Some(range) = PieceRange::cover_bytes(block, block_len, bytes) else {
         return load_block(cx, block, block_len).await.map(LoadedRange::Block);
     };
-    let is_supported = view.supports(Feature::PartialReads);
     let is_worth_caching = demand > 0
         && is_cache_in_use(view, block, block_len)
         && cx.ask(control::CountDemand { block, block_len, bytes: demand }).await;
     let load = |node| {
         Box::pin(async move {
-            if node != view.node && !is_supported {
-                return cx.load_block(node, block).await.map(LoadedRange::Block);
-            }
             let fills_cache = is_worth_caching && view.slow_rates(node).incoming.is_some();
             cx.load_pieces(node, range, LoadForm::Plain, fills_cache).await
         })
     };
-    let (target, len) = if is_supported && !is_worth_caching {
-        (LoadTarget::Pieces(range), range.count_bytes())
-    } else {
+    let (target, len) = if is_worth_caching {
         (LoadTarget::Block(block), block_len)
+    } else {
+        (LoadTarget::Pieces(range), range.count_bytes())
     };
     load_from_holders(cx, target, len, load).await
 }

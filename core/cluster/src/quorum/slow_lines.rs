@@ -7,7 +7,6 @@ use std::{cmp::Reverse, time::Duration};
 
 use mews_base::{
     id::{Hash, NodeId, Position},
-    level::Feature,
     sort,
     time::Instant,
 };
@@ -79,7 +78,7 @@ pub async fn refresh_line_rates(cx: &Cx) -> Option<Cx> {
 pub(super) fn list_slow_holders(cx: &Cx, block: &Payload) -> Vec<(NodeId, u64)> {
     let view = cx.view();
     let is_any_slow = view.peers.values().any(|peer| peer.slow_rates.outgoing.is_some());
-    if !is_any_slow || !view.supports(Feature::FollowingCopies) {
+    if !is_any_slow {
         return Vec::new();
     }
     let holders = view.ring.holders(Position::of_block(block.hash()));
@@ -115,7 +114,7 @@ fn plan_turn(cx: &Cx, position: Position, len: usize, unread: Option<u64>) -> Op
         .iter()
         .map(|set| set.write_quorum().saturating_sub(set.nodes.iter().filter(is_fast).count()));
     let copies = lacking.fold(0, usize::max);
-    (copies > 0 && view.supports(Feature::FollowingCopies)).then(|| UplinkTurn {
+    (copies > 0).then(|| UplinkTurn {
         request: cx.request_id(),
         tenant: cx.tenant(),
         bytes: (copies * len) as u64,

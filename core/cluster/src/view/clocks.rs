@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use mews_base::{
     id::NodeId,
-    level::Feature,
     time::{Instant, Now, Stamp, Timestamp},
 };
 
@@ -83,7 +82,7 @@ impl View {
     /// The `date` for an object row with this new stamp: the present time if the stamp is far ahead of it. A clock that is
     /// itself behind must not make an object old, so the clocks of most nodes count too.
     pub fn choose_date(&self, stamp: Stamp, now: Now) -> Option<Timestamp> {
-        if !stamp.wall().is_ahead_of(now.wall) || !self.supports(Feature::ObjectDates) {
+        if !stamp.wall().is_ahead_of(now.wall) {
             return None;
         }
         Some(self.median_time(now).0)

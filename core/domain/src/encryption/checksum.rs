@@ -1,10 +1,6 @@
 //! Checksums of objects with a client's key. They are stored encrypted, because a checksum confirms a guess of the content.
 
-use mews_base::{
-    checksum::{Algorithm, Checksum},
-    level::Feature,
-};
-use mews_cluster::view::View;
+use mews_base::checksum::Checksum;
 use mews_store::table::{
     object::{Meta, SseKey},
     upload::PartRow,
@@ -12,24 +8,12 @@ use mews_store::table::{
 
 use crate::encryption::{Decryptor, Encryptor, cipher::Salt};
 
-/// The algorithm for data that comes without a checksum. `None` if the checksum would reveal encrypted data.
-pub fn default_checksum_algorithm(view: &View, encryptor: Option<&Encryptor>) -> Option<Algorithm> {
-    let is_safe = !encryptor.is_some_and(has_customer_key) || can_encrypt_checksums(view);
-    is_safe.then_some(Algorithm::DEFAULT)
-}
-
 fn has_customer_key(encryptor: &Encryptor) -> bool {
     matches!(encryptor.stored.key, SseKey::Customer(_))
 }
 
-/// A node of 0.2.0 would send the encrypted value to clients.
-fn can_encrypt_checksums(view: &View) -> bool {
-    view.supports(Feature::EncryptedChecksums)
-}
-
 /// The checksum to store with data that has this encryption and entity tag.
 pub fn encrypt_checksum(
-    view: &View,
     encryptor: Option<&Encryptor>,
     etag: &str,
     checksum: Option<Checksum>,
@@ -37,7 +21,6 @@ pub fn encrypt_checksum(
     let mut checksum = checksum?;
     if let Some(encryptor) = encryptor
         && has_customer_key(encryptor)
-        && can_encrypt_checksums(view)
     {
         encryptor.secret.checksum_cipher(&encryptor.stored.salt, etag).apply(&mut checksum.value);
         checksum.is_encrypted = true;

@@ -14,7 +14,6 @@
 
 use mews_base::{
     id::{Position, VersionId},
-    level::Feature,
     time::Stamp,
 };
 use mews_cluster::{
@@ -218,9 +217,7 @@ impl Promoter<'_> {
 
     async fn run_round(&mut self, current: CurrentRow) -> Result<RoundEnd, PeerError> {
         let RowRegister { cx, target, .. } = self.register;
-        // A node of an earlier release would complete a void promotion.
-        let uses_register =
-            cx.view().supports(Feature::AgreedPromotions) && needs_consensus(cx, target).await?;
+        let uses_register = needs_consensus(cx, target).await?;
         let skips_newer = self.scope == SearchScope::FromCurrent && !current.is_absent();
         let resume = current.row.as_ref().filter(|_| skips_newer).map(|row| row.version);
         let search = find_newest(cx, target.position, &target.row_key, resume);

@@ -131,11 +131,6 @@ impl PolicyCondition {
         Ok(Self { key, matcher, is_negated, if_exists, quantifier })
     }
 
-    /// Whether release 0.2.0 cannot parse it.
-    pub(super) fn is_added(&self) -> bool {
-        self.key.is_added() || (self.key.has_many_values() && self.quantifier.is_none())
-    }
-
     pub(super) fn key(&self) -> &ConditionKey {
         &self.key
     }

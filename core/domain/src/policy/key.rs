@@ -108,8 +108,8 @@ const KEYS: &[(&str, ConditionKey)] = &[
     ("s3:requestobjecttagkeys", ConditionKey::RequestTagKeys),
 ];
 
-/// Like [`KEYS`], for those that release 0.2.0 does not know.
-const ADDED_KEYS: &[(&str, ConditionKey)] = &[
+/// Like [`KEYS`], for those that cannot be variables.
+const CONDITION_ONLY_KEYS: &[(&str, ConditionKey)] = &[
     ("aws:principalaccount", ConditionKey::PrincipalAccount),
     ("aws:principalisawsservice", ConditionKey::PrincipalIsService),
     ("aws:principaltype", ConditionKey::PrincipalType),
@@ -156,7 +156,7 @@ impl ConditionKey {
             "s3:requestobjecttag" if !tag.is_empty() => Ok(Self::RequestTag(tag.to_owned())),
             "aws:principaltag" if !tag.is_empty() => Ok(Self::AwsOnly),
             family => {
-                let mut known = KEYS.iter().chain(ADDED_KEYS);
+                let mut known = KEYS.iter().chain(CONDITION_ONLY_KEYS);
                 let found = known.find(|(each, _)| tag.is_empty() && *each == family);
                 found.map(|(_, key)| key.clone()).ok_or_else(|| {
                     format!("the condition key {name} is unknown, or not supported by this store")
@@ -165,9 +165,9 @@ impl ConditionKey {
         }
     }
 
-    /// Whether release 0.2.0 does not know it.
-    pub(super) fn is_added(&self) -> bool {
-        ADDED_KEYS.iter().any(|(_, key)| key == self)
+    /// Whether a policy may test it, but not use it as a variable.
+    pub(super) fn is_condition_only(&self) -> bool {
+        CONDITION_ONLY_KEYS.iter().any(|(_, key)| key == self)
     }
 
     /// Whether only a proxy in front of the store may know the value.
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn compatibility_page_lists_every_condition_key() {
         let page = include_str!("../../../docs/compatibility.md").to_ascii_lowercase();
-        for (name, _) in KEYS.iter().chain(ADDED_KEYS) {
+        for (name, _) in KEYS.iter().chain(CONDITION_ONLY_KEYS) {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }
     }

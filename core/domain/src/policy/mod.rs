@@ -257,11 +257,6 @@ impl BucketPolicy {
         })
     }
 
-    /// Whether release 0.2.0 cannot parse a condition. Its nodes would deny every request for the bucket.
-    pub fn has_added_conditions(&self) -> bool {
-        self.conditions().any(PolicyCondition::is_added)
-    }
-
     fn has_condition_on(&self, predicate: impl Fn(&ConditionKey) -> bool) -> bool {
         self.conditions().any(|condition| predicate(condition.key()))
     }

@@ -155,7 +155,7 @@ fn parse_variable(inside: &str) -> Result<PatternToken, String> {
     if key.is_tag_key() {
         return Err(format!("${{{inside}}}: tags cannot be variables in this store"));
     }
-    if key.is_added() {
+    if key.is_condition_only() {
         return Err(format!("${{{inside}}}: {name} cannot be a variable in this store"));
     }
     Ok(PatternToken::Variable(Box::new((key, default))))

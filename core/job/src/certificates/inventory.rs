@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::{
-    level::Feature,
-    time::{Instant, Timestamp},
-};
+use mews_base::time::{Instant, Timestamp};
 use mews_cluster::{
     acme::{Authority, Certificate, Issuance, Validity},
     effect::PeerError,
@@ -55,8 +52,6 @@ impl DomainState {
 pub struct Inventory<'a> {
     pub authority: &'a Authority,
     pub domains: BTreeMap<String, DomainState>,
-    /// Whether all nodes know [`Issuance`] and [`RenewalPlan`].
-    pub has_level: bool,
     has_other_accounts: bool,
     /// When this node has read its configuration: the origin of its monotonic clock.
     started: Timestamp,
@@ -85,10 +80,9 @@ impl<'a> Inventory<'a> {
             has_other_accounts |= directory != authority.directory;
         })
         .await?;
-        let has_level = cx.view().supports(Feature::CertificateIssuance);
         let started = cx.own_time().date().before(cx.now().mono.since(Instant::default()));
         let latest_time = cx.view().latest_time(cx.now());
-        Ok(Self { authority, domains, has_level, has_other_accounts, started, latest_time })
+        Ok(Self { authority, domains, has_other_accounts, started, latest_time })
     }
 
     pub fn is_configured(&self, name: &str) -> bool {
@@ -99,7 +93,7 @@ impl<'a> Inventory<'a> {
     pub fn is_foreign(&self, certificate: &CertificateSummary) -> bool {
         match &certificate.issuance {
             Some(issuance) => issuance.directory != self.authority.directory,
-            None => self.has_level && self.has_other_accounts,
+            None => self.has_other_accounts,
         }
     }
 

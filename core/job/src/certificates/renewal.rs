@@ -31,8 +31,7 @@ pub(super) async fn check_renewal_info(
 ) -> Result<(), PeerError> {
     let now = cx.own_time().date();
     let is_due = |(_, state): &(&String, &DomainState)| {
-        inventory.has_level
-            && state.certificate.as_ref().is_some_and(|found| !inventory.is_foreign(found))
+        state.certificate.as_ref().is_some_and(|found| !inventory.is_foreign(found))
             && now < inventory.renewal_time(state)
             && state.current_plan().is_none_or(|plan| needs_check(cx, plan))
     };

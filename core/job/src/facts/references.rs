@@ -1,5 +1,5 @@
 //! The requests for a pass of the repair `references`, which restores the references that listed blocks lack.
-use mews_base::{level::Feature, time::Timestamp};
+use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::meta::{MetaRow, MetaRows};
 use mews_store::{
@@ -63,10 +63,6 @@ pub(crate) async fn may_lack_references(cx: &Cx) -> Result<bool, PeerError> {
 /// Whether a connected storage node has yet to end a pass, or has left a reference to a retry.
 pub(crate) async fn is_restoring_anywhere(cx: &Cx) -> Result<bool, PeerError> {
     let view = cx.view();
-    // Waiting would never end, because a node of an earlier release stores a request without ever serving it.
-    if !view.supports(Feature::RestorationRequests) {
-        return Ok(false);
-    }
     let keys = vec![
         (Table::Meta, DUE_ROW.key().to_vec()),
         (Table::Meta, Repair::References.progress_row().key().to_vec()),

@@ -18,7 +18,6 @@ use std::time::Duration;
 use inventory::Inventory;
 use mews_base::{
     id::{BucketId, NodeId},
-    level::Feature,
     time::Instant,
 };
 use mews_cluster::{
@@ -289,7 +288,7 @@ impl Keeper<'_> {
                 if !inventory::count_objects(cx, view.node).await?.has_offers {
                     self.switch.losses += 1;
                 }
-                if bucket.is_none() && view.supports(Feature::GoneNodes) {
+                if bucket.is_none() {
                     self.state.requested_at_losses = Some(self.switch.losses);
                 }
                 self.begin_restoration(vec![bucket], done).await

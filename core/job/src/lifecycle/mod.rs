@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use mews_base::{
     id::{BucketId, Position, RequestId},
-    level::Feature,
     time::Timestamp,
 };
 use mews_cluster::{
@@ -351,15 +350,7 @@ impl LifecycleBucket {
             let rules = rules.clone();
             let created_event = "";
             let removed_prefix = "s3:LifecycleExpiration";
-            let supports_minio = cx.view().supports(Feature::MinioEvents);
-            Arc::new(EventContext {
-                rules,
-                bucket: name,
-                created_event,
-                removed_prefix,
-                cause,
-                supports_minio,
-            })
+            Arc::new(EventContext { rules, bucket: name, created_event, removed_prefix, cause })
         });
         Self { occasion, ..self }
     }

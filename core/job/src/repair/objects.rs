@@ -4,10 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::{
-    id::{Position, VersionId},
-    level::Feature,
-};
+use mews_base::id::{Position, VersionId};
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_domain::{
     meta,
@@ -119,11 +116,7 @@ impl RepairRun<'_> {
 }
 
 /// One holder is enough to check a position. After a disaster, the first one may be down for long.
-/// A node of an earlier release does not check after a loss, so no node relies on another then.
 fn must_check(view: &View, position: Position) -> bool {
-    if !view.supports(Feature::ExpiryPause) {
-        return view.ring.holds(view.node, position);
-    }
     let running = view.ring.holders(position).into_iter().filter(|node| view.is_up(*node));
     running.min() == Some(view.node)
 }

@@ -3,7 +3,7 @@
 //! A file looks orphaned if its reference is lost, although a list on any node may name it. So all storage nodes restore their
 //! references first. Then the holders of each block say whether they need the file.
 
-use mews_base::{id::Hash, level::Feature};
+use mews_base::id::Hash;
 use mews_store::Batch;
 
 use super::{Repair, RepairRun, unclaimed::StepError};
@@ -20,8 +20,6 @@ const PASS: FilePass = FilePass::Repair(Repair::BlockRefs.name());
 
 const RESTORING: &str =
     "it deletes quarantined files only after all nodes have restored their references";
-
-const EARLIER_RELEASE: &str = "it deletes quarantined files only after all nodes are upgraded";
 
 impl RepairRun<'_> {
     /// Counts the orphans on the next page of files.
@@ -60,9 +58,6 @@ impl RepairRun<'_> {
 
     async fn request_restorations(&mut self) -> Result<(), StepError> {
         let Self { cx, .. } = *self;
-        if !cx.view().supports(Feature::RestorationRequests) {
-            return Err(StepError::Wait(EARLIER_RELEASE));
-        }
         // A pass during a doubt could miss a list.
         self.permit_freeing(Deletion::OrphanedFile).await?;
         for node in cx.view().ring.list_storage_nodes() {

@@ -1,6 +1,6 @@
 //! Explains the difference at a position by the recent changes of both nodes, without hashing its other rows.
 
-use mews_base::{id::NodeId, level::Feature};
+use mews_base::id::NodeId;
 use mews_store::digest::{Changes, CompareQuery};
 
 use super::{
@@ -29,7 +29,7 @@ impl SyncRun<'_> {
         let missing = usize::try_from(their_rows.abs_diff(our_rows)).unwrap_or(usize::MAX);
         // More reads than the position has rows would save nothing.
         let most = usize::try_from(our_rows).unwrap_or(usize::MAX).min(CHANGES_MAX);
-        if missing > most || !self.cx.view().supports(Feature::RecentChanges) {
+        if missing > most {
             return Ok(false);
         }
         let began = self.cx.now().mono;

@@ -286,7 +286,7 @@ impl SyncRun<'_> {
             }
             let Some(next) = next else { return Ok(()) };
             let lacks_most = rows > limit as u64 / 2;
-            if lacks_most && self.can_sort_payloads(table) {
+            if lacks_most && table == Table::Object {
                 return Box::pin(self.pull_objects(peer, (next, until))).await;
             }
             from = next;

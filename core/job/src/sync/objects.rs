@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use mews_base::{
     id::{NodeId, Position, VersionId},
-    level::Feature,
     sort,
 };
 use mews_store::{
@@ -56,10 +55,6 @@ fn take_page(rows: &[WaitingRow], rows_max: usize, bytes_max: usize) -> &[Waitin
 }
 
 impl SyncRun<'_> {
-    pub(super) fn can_sort_payloads(&self, table: Table) -> bool {
-        table == Table::Object && self.cx.view().supports(Feature::SortedPayloads)
-    }
-
     /// Fetches the objects of a range that this node lacks or has differently.
     pub(super) async fn pull_objects(
         &mut self,

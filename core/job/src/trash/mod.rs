@@ -10,7 +10,6 @@ use std::{ops::ControlFlow, time::Duration};
 
 use mews_base::{
     id::Position,
-    level::Feature,
     time::{Instant, Timestamp},
 };
 use mews_cluster::{
@@ -114,12 +113,10 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // A run that does not continue the sweep ends it, and frees its memory.
     let paused = cx.ask(control::TakeRemembered::<Sweep>::default()).await;
     match view.config.tuning.trash_lifetime() {
-        // The level is unknown, and no client can write.
+        // Without a layout, no client can write, and the rows must stay until the node has one.
         _ if view.ring.version() == 0 => Ok(JobOutcome::Done),
-        Some(lifetime) if view.supports(Feature::Trash) => {
-            maintain_rows(cx, lifetime, paused).await
-        }
-        Some(_) | None => remove_all_rows(cx).await,
+        Some(lifetime) => maintain_rows(cx, lifetime, paused).await,
+        None => remove_all_rows(cx).await,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Follows a [salvage](mews_store::redb::salvage) that has lost rows, until they are back or their loss is confirmed.
 
-use mews_base::{date, id::BucketId, level::Feature, shell, time::Timestamp};
+use mews_base::{date, id::BucketId, shell, time::Timestamp};
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::{meta, pager::Pager};
 use mews_store::{
@@ -57,9 +57,6 @@ pub(super) async fn offer_undo(cx: &Cx, row: &SalvageRow) -> Option<String> {
 
 /// `None` unless an undo would read a snapshot from before the salvage.
 async fn find_since(cx: &Cx, row: &SalvageRow) -> Result<Option<Timestamp>, PeerError> {
-    if !cx.view().supports(Feature::Undo) {
-        return Ok(None);
-    }
     let unreadable = list_unreadable(cx).await;
     let mut earlier = Vec::new();
     let mut later = Vec::new();

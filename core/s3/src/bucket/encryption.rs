@@ -3,7 +3,6 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketEncryption.html>
 
 use bytes::Bytes;
-use mews_base::level::Feature;
 use mews_cluster::task::Cx;
 use mews_store::table::access::{BucketRow, EncryptionOptions};
 use serde::{Deserialize, Serialize};
@@ -117,24 +116,17 @@ pub(crate) async fn put_bucket_encryption(cx: &Cx, call: &S3Call) -> Result<Resp
         None if blocks.is_some() => {}
         None => return Err(xml::malformed_error("ApplyServerSideEncryptionByDefault is missing")),
     }
-    // During an upgrade, options without an effect are not stored.
-    let stores_options = match cx.view().check_level(Feature::EncryptionOptions.level()) {
-        Err(refusal) if blocks == Some(true) => return Err(refusal.into()),
-        checked => checked.is_ok(),
-    };
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         if default.is_some() {
             row.encryption.set(true, now);
         }
-        if stores_options {
-            let before = row.encryption_options.value;
-            let options = EncryptionOptions {
-                blocks_customer_keys: blocks.or(before.blocks_customer_keys),
-                bucket_key: rule.bucket_key_enabled,
-            };
-            row.encryption_options.set(options, now);
-        }
+        let before = row.encryption_options.value;
+        let options = EncryptionOptions {
+            blocks_customer_keys: blocks.or(before.blocks_customer_keys),
+            bucket_key: rule.bucket_key_enabled,
+        };
+        row.encryption_options.set(options, now);
         Ok(())
     };
     setting::edit_bucket(cx, call, change).await?;

@@ -2,7 +2,6 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketPolicy.html>
 
-use mews_base::level::{Feature, Level};
 use mews_cluster::task::Cx;
 use mews_domain::{
     bucket::find::RowSource,
@@ -55,9 +54,6 @@ pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response
         |name: &str| name == bucket.name || bucket.row.global_aliases().any(|each| each == name);
     let policy =
         BucketPolicy::parse(text, is_own).map_err(|error| malformed_policy(error.to_string()))?;
-    if policy.has_added_conditions() {
-        cx.view().check_level(Feature::PolicyConditions.level())?;
-    }
     if policy.needs_trusted_proxies() && cx.view().config.trusted_proxies.is_none() {
         return Err(malformed_policy(
             "aws:SourceIp, aws:SecureTransport and s3:TlsVersion need the option trusted_proxies \
@@ -69,8 +65,6 @@ pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response
     if let Some(fault) = denials::find_ineffective_deny(cx, &policy, RowSource::Quorum).await? {
         return Err(malformed_policy(fault));
     }
-    let respelled = if cx.view().level < Level(3) { respell_id(text) } else { None };
-    let text = respelled.as_deref().unwrap_or(text);
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         let blocks = row.public_access_block.value.is_some_and(|block| block.block_policy);
@@ -87,14 +81,6 @@ pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response
     };
     setting::edit_bucket(cx, call, change).await?;
     Ok(Response::empty(204))
-}
-
-/// The policy with `Id` instead of `ID`, if it has that. Nodes of 0.2.0 could not read it, and would deny everything.
-fn respell_id(text: &str) -> Option<String> {
-    let mut policy: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
-    let id = policy.remove("ID")?;
-    policy.insert("Id".to_owned(), id);
-    Some(serde_json::Value::Object(policy).to_string())
 }
 
 pub(crate) async fn delete_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {

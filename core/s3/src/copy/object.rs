@@ -14,7 +14,7 @@ use mews_domain::{
     data::Target,
     encryption::{
         Decryptor,
-        checksum::{default_checksum_algorithm, encrypt_checksum, object_checksum, part_checksum},
+        checksum::{encrypt_checksum, object_checksum, part_checksum},
     },
     limits::STORAGE_CLASSES,
     object::{
@@ -231,9 +231,6 @@ async fn try_copy(
             derive_checksum(cx, from, &stored.row.content, source).await?
         }
     };
-    // The client may never have asked for the source's checksum, which must not reveal an encrypted copy.
-    let keeps_default = default_checksum_algorithm(cx.view(), recode.encryptor.as_ref()).is_some();
-    let checksum = checksum.filter(|kept| keeps_default || kept.algorithm != Algorithm::DEFAULT);
     let new = Meta { headers: options.headers(&meta), checksum, sse, ..meta };
     let compute =
         options.algorithm_to_compute(&new).or(compute.filter(|_| options.algorithm.is_none()));
@@ -417,9 +414,8 @@ impl ObjectCopy<'_> {
 
     /// The metadata to store: with SSE-C, its checksum is encrypted.
     fn encrypt_checksum(&self, new: &Meta) -> Meta {
-        let view = self.cx.view();
         let encryptor = self.recode.encryptor.as_ref();
-        let checksum = encrypt_checksum(view, encryptor, &new.etag, new.checksum.clone());
+        let checksum = encrypt_checksum(encryptor, &new.etag, new.checksum.clone());
         Meta { checksum, ..new.clone() }
     }
 }

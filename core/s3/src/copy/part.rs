@@ -3,13 +3,13 @@
 //! Whole blocks of the source are referenced, and blocks cut by the range are stored again. The part's entity tag is
 //! the MD5 of its bytes, which is not known in advance. So every byte is read once, however few are written.
 
+use mews_base::checksum::Algorithm;
 use mews_cluster::{
     effect::{Chunk, PulledChunk},
     task::Cx,
 };
 use mews_domain::{
     data::Target,
-    encryption::checksum::default_checksum_algorithm,
     object::{
         block_writer::{self, StoredBody},
         copy::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
@@ -90,8 +90,8 @@ async fn try_copy(
     let quotas = quota::QuotaCheck::load(cx, call).await?;
     quotas.admit_copy(cx, &upload.target, added, charged).await?;
     let requested = context.checksum_kind.map(|kind| kind.algorithm);
-    let default = default_checksum_algorithm(cx.view(), recode.encryptor.as_ref());
-    let options = DigestOptions { md5: true, checksum: requested.or(default) };
+    let options =
+        DigestOptions { md5: true, checksum: Some(requested.unwrap_or(Algorithm::DEFAULT)) };
     let position = upload.target.position;
     let seen = context.replaced_stamp;
     let encryptor = recode.encryptor.as_ref();

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mews_base::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
-    level::Feature,
     time::Stamp,
 };
 use mews_cluster::{
@@ -151,7 +150,7 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
         let response =
             expiration::add_header(response, call, meta.size, &attrs.tags, cx.now().wall);
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
-        meta.checksum = encrypt_checksum(cx.view(), encryptor.as_ref(), &meta.etag, meta.checksum);
+        meta.checksum = encrypt_checksum(encryptor.as_ref(), &meta.etag, meta.checksum);
         let mut write = build_write(cx, call, &upload, (meta, attrs), chosen, &stored);
         write.promised = early.take_version();
         let name = &call.bucket().name;
@@ -311,8 +310,8 @@ pub(crate) fn build_write(
         // Voids the upload's part rows, also on replicas that get this batch late.
         ops.push(intent_op(position, upload.id, IntentRow::Done));
     }
-    let has_own_pages = view.supports(Feature::CompletionManifests);
-    let parts = ManifestRef { upload: upload.id, count, pages, completion: None, has_own_pages };
+    let parts =
+        ManifestRef { upload: upload.id, count, pages, completion: None, has_own_pages: true };
     ObjectWrite { ops, manifest, ..ObjectWrite::new(Content::Parts(meta, parts), attrs, guards) }
 }
 

@@ -134,7 +134,7 @@ pub(crate) async fn commit_part(
         data: body.data,
         size: body.summary.len,
         block_max: body.block_max,
-        checksum: encrypt_checksum(view, encryptor, &etag, body.summary.checksum.clone()),
+        checksum: encrypt_checksum(encryptor, &etag, body.summary.checksum.clone()),
         etag,
         salt: encryptor.map(|encryptor| encryptor.stored.salt),
         // The data is later than the part that it replaces.

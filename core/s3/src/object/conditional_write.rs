@@ -15,7 +15,6 @@
 use mews_base::{
     date,
     id::VersionId,
-    level::Feature,
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{
@@ -303,9 +302,7 @@ pub(crate) async fn write_locally(
         if let Err(failed) = condition.check(target, current) {
             return WriteReport { result: Err(failed), is_data_unused: true };
         }
-        if cx.view().supports(Feature::ConditionalVotes) {
-            write.predecessors = ObjectRow::list_predecessors(current);
-        }
+        write.predecessors = ObjectRow::list_predecessors(current);
         let table = Table::Object;
         let key = target.row_key.clone();
         write.guards.truncate(own_guards);
@@ -388,9 +385,6 @@ impl ConsensusWrite<'_> {
     /// learns of a lost race while the row still remembers the winner.
     async fn read_outcome(&mut self) -> Result<Option<WriteOutcome>, S3Error> {
         let RowRegister { cx, target, .. } = self.register;
-        if !cx.view().supports(Feature::ConditionalVotes) {
-            return Ok(None);
-        }
         let stored = Box::pin(row::read_from_write_quorum(cx, target)).await?;
         self.find_outcome(stored.as_ref().map(|stored| &stored.row))
     }
@@ -484,10 +478,7 @@ impl ConsensusWrite<'_> {
         }
         let oldest = self.register.oldest_place_time(ballot);
         let row = ObjectRow::conditional(self.id, content, base, ballot, oldest);
-        let mut row = row.with_request_id(self.condition.invocation_id);
-        if self.register.cx.view().supports(Feature::ConditionalVotes) {
-            row = row.with_base(base);
-        }
+        let mut row = row.with_request_id(self.condition.invocation_id).with_base(base);
         row.attrs = MutableAttrs::new(self.id.stamp(), attrs);
         row.slot = self.register.target.slot;
         row.lock = self.register.target.lock;

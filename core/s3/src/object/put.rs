@@ -255,7 +255,7 @@ impl ObjectPut<'_> {
         let Self { view, bucket, target, encryptor, .. } = *self;
         let ObjectOptions { headers, attrs } = std::mem::take(&mut self.options);
         let etag = self.etag.map_or_else(|| to_hex(&summary.md5), str::to_owned);
-        let checksum = encrypt_checksum(view, encryptor, &etag, summary.checksum.clone());
+        let checksum = encrypt_checksum(encryptor, &etag, summary.checksum.clone());
         let sse = encryptor.map(|encryptor| encryptor.stored);
         let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
         ObjectWrite::new(content, attrs, vec![bucket.exists_guard(view, target.position)])

@@ -169,7 +169,7 @@ impl ObjectRow {
     }
 
     /// Lets a conditional write among several replicas remember `base` and its predecessors. This also marks its proposal as
-    /// one that any writer may complete at once. Needs [`Feature::ConditionalVotes`](mews_base::level::Feature).
+    /// one that any writer may complete at once.
     #[must_use]
     pub fn with_base(self, base: Option<&Self>) -> Self {
         let base_digest = Some(digest_base(base));

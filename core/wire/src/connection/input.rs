@@ -145,7 +145,7 @@ impl Connection {
                 if let Some(echo) = session.keepalive.handle_pong(now, token, arrived_at) {
                     session.throttle.handle_echo(now.mono, echo);
                     // Measure the line before uploads fill it.
-                    if arrived_at.is_some() && session.throttle.needs_samples() {
+                    if session.throttle.needs_samples() {
                         session.keepalive.schedule_ping();
                     }
                 }

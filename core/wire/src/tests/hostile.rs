@@ -36,7 +36,7 @@ fn any_frame() -> impl Strategy<Value = Vec<u8>> {
                 5 => put_failed(&mut out, stream, data.first().copied().unwrap_or(1)),
                 6 => put_credit(&mut out, kind, priority, head),
                 7 => put_ping(&mut out, stream),
-                _ => put_pong(&mut out, stream, Some(Instant(stream.wrapping_neg()))),
+                _ => put_pong(&mut out, stream, Instant(stream.wrapping_neg())),
             }
             out.to_vec()
         })

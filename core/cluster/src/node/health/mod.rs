@@ -16,10 +16,7 @@ mod slowness;
 
 use std::time::Duration;
 
-use mews_base::{
-    level::Feature,
-    time::{Instant, Now},
-};
+use mews_base::time::{Instant, Now};
 
 use super::{
     gossip::{DiskReport, NodeInfo, Notices},
@@ -145,11 +142,9 @@ impl Health {
             )
         });
         self.problems.set(now, code::NO_INODES, no_inodes, cluster);
-        if cluster.view.supports(Feature::EarlyWarnings) {
-            let held_bytes = cluster.membership.info.notices.holds.bytes;
-            let nearly_full = self.filling.find_problems(&disks.fills, held_bytes);
-            self.problems.set(now, code::NEARLY_FULL, nearly_full, cluster);
-        }
+        let held_bytes = cluster.membership.info.notices.holds.bytes;
+        let nearly_full = self.filling.find_problems(&disks.fills, held_bytes);
+        self.problems.set(now, code::NEARLY_FULL, nearly_full, cluster);
     }
 
     /// Needs no timeout of its own, because jobs wake the node every second.

@@ -135,19 +135,6 @@ mod tests {
     }
 
     #[test]
-    fn level_3_gets_only_the_problems_that_it_knows() {
-        let mut node = crate::testing::create_single_node(at(0));
-        for code in [code::NO_INODES, code::NO_FSYNC] {
-            node.control(at(0), ReportProblems(code, vec![code.report(Subject::Node, "Seen.")]));
-        }
-        let mut info = node.cluster.membership.info.clone();
-        info.downgrade_problems();
-        assert_eq!(info.problems, []);
-        let [notice] = &info.list_problems()[..] else { panic!("one problem") };
-        assert!(notice.is(code::NO_INODES) && notice.seen.starts_with("Seen. Delete objects"));
-    }
-
-    #[test]
     fn a_problem_in_the_status_begins_before_anybody_asks() {
         let mut node = crate::testing::create_single_node(at(0));
         node.cluster.membership.info.unconfirmed = 1;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use mews_base::{
     id::{ClusterId, NodeId},
-    level::{Feature, LevelTooLow},
     time::Now,
 };
 
@@ -45,8 +44,7 @@ pub enum CommandError {
          use --force"
     )]
     Unknown(NodeId),
-    /// A node below the level of the cluster is to get a role, or would not understand the change. The text says what
-    /// to do.
+    /// A node below the level of the cluster is to get a role. The text says what to do.
     #[error("{0}")]
     BelowLevel(String),
     /// A node would be declared lost although a member is only refused for its release.
@@ -101,9 +99,6 @@ impl Command for Stage {
             if !force {
                 check_known(cluster, *id)?;
             }
-        }
-        if parameters.as_ref().is_some_and(|change| matches!(change.primary_zone, Some(Some(_)))) {
-            check_primary_zone_level(cluster)?;
         }
         let first = first_parameters(cluster);
         let old = first.clone().unwrap_or_else(|| cluster.lineage().proposed().1);
@@ -279,26 +274,6 @@ fn check_may_get_role(cluster: &ClusterState, node: NodeId) -> Result<(), Comman
             Err(CommandError::BelowLevel(reason))
         }
         Some(_) | None => Ok(()),
-    }
-}
-
-/// Nodes of release 0.2.0 would drop the primary zone from the layouts.
-fn check_primary_zone_level(cluster: &ClusterState) -> Result<(), CommandError> {
-    let needed = Feature::PrimaryZone.level();
-    if cluster.lineage().version() > 0 {
-        return cluster
-            .view
-            .check_level(needed)
-            .map_err(|error| CommandError::BelowLevel(error.to_string()));
-    }
-    // A cluster has no level before its first layout.
-    let mut peers = cluster.membership.peers.iter();
-    match peers.find(|(_, peer)| peer.level.is_some_and(|level| level < needed)) {
-        Some((id, _)) => {
-            let error = LevelTooLow { needed, obstacle: format!("upgrade node {id} first") };
-            Err(CommandError::BelowLevel(error.to_string()))
-        }
-        None => Ok(()),
     }
 }
 

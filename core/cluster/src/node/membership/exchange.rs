@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use mews_base::{
     id::{ClusterId, NodeId},
-    level::{Feature, Level},
+    level::Level,
     time::{Now, Timestamp},
 };
 use mews_wire::Message;
@@ -20,7 +20,7 @@ use crate::{
     node::{
         LinkId, NodeEffect,
         effects::Effects,
-        gossip::{DoubtState, EarlierSnapshots, Gossip, HoldSummary, Known, Network, Notices},
+        gossip::{Gossip, Known},
         links::Link,
         peers::PeerState,
     },
@@ -182,81 +182,31 @@ impl Membership {
             info.network.local_addresses.clone_from(&self.local_addresses);
         }
         let introduced = self.peers.get(&to).is_some_and(|peer| peer.has_peer_list);
-        // Not the recorded level: the peer may have gone back to the release before.
-        let protocol = self.links.of_peer(to).map(|(_, link)| link.protocol).min();
-        let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
-        let is_brief = level >= Feature::BriefGossip.level() && self.has_current_lists(to, now);
+        let is_brief = self.has_current_lists(to, now);
         let named = if is_brief {
             info.network.lines.clear();
             Vec::new()
         } else {
             self.choose_listed_peers(to, introduced, summary)
         };
-        if level < Feature::EarlyWarnings.level() {
-            info.problems.iter_mut().for_each(|problem| problem.extent = None);
-        }
-        if level < Feature::TypedProblems.level() {
-            info.downgrade_problems();
-            info.filled_version = 0;
-        }
-        if level < Feature::Yielding.level() {
-            info.network.lines.iter_mut().for_each(|line| line.is_yielding = false);
-        }
-        if level < Feature::DiskStates.level() {
-            info.disks.clear();
-        }
-        if level < Feature::EarlierSnapshots.level() {
-            info.notices.snapshots = EarlierSnapshots::default();
-        }
-        if level < Feature::MovedPeers.level() {
-            info.network.moved_peers.clear();
-        }
-        if level < Feature::DoubtStates.level() {
-            info.notices.doubt = DoubtState::default();
-        }
-        if level < Feature::ExpiryPause.level() {
-            info.notices.holds.stopped_at = None;
-            info.notices.holds.pause = None;
-        }
-        if level < Feature::DroppedDeletions.level() {
-            info.notices.holds.has_dropped_early = false;
-        }
-        if level < Feature::Trash.level() {
-            info.notices.holds.trash_since = None;
-            info.notices.holds.trash_bytes = 0;
-        }
-        if level < Feature::DailyHolds.level() {
-            info.notices.holds = HoldSummary::default();
-        }
-        if level < Feature::Notices.level() {
-            info.notices = Notices::default();
-            info.network = Network::default();
-        }
-        let knows_options = level >= Feature::StoreOptions.level();
         let peer = self.peers.get(&to);
-        if !knows_options {
-            info.options_digest = 0;
-        }
-        if !knows_options || (introduced && peer.is_some_and(|peer| !peer.lacks_options)) {
+        if introduced && peer.is_some_and(|peer| !peer.lacks_options) {
             info.options.0.clear();
         }
         let theirs = peer.and_then(|peer| peer.info.as_ref());
-        let lacks_options = knows_options && theirs.is_some_and(|info| info.lacks_options());
-        let names_machines = level >= Feature::MachineIdentity.level();
+        let lacks_options = theirs.is_some_and(|info| info.lacks_options());
         let known = |id: NodeId| {
             let peer = self.peers.get(&id)?;
             let addresses = peer.addresses.iter().take(GOSSIP_ADDRESSES_MAX).cloned().collect();
             // A node that is up tells its name itself.
-            let hostname = peer.hostname.as_ref().filter(|_| !peer.is_admitted && names_machines);
-            let hostname = hostname.cloned();
+            let hostname = peer.hostname.as_ref().filter(|_| !peer.is_admitted).cloned();
             Some(Known { id, addresses, progress: peer.progress, hostname, ..Known::default() })
         };
-        let knows_keyrings = level >= Feature::Keyring.level();
         let gossip = Gossip {
-            keyring_digest: self.keyring.digest.filter(|_| knows_keyrings),
-            keyring: self.find_keyring_for(to).filter(|_| knows_keyrings),
-            process: names_machines.then_some(self.process),
-            duplicates: if names_machines { self.list_duplicates(to) } else { Vec::new() },
+            keyring_digest: self.keyring.digest,
+            keyring: self.find_keyring_for(to),
+            process: Some(self.process),
+            duplicates: self.list_duplicates(to),
             lacks_options,
             is_brief,
             info,
@@ -335,7 +285,7 @@ impl Membership {
         {
             self.save_by(now.mono);
         }
-        let level = Level::of_protocol(protocol).unwrap_or(gossip.info.level_of_protocol_1());
+        let level = Level::of_protocol(protocol);
         let boot = gossip.info.boot;
         let is_recovering = gossip.info.recovering;
         let is_comparing = gossip.info.network.is_comparing;

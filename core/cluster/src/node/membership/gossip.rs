@@ -1,10 +1,7 @@
 //! Gossip messages: the state of nodes and of their cluster.
 
-use std::collections::BTreeMap;
-
 use mews_base::{
     id::{ClusterId, Hash, NodeId},
-    level::Level,
     time::Timestamp,
 };
 use mews_store::block::{
@@ -16,11 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::address_memory::AddressMemory;
 use crate::node::status::Machine;
 use crate::{
-    acme::Validity,
-    cbor::is_default,
-    effect::SnapshotId,
-    options::StoreOptions,
-    problem::{Code, Problem, Subject, code},
+    acme::Validity, cbor::is_default, effect::SnapshotId, options::StoreOptions, problem::Problem,
     trust::Keyring,
 };
 
@@ -51,13 +44,13 @@ pub struct Gossip {
     /// disks were restored from an older state.
     #[serde(rename = "y", default, skip_serializing_if = "is_default")]
     pub receiver_progress: u64,
-    /// A random number of the sender's process. Not sent to nodes below level 4.
+    /// A random number of the sender's process.
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
     pub process: Option<u64>,
     /// The machines that run with the receiver's ID, if there are several.
     #[serde(rename = "d", default, skip_serializing_if = "Vec::is_empty")]
     pub duplicates: Vec<Machine>,
-    /// The hash of the sender's keyring; `None` if that is empty. Not sent to nodes below level 4.
+    /// The hash of the sender's keyring; `None` if that is empty.
     #[serde(rename = "j", default, skip_serializing_if = "Option::is_none")]
     pub keyring_digest: Option<Hash>,
     /// That keyring, unless the receiver has the same.
@@ -66,7 +59,7 @@ pub struct Gossip {
     /// The sender asks for the receiver's [`NodeInfo::options`].
     #[serde(rename = "o", default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_options: bool,
-    /// The message omits [`Gossip::peers`] and [`Network::lines`], which have not changed. Not sent to nodes below level 5.
+    /// The message omits [`Gossip::peers`] and [`Network::lines`], which have not changed.
     #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_brief: bool,
 }
@@ -83,7 +76,7 @@ pub struct NodeInfo {
     pub boot: u64,
     #[serde(rename = "h")]
     pub hostname: String,
-    /// Its [`Build`](mews_base::release::Build). Release 0.2.0 calls itself 0.1.0.
+    /// Its [`Build`](mews_base::release::Build).
     #[serde(rename = "v")]
     pub version: String,
     /// The public address, if the operator has set one.
@@ -102,8 +95,7 @@ pub struct NodeInfo {
     /// Rows that the node holds back: they were deleted elsewhere, or are the only copies.
     #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     pub unconfirmed: u64,
-    /// The newest layout version for which the present holders have all rows that the node no longer holds. `None` in
-    /// release 0.1.0.
+    /// The newest layout version for which the present holders have all rows that the node no longer holds.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub handed_over: Option<u64>,
     /// A counter that increases while the node is in use. It is on disk before it is sent.
@@ -123,22 +115,19 @@ pub struct NodeInfo {
     /// Its TLS certificate that expires first, or whose order has failed.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateInfo>,
-    /// Not sent to nodes below level 3.
     #[serde(rename = "n", default, skip_serializing_if = "is_default")]
     pub notices: Notices,
-    /// Not sent to nodes below level 3.
     #[serde(rename = "x", default, skip_serializing_if = "is_default")]
     pub network: Network,
-    /// The problems that it has detected itself. Not sent to nodes below level 4.
+    /// The problems that it has detected itself.
     #[serde(rename = "q", default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
-    /// The newest layout version of which this process has once had all blocks. Not sent to nodes below level 4.
+    /// The newest layout version of which this process has once had all blocks.
     #[serde(rename = "f", default, skip_serializing_if = "is_default")]
     pub filled_version: u64,
-    /// Not sent to nodes below level 4.
     #[serde(rename = "g", default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<DiskStatus>,
-    /// The hash of its options of the store; 0 if all have their defaults. Not sent to nodes below level 5.
+    /// The hash of its options of the store; 0 if all have their defaults.
     #[serde(rename = "u", default, skip_serializing_if = "is_default")]
     pub options_digest: u32,
     /// Those options. Sent only in the first message of a connection, and on request.
@@ -164,7 +153,6 @@ pub struct Network {
     /// It has not finished comparing its rows and blocks with the reachable nodes.
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_comparing: bool,
-    /// Not sent to nodes below level 10.
     #[serde(rename = "m", default, skip_serializing_if = "Vec::is_empty")]
     pub moved_peers: Vec<MovedPeer>,
 }
@@ -210,25 +198,19 @@ impl Line {
 /// A node's findings about its own data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notices {
-    /// In place of [`NodeInfo::problems`], from and to nodes of level 3: what is wrong, and what to do.
-    #[serde(rename = "p", default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub problems: BTreeMap<NoticeKind, String>,
     /// The IDs of the encryption keys that its objects and uploads need.
     #[serde(rename = "k", default, skip_serializing_if = "Vec::is_empty")]
     pub keys_in_use: Vec<u64>,
-    /// It has read all its rows once, so those keys include the ones that earlier releases have used.
+    /// It has read all its rows once, so those keys are complete.
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub are_keys_counted: bool,
     /// It may have missed writes since it last compared its rows and blocks, or the check of its block files is due.
     #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
     pub may_lack_writes: bool,
-    /// Not sent to nodes below level 5.
     #[serde(rename = "h", default, skip_serializing_if = "is_default")]
     pub holds: HoldSummary,
-    /// Not sent to nodes below level 6.
     #[serde(rename = "d", default, skip_serializing_if = "is_default")]
     pub doubt: DoubtState,
-    /// Not sent to nodes below level 10.
     #[serde(rename = "s", default, skip_serializing_if = "is_default")]
     pub snapshots: EarlierSnapshots,
 }
@@ -305,42 +287,6 @@ pub struct PauseSummary {
     pub problem: Option<String>,
 }
 
-mews_base::named_enum! {
-    /// The problems that level 3 knows.
-    /// The names appear in the Admin API.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-    pub enum NoticeKind {
-        /// Acknowledged writes are lost, or may be.
-        #[serde(rename = "l")]
-        Loss = "loss",
-        /// Listed objects or versions cannot be read.
-        #[serde(rename = "u")]
-        Unreadable = "unreadable",
-        /// The clock of the only storage node has jumped ahead.
-        #[serde(rename = "c")]
-        Clock = "clock",
-        /// A disk has no free inodes.
-        #[serde(rename = "i")]
-        Inodes = "inodes",
-    }
-}
-
-impl NoticeKind {
-    /// The kind of a problem, if level 3 knows it.
-    pub fn of(problem: &Problem) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| problem.is(kind.code()))
-    }
-
-    fn code(self) -> Code {
-        match self {
-            Self::Loss => code::DATA_LOSS,
-            Self::Unreadable => code::UNREADABLE_OBJECTS,
-            Self::Clock => code::CLOCK_JUMP,
-            Self::Inodes => code::NO_INODES,
-        }
-    }
-}
-
 impl NodeInfo {
     pub(in crate::node) fn set_options(&mut self, options: StoreOptions) {
         self.options_digest = options.compute_digest();
@@ -350,25 +296,6 @@ impl NodeInfo {
     /// Whether only the hash of its options has arrived.
     pub(in crate::node) fn lacks_options(&self) -> bool {
         self.options_digest != 0 && self.options.0.is_empty()
-    }
-
-    /// Its problems, whichever level it has.
-    pub(in crate::node) fn list_problems(&self) -> Vec<Problem> {
-        let notices = self.notices.problems.iter();
-        let notices = notices.map(|(kind, text)| kind.code().report(Subject::Node, text));
-        self.problems.iter().cloned().chain(notices).collect()
-    }
-
-    /// Replaces its problems by those that level 3 knows.
-    pub(in crate::node) fn downgrade_problems(&mut self) {
-        let problems = self.problems.drain(..);
-        let known = problems.filter_map(|it| Some((NoticeKind::of(&it)?, it.text())));
-        self.notices.problems = known.collect();
-    }
-
-    /// The level of a node that speaks only protocol 1.
-    pub(in crate::node) fn level_of_protocol_1(&self) -> Level {
-        if self.handed_over.is_some() { Level(2) } else { Level(1) }
     }
 }
 
@@ -510,7 +437,7 @@ pub struct Known {
     /// The greatest [`NodeInfo::progress`] received from the node.
     #[serde(rename = "p", default, skip_serializing_if = "is_default")]
     pub progress: u64,
-    /// In gossip only while the node is down, and not below level 4.
+    /// In gossip only while the node is down.
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
     /// Only in the file of peers: this node has kept a quorum, and has refused a recovery of that one.

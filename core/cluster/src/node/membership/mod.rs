@@ -394,9 +394,7 @@ impl Membership {
             entry.sent_digest = None;
             entry.has_peer_list = false;
         }
-        if let Some(level) = Level::of_protocol(protocol) {
-            self.record_level(peer, level, now);
-        }
+        self.record_level(peer, Level::of_protocol(protocol), now);
         self.urgent_peers.insert(peer);
         self.track_relay(peer);
         self.probe_path(id, effects);

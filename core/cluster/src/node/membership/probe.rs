@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use mews_base::{
     id::NodeId,
-    level::{Feature, Level},
     time::{Instant, Now},
 };
 use mews_wire::{Message, Priority, limits::PONG_TIMEOUT};
@@ -51,16 +50,9 @@ pub(in crate::node) struct PathMtu {
 }
 
 impl Membership {
-    pub(super) fn knows_probes(&self, link: LinkId) -> bool {
-        self.links.get(link).and_then(|link| Level::of_protocol(link.protocol))
-            >= Some(Feature::Probes.level())
-    }
-
     pub(super) fn probe_path(&mut self, link: LinkId, effects: &mut Effects) {
-        if self.knows_probes(link) {
-            let effect = send_probe(link, PATH_PROBE_BYTES, PATH_PROBE_BYTES, effects);
-            self.path_probes.insert(effect, link);
-        }
+        let effect = send_probe(link, PATH_PROBE_BYTES, PATH_PROBE_BYTES, effects);
+        self.path_probes.insert(effect, link);
     }
 
     /// Handles the answer to an effect, if that was a probe.

@@ -12,7 +12,6 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use mews_base::{
     id::NodeId,
-    level::{Feature, Level},
     sort,
     time::{Instant, Now},
 };
@@ -154,12 +153,10 @@ impl Membership {
             || self.relays.pending.values().any(|(_, meeting)| meeting.peer == id)
     }
 
-    /// The connection to a peer, if it is direct and the peer knows of relays.
+    /// The connection to a peer, if it is direct.
     pub(super) fn find_link_for_meetings(&self, peer: NodeId) -> Option<LinkId> {
         let id = self.link_to(peer).filter(|_| self.is_up(peer))?;
-        let link = self.links.get(id)?;
-        let needed = Feature::Relays.level();
-        (link.relay.is_none() && Level::of_protocol(link.protocol)? >= needed).then_some(id)
+        self.links.get(id)?.relay.is_none().then_some(id)
     }
 
     /// Handles a meeting from `sender`: as the relay, or as the node that is looked for.

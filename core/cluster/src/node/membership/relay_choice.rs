@@ -81,7 +81,7 @@ impl Membership {
             let rate = |relay: &NodeId| self.peers.get(relay)?.relay_rate;
             let all = others.iter().map(|(relay, _)| *relay).chain([present]);
             let unmeasured: Vec<_> = all
-                .filter(|it| rate(it).is_none() && self.find_probe_link(*it).is_some())
+                .filter(|it| rate(it).is_none() && self.find_link_for_meetings(*it).is_some())
                 .collect();
             if !unmeasured.is_empty() {
                 // The line of the present relay may have changed, too.
@@ -116,10 +116,6 @@ impl Membership {
         })
     }
 
-    fn find_probe_link(&self, relay: NodeId) -> Option<LinkId> {
-        self.find_link_for_meetings(relay).filter(|link| self.knows_probes(*link))
-    }
-
     fn probe_next_relay(&mut self, now: Now, effects: &mut Effects) {
         while self.survey.running.is_none()
             && let Some(relay) = self.survey.waiting.pop_first()
@@ -129,7 +125,7 @@ impl Membership {
     }
 
     fn probe_relay(&mut self, now: Now, relay: NodeId, bytes: u32, effects: &mut Effects) {
-        self.survey.running = self.find_probe_link(relay).map(|link| {
+        self.survey.running = self.find_link_for_meetings(relay).map(|link| {
             let effect = send_probe(link, 0, bytes, effects);
             RateProbe { effect, relay, bytes, sent_at: now.mono }
         });

@@ -19,7 +19,7 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
             local_addresses: cluster.membership.local_addresses.clone(),
             ..info.network.clone()
         },
-        ..NodeStatus::from_info(info, None)
+        ..NodeStatus::from_info(info)
     };
     let peers = cluster.membership.peers.iter().map(|(id, peer)| {
         let up = cluster.membership.is_up(*id);
@@ -40,7 +40,7 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
             absent_since: peer.absent_since,
             rtt: peer.rtt.filter(|_| up),
             clock_skew: peer.clock_skew.filter(|_| up),
-            ..info.map(|info| NodeStatus::from_info(info, peer.level)).unwrap_or_default()
+            ..info.map(NodeStatus::from_info).unwrap_or_default()
         }
     });
     let mut nodes: Vec<NodeStatus> = peers.chain([me]).collect();

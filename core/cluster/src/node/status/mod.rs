@@ -14,7 +14,7 @@ use std::{
 
 use mews_base::{
     id::NodeId,
-    level::{Feature, Level},
+    level::Level,
     release::Build,
     time::{Instant, Now, Timestamp},
 };
@@ -363,7 +363,7 @@ pub struct NodeStatus {
     pub clock_skew: Option<i64>,
     /// The space of all its data directories together.
     pub disk: Option<Space>,
-    /// Each of its directories, by its latest report. Empty below level 4.
+    /// Each of its directories, by its latest report.
     pub disks: Vec<DiskStatus>,
     /// It is still fetching rows that it should have.
     pub recovering: bool,
@@ -392,15 +392,10 @@ pub struct NodeStatus {
 
 impl NodeStatus {
     /// The fields that a node reports about itself.
-    fn from_info(info: &NodeInfo, peer_level: Option<Level>) -> Self {
-        let build = match peer_level {
-            // It calls itself 0.1.0.
-            Some(level @ Level(2)) => Build::new(level.release(), None),
-            Some(_) | None => Build::from_semver(&info.version),
-        };
-        let tells_options = peer_level.is_none_or(|level| level >= Feature::StoreOptions.level());
+    fn from_info(info: &NodeInfo) -> Self {
+        let build = Build::from_semver(&info.version);
         Self {
-            options: (tells_options && !info.lacks_options()).then(|| info.options.clone()),
+            options: (!info.lacks_options()).then(|| info.options.clone()),
             hostname: Some(info.hostname.clone()),
             version: Some(build.version.to_owned()),
             commit: build.commit.map(str::to_owned),
@@ -418,7 +413,7 @@ impl NodeStatus {
             encryption_keys: info.encryption_keys.clone(),
             notices: info.notices.clone(),
             network: info.network.clone(),
-            problems: info.list_problems(),
+            problems: info.problems.clone(),
             ..Self::default()
         }
     }

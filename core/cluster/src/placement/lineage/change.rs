@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::{id::NodeId, level::Feature};
+use mews_base::id::NodeId;
 
 use super::{ApplyError, Draft, Lineage, wish::Occasion};
 use crate::placement::{
@@ -31,11 +31,6 @@ impl Lineage {
     /// The copies of the newest layout; 0 before the first one.
     pub fn copies(&self) -> u16 {
         self.current().map_or(0, |layout| layout.parameters.replication)
-    }
-
-    /// Whether all nodes understand wishes, and losses that are not forced.
-    pub fn supports_gone_nodes(&self) -> bool {
-        self.level >= Feature::GoneNodes.level()
     }
 
     /// The newest role of a node among the kept layouts, with that layout's version.

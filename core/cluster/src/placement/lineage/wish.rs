@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::{id::NodeId, level::Feature};
+use mews_base::id::NodeId;
 
 use super::Lineage;
 use crate::placement::{
@@ -99,8 +99,7 @@ impl Lineage {
         let redundancy = wanted.redundancy.limit(zones.len().min(replication.into()));
         let solve_with = |primary_zone| {
             let actual = Parameters { replication, redundancy, primary_zone, ..wanted.clone() };
-            let parameters =
-                if self.supports_gone_nodes() { actual.with_wish(wanted.clone()) } else { actual };
+            let parameters = actual.with_wish(wanted.clone());
             solve::compute_layout(previous, self.version() + 1, roles.clone(), parameters)
         };
         // Too little may be left of the primary zone, or of the others.
@@ -110,9 +109,6 @@ impl Lineage {
     /// Gives the next layout those parts of the wish that are no parameters.
     pub(super) fn pass_on_wish(&self, next: &mut Layout, occasion: Occasion) {
         let Some(base) = self.current() else { return };
-        if self.level < Feature::LastingWish.level() {
-            return;
-        }
         next.is_one_copy_unchosen = base.find_unchosen_holder().is_some()
             && next.storage.len() == 1
             && !occasion.has_chosen_copies;

@@ -7,7 +7,6 @@ use std::{
 
 use mews_base::{
     id::{Hash, Position},
-    level::Feature,
     time::Instant,
 };
 use mews_cluster::{
@@ -165,7 +164,7 @@ impl QueueFeed<'_> {
 
     fn size_window(&self, block: Hash) -> usize {
         let view = self.refreshed.as_ref().unwrap_or(self.run.cx).view();
-        if view.config.tuning.pace == Pace::Idle || !view.supports(Feature::WideFetches) {
+        if view.config.tuning.pace == Pace::Idle {
             return 0;
         }
         let mut holders = view.ring.replicas(Position::of_block(block)).nodes.to_vec();
