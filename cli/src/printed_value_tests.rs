@@ -4,16 +4,15 @@
 
 use std::time::Duration;
 
-use mews_base::{date, rate, size, span, time::Timestamp};
-use mews_cluster::{
-    placement::explain::{BinarySize, RoundSize},
-    view::DailyHours,
+use mews_base::{
+    date, rate,
+    size::{self, BinarySize, RoundSize},
+    span::{self, format_seconds, spell_duration},
+    time::Timestamp,
 };
+use mews_cluster::view::DailyHours;
 use mews_daemon::{
-    config::{
-        format_capacity,
-        reader::{ConfigReader, Table},
-    },
+    config::reader::{ConfigReader, Table},
     moment::{self, Moment},
     plan,
 };
@@ -50,7 +49,7 @@ proptest! {
         let parsed = size::parse(&binary).expect(&binary);
         prop_assert_eq!(&BinarySize(parsed).to_string(), &binary);
         let round = RoundSize(bytes).to_string();
-        for (text, error) in [(binary, bytes / 10), (round, bytes / 10), (format_capacity(bytes), 0)] {
+        for (text, error) in [(binary, bytes / 10), (round, bytes / 10), (size::format_exact(bytes), 0)] {
             let parsed = size::parse(&text).expect(&text);
             prop_assert!(parsed.abs_diff(bytes) <= error, "{text}");
             let option = read_option(&text, |reader, table| reader.size(table, "option"));
@@ -76,8 +75,8 @@ proptest! {
         for (text, error) in [
             (span::format_duration(duration), Duration::ZERO),
             (span::format_duration(duration).replace(' ', ""), Duration::ZERO),
-            (moment::spell_duration(duration), Duration::ZERO),
-            (value::format_duration(duration.as_secs()), duration / 4),
+            (spell_duration(duration), Duration::ZERO),
+            (format_seconds(duration.as_secs()), duration / 4),
         ] {
             let parsed = moment::parse_duration(&text).expect(&text);
             prop_assert!(parsed.abs_diff(duration) <= error, "{text}");

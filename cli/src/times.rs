@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use mews_base::{date, time::Timestamp};
+use mews_base::{
+    date,
+    span::{self, spell_duration},
+    time::Timestamp,
+};
 use mews_daemon::moment::{self, Moment};
 
 use crate::{
@@ -17,7 +21,7 @@ const DURATION_VARIABLES: [&str; 2] = ["scrub-interval", "metadata-snapshot-hold
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = moment::parse_duration(text)?;
     check_unit(text)?;
-    report_meaning(text, &moment::spell_duration(duration));
+    report_meaning(text, &spell_duration(duration));
     Ok(duration)
 }
 
@@ -63,12 +67,7 @@ fn advise_zone(text: &str, now: Timestamp) -> String {
 /// Such as `2 h 5 min ago`, or `in 40 s`.
 fn format_age(time: Timestamp, now: Timestamp) -> String {
     let seconds = time.0.abs_diff(now.0) / 1000;
-    let length = match (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60) {
-        (0, 0, 0) => format!("{seconds} s"),
-        (0, 0, minutes) => format!("{minutes} min"),
-        (0, hours, minutes) => format!("{hours} h {minutes} min"),
-        (days, hours, _) => format!("{days} d {hours} h"),
-    };
+    let length = span::format_two_units(seconds);
     if time > now { format!("in {length}") } else { format!("{length} ago") }
 }
 

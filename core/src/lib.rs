@@ -222,8 +222,8 @@ pub use mews_store::{block, table};
 pub use mews_wire as wire;
 
 pub use mews_base::{
-    api, backoff, checksum, date, error, id, level, metrics, rate, release, secret, seed, shell,
-    size, span, spelling, syncfs, text, time,
+    api, backoff, checksum, date, error, id, level, metrics, plural, rate, release, secret, seed,
+    shell, size, span, spelling, syncfs, text, time,
 };
 
 pub mod service;

@@ -1,11 +1,11 @@
 //! The reports of backups: `mews backup list`, `mews backup forget`, and their table in `mews status`.
 
 use mews_admin_api::{api::BackupResp, call};
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{size::BinarySize, span::format_seconds};
 
 use super::{
     Client, Failure, Output,
-    value::{format_duration, format_time, or_dash},
+    value::{format_time, or_dash},
 };
 use crate::page::Page;
 
@@ -42,7 +42,7 @@ pub(super) fn show_backups(backups: &[BackupResp]) -> Page {
             success.map_or("never".to_owned(), format_time),
             or_dash(success.map(|_| backup.objects)),
             or_dash(success.map(|_| BinarySize(backup.bytes))),
-            or_dash(backup.overdue_after_secs.map(format_duration)),
+            or_dash(backup.overdue_after_secs.map(format_seconds)),
         ]
     });
     let failures = backups.iter().filter_map(|backup| {

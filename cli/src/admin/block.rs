@@ -5,13 +5,9 @@ use mews_admin_api::{
     api::{self, BlockErrorResp},
     call,
 };
+use mews_base::span::format_seconds;
 
-use super::{
-    Client, Failure, Output,
-    confirm::require_confirmation,
-    find,
-    value::{format_duration, labelled_row},
-};
+use super::{Client, Failure, Output, confirm::require_confirmation, find, value::labelled_row};
 use crate::{page::Page, terminal};
 
 /// Manage blocks: list errors, retry, purge.
@@ -157,8 +153,8 @@ fn show_block_errors(errors: Vec<BlockErrorResp>) -> Page {
             error.block_hash,
             error.refcount.to_string(),
             error.error_count.to_string(),
-            format!("{} ago", format_duration(error.last_try_secs_ago)),
-            format!("in {}", format_duration(error.next_try_in_secs)),
+            format!("{} ago", format_seconds(error.last_try_secs_ago)),
+            format!("in {}", format_seconds(error.next_try_in_secs)),
             error.reason,
         ]
     });

@@ -7,13 +7,13 @@ use mews_admin_api::{
     api::{HeldListRequest, HeldObject, HeldObstacle, LocalListHeldObjectsResponse, PerNode},
     call,
 };
-use mews_base::{id::BucketId, shell::quote};
+use mews_base::{id::BucketId, plural::format_count, shell::quote};
 use serde::Serialize;
 use serde_json::json;
 
 use super::{
     Client, Failure, Output, find, format_node_errors,
-    value::{format_count, or_dash, shorten_id},
+    value::{or_dash, shorten_id},
 };
 use crate::page::Page;
 

@@ -7,14 +7,14 @@ use mews_admin_api::{
     api::{self, KeptObjectResp},
     call::{self, NoBody},
 };
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{plural::format_count, size::BinarySize};
 use serde_json::json;
 
 use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
     find, follow_pages,
-    value::{format_count, format_time, shorten_id},
+    value::{format_time, shorten_id},
 };
 use crate::{page::Page, terminal};
 

@@ -13,16 +13,15 @@ use mews_admin_api::{
     },
     call,
 };
-use mews_base::shell;
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{plural::format_count, shell, size::BinarySize};
 
 use super::{
     Client, Failure, Json, LIST_PAGE_SIZE, Output,
     bucket::{format_grant, format_quotas, update_quotas},
     endpoints, expire, find, saved_key, trace,
     value::{
-        format_count, format_expiry, format_time, join_or_dash, labelled_row, object_fields,
-        or_dash, parse_duration, shorten_id,
+        format_expiry, format_time, join_or_dash, labelled_row, object_fields, or_dash,
+        parse_duration, shorten_id,
     },
 };
 use crate::{page::Page, terminal};

@@ -9,14 +9,14 @@ use mews_admin_api::{
     },
     call,
 };
-use mews_cluster::placement::explain::RoundSize;
+use mews_base::{plural::format_count, size::RoundSize};
 use serde::Deserialize;
 
 use super::{
     Client, Failure, Json, Output,
     confirm::require_confirmation,
     find,
-    value::{format_count, or_dash, parse_answer, shorten_id},
+    value::{or_dash, parse_answer, shorten_id},
     wait,
 };
 use crate::{page::Page, terminal};

@@ -8,16 +8,17 @@ use mews_admin_api::{
     call,
     node_names::NodeNames,
 };
-use mews_base::release::{Build, OPTIMISATION_ADVICE};
-use mews_cluster::{
-    placement::explain::{BinarySize, RoundSize},
-    problem::{AlertDelay, code},
+use mews_base::{
+    release::{Build, OPTIMISATION_ADVICE},
+    size::{BinarySize, RoundSize},
+    span::format_seconds,
 };
+use mews_cluster::problem::{AlertDelay, code};
 
 use super::{
     Client, Failure, Output,
     equal_causes::group_causes,
-    value::{format_duration, format_time, or_dash, shorten_id},
+    value::{format_time, or_dash, shorten_id},
 };
 use crate::page::Page;
 
@@ -197,7 +198,7 @@ pub(super) fn describe_state(node: &NodeResp) -> String {
             worst.map_or("up".to_owned(), |disk| format!("up, disk {}", disk.state))
         }
         None => "down".to_owned(),
-        Some(seen) => format!("down for {}", format_duration(seen)),
+        Some(seen) => format!("down for {}", format_seconds(seen)),
     }
 }
 

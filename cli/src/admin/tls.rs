@@ -10,12 +10,13 @@ use mews_admin_api::{
     api::{ListCertificatesResponseItem, RenewCertificateRequest, RenewCertificateResponse},
     call,
 };
+use mews_base::span::format_seconds;
 use serde_json::json;
 
 use super::{
     Client, Failure, Output,
     confirm::confirm_or_warn,
-    value::{format_duration, format_time, or_dash},
+    value::{format_time, or_dash},
 };
 use crate::{page::Page, terminal};
 
@@ -94,7 +95,7 @@ fn show_certificates(all: Vec<ListCertificatesResponseItem>) -> Page {
             _ if item.is_ordering => "under way".to_owned(),
             None => "on demand".to_owned(),
             Some(0) => "now".to_owned(),
-            Some(seconds) => format!("in {}", format_duration(seconds)),
+            Some(seconds) => format!("in {}", format_seconds(seconds)),
         };
         let expires = item.expiration.as_deref().map_or("missing".to_owned(), format_time);
         [item.domain.clone(), expires, next, or_dash(item.directory.as_ref())]
@@ -174,7 +175,7 @@ fn is_renewed(
             Err(Failure::failed(format!(
                 "cannot renew {}: {error}. The next attempt follows in {}",
                 item.domain,
-                format_duration(wait)
+                format_seconds(wait)
             )))
         }
         _ => Ok(false),

@@ -9,8 +9,7 @@ use mews_admin_api::{
     },
     call,
 };
-use mews_base::date;
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{date, size::BinarySize};
 use serde_json::{Value, json};
 
 use super::{

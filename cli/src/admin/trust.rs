@@ -7,13 +7,13 @@ use mews_admin_api::{
     api::{self, BanNodesResponse, BanRequest, InvitationResp, PerNode},
     call,
 };
-use mews_base::shell;
+use mews_base::{plural::format_count, shell};
 
 use super::{
     Client, Failure, Json, NamedItem, Output,
     address::ask_for_own_address,
     confirm, find, format_node_errors,
-    value::{format_count, format_time, join_or_dash, or_dash, parse_duration, shorten_id},
+    value::{format_time, join_or_dash, or_dash, parse_duration, shorten_id},
 };
 use crate::{page::Page, terminal};
 

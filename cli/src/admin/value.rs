@@ -1,7 +1,7 @@
 //! Formats fields of the Admin API's answers.
 
 use mews_admin_api::api;
-pub use mews_admin_api::value::{format_duration, shorten_id};
+pub use mews_admin_api::value::shorten_id;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -65,11 +65,6 @@ pub fn format_expiry(expiration: &Option<String>, is_expired: bool) -> String {
         Some(_) if is_expired => "expired".to_owned(),
         Some(at) => format_time(at),
     }
-}
-
-/// A number with its noun.
-pub fn format_count(number: u64, one: &str, several: &str) -> String {
-    if number == 1 { format!("1 {one}") } else { format!("{number} {several}") }
 }
 
 #[cfg(test)]

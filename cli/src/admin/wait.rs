@@ -14,12 +14,12 @@ use mews_admin_api::{
     },
     call,
 };
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{size::BinarySize, span::format_seconds};
 
 use super::repair::name_repair;
 use super::{
     Client, Failure, format_node_errors,
-    value::{format_duration, or_dash, shorten_id},
+    value::{or_dash, shorten_id},
     worker::{WorkersByNode, fetch_workers},
 };
 use crate::terminal;
@@ -256,7 +256,7 @@ fn format_blocks_left(answer: &WorkersByNode) -> Option<String> {
         left += worker.bytes_left.flatten().unwrap_or(0);
         secs = secs.max(worker.secs_left.unwrap_or(0));
     }
-    let eta = if secs > 0 { format!(", {}", format_duration(secs)) } else { String::new() };
+    let eta = if secs > 0 { format!(", {}", format_seconds(secs)) } else { String::new() };
     (blocks > 0).then(|| format!("Remaining blocks: {blocks} (about {}{eta}).", BinarySize(left)))
 }
 

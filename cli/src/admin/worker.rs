@@ -7,12 +7,13 @@ use mews_admin_api::{
     api::{self, LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp},
     call,
 };
+use mews_base::span::format_seconds;
 
 use super::{
     Client, Failure, Output,
     confirm::{confirm_or_warn, require_confirmation},
     find,
-    value::{format_duration, labelled_row, or_dash},
+    value::{labelled_row, or_dash},
 };
 use crate::{page::Page, times};
 
@@ -191,7 +192,7 @@ pub(super) fn show_workers(workers: Vec<WorkerInfoResp>) -> Page {
 fn list_notes(worker: &WorkerInfoResp) -> Vec<String> {
     let error = worker.last_error.as_ref();
     let error =
-        error.map(|it| format!("failed {} ago: {}", format_duration(it.secs_ago), it.message));
+        error.map(|it| format!("failed {} ago: {}", format_seconds(it.secs_ago), it.message));
     worker.freeform.iter().cloned().chain(error).collect()
 }
 
@@ -205,7 +206,7 @@ fn show_worker(worker: WorkerInfoResp) -> Page {
         labelled_row("queue", or_dash(worker.queue_length)),
         labelled_row("progress", or_dash(worker.progress.as_ref())),
     ];
-    rows.extend(worker.secs_left.map(|left| labelled_row("time left", format_duration(left))));
+    rows.extend(worker.secs_left.map(|left| labelled_row("time left", format_seconds(left))));
     rows.extend(list_notes(&worker).into_iter().map(|line| labelled_row("also", line)));
     Page::new().pairs(rows)
 }

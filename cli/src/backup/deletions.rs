@@ -5,10 +5,10 @@ use std::path::Path;
 
 use mews_admin_api::api::{BackupDeletion, BackupResp};
 use mews_backup::Answer;
-use mews_base::shell::quote;
+use mews_base::{plural::format_count, shell::quote};
 
 use super::args::BackupArgs;
-use crate::{admin::value::format_count, page::Page};
+use crate::page::Page;
 
 /// The owner's answers about large deletions. First come the answers from `mews fix`, which the
 /// cluster has stored in its `reports` about this backup. Then come the answers on the command

@@ -1,7 +1,7 @@
 //! `mews backup find`: the versions of some objects in a backup, and their files.
 
 use mews_backup::{Folder, FoundVersion, find_versions};
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::size::BinarySize;
 use serde_json::{Value, json};
 
 use super::{args::FindArgs, report::append_findings};

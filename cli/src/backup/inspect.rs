@@ -3,15 +3,12 @@
 use std::path::Path;
 
 use mews_backup::{Folder, RunRecord, VerifyReport, verify_backup};
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{plural::format_count, size::BinarySize};
 use serde_json::{Value, json};
 
 use super::report::append_findings;
 use crate::{
-    admin::{
-        Output,
-        value::{format_count, format_time},
-    },
+    admin::{Output, value::format_time},
     failure::Failure,
     page::Page,
     terminal::{self, StatusLine},

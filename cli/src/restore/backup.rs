@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use mews_admin_api::api::{BucketRecord, GrantRecord, PrefixGrantRecord};
 use mews_backup::{BucketState, Folder, RunRecord};
-use mews_base::shell::quote;
+use mews_base::{plural::format_count, shell::quote};
 
 use super::{
     args::RestoreArgs,
@@ -17,7 +17,7 @@ use super::{
     run::{SelectedRun, advise_runs, note_omissions, select_run},
 };
 use crate::{
-    admin::{prefix::warn_of_odd_prefixes, value::format_count},
+    admin::prefix::warn_of_odd_prefixes,
     backup::strip_marks,
     failure::Failure,
     transfer::{

@@ -8,15 +8,10 @@
 use std::{collections::BTreeSet, path::Path};
 
 use mews_backup::{BucketState, Folder, RunRecord};
-use mews_base::time::Timestamp;
+use mews_base::{plural::format_count, time::Timestamp};
 use mews_daemon::moment::TIME_EXAMPLES;
 
-use crate::{
-    admin::value::{format_count, format_time},
-    failure::Failure,
-    times,
-    transfer::model::notes::Notes,
-};
+use crate::{admin::value::format_time, failure::Failure, times, transfer::model::notes::Notes};
 
 pub struct SelectedRun {
     pub record: RunRecord,

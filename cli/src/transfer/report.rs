@@ -3,7 +3,7 @@
 //! An *omission* is a difference from the source that remains. It is printed with a `!`, and makes
 //! the exit code 1. A *hint* is printed with `note:`, and does not.
 
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{plural::format_count, size::BinarySize};
 use serde_json::{Value, json};
 
 use super::{
@@ -114,7 +114,8 @@ impl Preview {
         }
         if let Some(objects) = tally.map(|it| &it.public_afterwards).filter(|it| it.count > 0) {
             self.add_work(name, format!("make public {objects}"));
-            self.published.push(format!("{} in {name}", format_plural(objects.count, "object")));
+            self.published
+                .push(format!("{} in {name}", format_count(objects.count, "object", "objects")));
         }
     }
 
@@ -144,7 +145,7 @@ impl Preview {
             return self.add_work(name, "copy the objects that differ".to_owned());
         };
         if tally.copied.count > 0 {
-            let objects = format_plural(tally.copied.count, "object");
+            let objects = format_count(tally.copied.count, "object", "objects");
             let bytes = BinarySize(tally.bytes);
             // Examples help if only a few objects differ, but not if the whole bucket is new.
             let keys = if tally.same > 0 {
@@ -201,8 +202,10 @@ impl Preview {
     pub fn into_verify_output(mut self) -> Output {
         let differs = self.has_work || !self.notes.omissions.is_empty() || self.added > 0;
         self.json["verified"] = json!(!differs);
-        let page = append_notes(self.page, &self.notes)
-            .line(format!("Equal in both stores: {}.", format_plural(self.same, "object")));
+        let page = append_notes(self.page, &self.notes).line(format!(
+            "Equal in both stores: {}.",
+            format_count(self.same, "object", "objects")
+        ));
         let failure =
             if differs { Some("the cluster differs from the source".to_owned()) } else { None };
         Output::with_page(self.json, page).with_failure(failure)
@@ -219,15 +222,16 @@ impl Preview {
         let objects = match self.objects {
             None => "objects".to_owned(),
             Some((objects, bytes)) => {
-                format!("{} ({})", format_plural(objects, "object"), BinarySize(bytes))
+                format!("{} ({})", format_count(objects, "object", "objects"), BinarySize(bytes))
             }
         };
-        let keys = format_plural(self.keys, "key");
-        let buckets = format_plural(self.buckets, "new bucket");
+        let keys = format_count(self.keys, "key", "keys");
+        let buckets = format_count(self.buckets, "new bucket", "new buckets");
         let mut text =
             format!("this {}s {keys}, {buckets} and {objects} into {cluster}", self.verb);
         if self.lost > 0 {
-            text += &format!(", and heals {}", format_plural(self.lost, "lost object"));
+            text +=
+                &format!(", and heals {}", format_count(self.lost, "lost object", "lost objects"));
         }
         if !self.published.is_empty() {
             text += &format!(". It makes public: {}", self.published.join(", "));
@@ -258,14 +262,14 @@ impl Preview {
         new.hints.retain(|note| !self.notes.hints.contains(note));
         let mut page = append_notes(Page::new(), &new);
         if summary.updated > 0 {
-            let updated = format_plural(summary.updated, "object");
+            let updated = format_count(summary.updated, "object", "objects");
             page = page.line(format!("Updated tags, locks or ACLs of {updated}."));
         }
         if summary.healed > 0 {
-            let healed = format_plural(summary.healed, "lost object");
+            let healed = format_count(summary.healed, "lost object", "lost objects");
             page = page.line(format!("Healed {healed}. The status follows within a minute."));
         }
-        let copied = format_plural(summary.copied, "object");
+        let copied = format_count(summary.copied, "object", "objects");
         let page = page.line(format!("Copied {copied}, {}.", BinarySize(summary.bytes)));
         Output::with_page(json, page).with_failure(summary.describe_failure())
     }
@@ -298,10 +302,6 @@ fn append_notes(page: Page, notes: &Notes) -> Page {
     notes.omissions.iter().fold(page, |page, omission| page.warning(format!("! {omission}")))
 }
 
-fn format_plural(count: u64, noun: &str) -> String {
-    value::format_count(count, noun, &format!("{noun}s"))
-}
-
 /// What a transfer has done, over all buckets.
 #[derive(Default)]
 pub struct Summary {
@@ -324,8 +324,12 @@ impl Summary {
 
     /// Why the exit code is 1. `None` if nothing has failed, and no difference remains.
     fn describe_failure(&self) -> Option<String> {
-        let failures = format_plural(self.failed, "failure");
-        let differences = format_plural(self.notes.omissions.len() as u64, "remaining difference");
+        let failures = format_count(self.failed, "failure", "failures");
+        let differences = format_count(
+            self.notes.omissions.len(),
+            "remaining difference",
+            "remaining differences",
+        );
         let counts = match (self.failed, self.notes.omissions.len()) {
             (0, 0) => return None,
             (_, 0) => failures,

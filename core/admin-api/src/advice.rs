@@ -3,7 +3,7 @@
 
 mod zones;
 
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::size::BinarySize;
 
 use crate::{
     api::{Advice, CopyingResp, GetClusterStatusResponse, LayoutWait, NodeResp, WaitingStep},

@@ -1,9 +1,6 @@
 //! Tokens in the configuration, and the `Authorization` header.
 
-use ring::{
-    digest::{SHA256, digest},
-    hmac,
-};
+use ring::digest::{SHA256, digest};
 
 /// The tokens of the configuration. Stored as hashes, so that they can be neither printed nor sent.
 #[derive(Clone, Default)]
@@ -75,12 +72,9 @@ fn matches_token(authorization: Option<&[u8]>, expected: Option<[u8; 32]>) -> bo
     constant_time_eq(&expected, &hash_token(token))
 }
 
-/// Compares two hashes in constant time.
+/// Compares two hashes in constant time, which `blake3::Hash` guarantees for `==`.
 pub(super) fn constant_time_eq(a: &[u8; 32], b: &[u8; 32]) -> bool {
-    // Compares HMACs under a key that no client knows, so that the duration reveals nothing.
-    let key = hmac::Key::new(hmac::HMAC_SHA256, a);
-    let tag = hmac::sign(&key, a);
-    hmac::verify(&key, b, tag.as_ref()).is_ok()
+    blake3::Hash::from_bytes(*a) == blake3::Hash::from_bytes(*b)
 }
 
 /// SHA-256, as tokens are stored.

@@ -5,12 +5,13 @@ use std::time::Duration;
 use mews_admin_api::api::{self, ErrorCode, ReportBackupRequest};
 use mews_base::{
     date,
+    span::format_seconds,
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{
     flow::{Either, either},
     node::status::Status,
-    problem::{Problem, Subject, code, format_duration},
+    problem::{Problem, Subject, code},
     quorum,
     task::{Cx, Reason},
 };
@@ -237,7 +238,7 @@ pub(super) fn add_problems(status: &mut Status, reports: &BackupReports) {
 
 fn find_overdue(name: &str, report: &BackupReport, now: Timestamp) -> Option<Problem> {
     let since = report.overdue_since(now)?;
-    let age = |at: Timestamp| format_duration(now.seconds().saturating_sub(at.seconds()));
+    let age = |at: Timestamp| format_seconds(now.seconds().saturating_sub(at.seconds()));
     let success = match report.last_success {
         Some(at) => format!("its last success was {} ago", age(at)),
         None => format!("it has not succeeded since its first run {} ago", age(report.first_run)),

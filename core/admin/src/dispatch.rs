@@ -113,7 +113,7 @@ pub(super) async fn dispatch_call(
         ClusterCall::ListRequests(call) => {
             call.encode(trace::list_requests(cx, call.parse(body)?).await?)
         }
-        ClusterCall::ListKeyTraffic(call) => call.encode(trace::list_traffic(cx).await),
+        ClusterCall::ListKeyTraffic(call) => call.encode(trace::list_traffic(cx).await?),
         ClusterCall::ListCertificates(call) => call.encode(certificate::list(cx).await?),
         ClusterCall::RenewCertificate(call) => {
             call.encode(certificate::renew(cx, call.parse(body)?).await?)

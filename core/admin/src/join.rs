@@ -1,7 +1,7 @@
 //! `AssignJoinedNode`: gives a new node its role, and applies it if that makes missing copies, replaces a node or adds a gateway.
 
 use mews_admin_api::{api::JoinedNodeRequest, node_names::NodeNames};
-use mews_base::{id::NodeId, level::FULL_STOP_ADVICE, shell};
+use mews_base::{id::NodeId, level::FULL_STOP_ADVICE, shell, size::RoundSize};
 use mews_cluster::{
     node::{
         TrustCommand,
@@ -12,7 +12,7 @@ use mews_cluster::{
         },
         status::Status,
     },
-    placement::{explain::RoundSize, layout::Role, lineage::ApplyError},
+    placement::{layout::Role, lineage::ApplyError},
     task::Cx,
     trust::Predecessor,
 };

@@ -6,11 +6,12 @@ use mews_admin_api::api;
 use mews_base::{
     date,
     id::{BucketId, NodeId},
+    size::BinarySize,
 };
 use mews_cluster::{
     effect::PeerError,
     node::status::Status,
-    placement::{explain::BinarySize, layout::Layout},
+    placement::layout::Layout,
     problem::code,
     quorum,
     task::{Cx, Reason},

@@ -10,11 +10,14 @@ use mews_admin_api::{
     node_names::NodeNames,
     value::SHORT_ID_LEN,
 };
-use mews_base::id::NodeId;
+use mews_base::{
+    id::NodeId,
+    size::{BinarySize, RoundSize},
+};
 use mews_cluster::{
     node::{control, status::Status},
     placement::{
-        explain::{BinarySize, LayoutPlan, NodePlan, RoundSize, ToleratedFailures},
+        explain::{LayoutPlan, NodePlan, ToleratedFailures},
         layout::{self, Layout, Parameters, Redundancy, Role},
         lineage::{ApplyError, Draft, Lineage, PendingStep},
         solve,

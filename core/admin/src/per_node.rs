@@ -1,6 +1,6 @@
 //! Calls about nodes: this one, another one, or all of them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use mews_admin_api::{
     api::{self, ErrorCode},
@@ -8,7 +8,14 @@ use mews_admin_api::{
     outcome::Outcome,
 };
 use mews_base::id::NodeId;
-use mews_cluster::{effect::PeerError, flow::BoxFuture, rpc::AdminCall, task::Cx, view::View};
+use mews_cluster::{
+    effect::PeerError,
+    flow::{BoxFuture, Either, either},
+    node::status::Status,
+    rpc::AdminCall,
+    task::{Cx, Reason},
+    view::View,
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -56,6 +63,27 @@ pub(super) async fn fan_out(
             }
         }
     };
+    let mut answers = fan_out_to(cx, &status, &nodes, call, body, None).await?;
+    if let NodeCall::SetWorkerVariable(call) = call
+        && selector == Some("*")
+        && answers.success.contains_key(&view.node.to_string())
+    {
+        Box::pin(worker::share_variable(cx, call.parse(body)?, began, &mut answers.error)).await?;
+    }
+    Ok(answers)
+}
+
+/// Makes the call on these nodes. One that has not answered within the `timeout` counts as failed.
+pub(super) async fn fan_out_to<T: DeserializeOwned>(
+    cx: &Cx,
+    status: &Status,
+    nodes: &[NodeId],
+    call: NodeCall,
+    body: &[u8],
+    timeout: Option<Duration>,
+) -> Result<api::PerNode<T>, AdminError> {
+    let view = cx.view();
+    let deadline = timeout.map(|timeout| cx.now().mono.after(timeout));
     let parameters =
         std::str::from_utf8(body).map_err(|_| AdminError::invalid("the body is not UTF-8"))?;
     // All nodes are asked concurrently. There are hundreds at most.
@@ -67,7 +95,11 @@ pub(super) async fn fan_out(
     let mut failed = BTreeMap::new();
     if nodes.contains(&view.node) {
         match Box::pin(run_locally(cx, call, body)).await {
-            Ok(answer) => drop(success.insert(view.node.to_string(), answer.into_value())),
+            Ok(answer) => {
+                let answer = serde_json::from_value(answer.into_value());
+                let answer = answer.map_err(|error| AdminError::internal(error.to_string()))?;
+                success.insert(view.node.to_string(), answer);
+            }
             // If only one node is asked, its error is the request's.
             Err(error) if nodes.len() == 1 => return Err(error),
             Err(error) => {
@@ -77,7 +109,16 @@ pub(super) async fn fan_out(
         }
     }
     for (node, reply) in others {
-        let reply = reply.await;
+        let reply = match deadline {
+            None => reply.await,
+            Some(deadline) => {
+                let timer = cx.sleep(deadline.since(cx.now().mono), Reason("another node"));
+                match either(reply, timer).await {
+                    Either::Left(reply) => reply,
+                    Either::Right(()) => Err(PeerError::TimedOut),
+                }
+            }
+        };
         let was_up = status.nodes.iter().any(|it| it.id == node && it.up);
         let is_answer_lost = matches!(reply, Err(PeerError::TimedOut | PeerError::Malformed))
             || (was_up && matches!(reply, Err(PeerError::Unreachable)));
@@ -88,17 +129,11 @@ pub(super) async fn fan_out(
             Err(reason) => drop(failed.insert(node.to_string(), outcome.explain_failure(&reason))),
         }
     }
-    if let NodeCall::SetWorkerVariable(call) = call
-        && selector == Some("*")
-        && success.contains_key(&view.node.to_string())
-    {
-        Box::pin(worker::share_variable(cx, call.parse(body)?, began, &mut failed)).await?;
-    }
     Ok(api::PerNode { success, error: failed })
 }
 
 /// The answer of another node, or the text to show in its place. Nodes send each other no error codes.
-pub(super) fn parse_reply<T: DeserializeOwned>(
+fn parse_reply<T: DeserializeOwned>(
     reply: Result<Result<String, String>, PeerError>,
 ) -> Result<T, String> {
     let answer = reply.map_err(|error| error.to_string())??;
@@ -243,6 +278,6 @@ async fn get_node_info(cx: &Cx) -> api::LocalGetNodeInfoResponse {
     }
 }
 
-pub(super) fn build_call(call: Call, parameters: &str) -> AdminCall {
+fn build_call(call: Call, parameters: &str) -> AdminCall {
     AdminCall { call: call.name().to_owned(), parameters: parameters.to_owned(), request: None }
 }

@@ -1,13 +1,13 @@
 //! `GetClusterStatistics`: how much new data fits, and what uses the space.
 
 use mews_admin_api::{api, node_names::NodeNames};
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, size::BinarySize};
 use mews_cluster::{
     node::{
         gossip::Space,
         status::{NodeStatus, Status},
     },
-    placement::explain::{BinarySize, LayoutPlan},
+    placement::explain::LayoutPlan,
     problem::code,
     task::Cx,
 };

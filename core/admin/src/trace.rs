@@ -7,7 +7,7 @@ use std::{
 
 use mews_admin_api::{
     api::{self, ListRequestsRequest, ListRequestsResponse, TracedRequest},
-    call::Call,
+    call::{self, Call, NodeCall},
     node_names::{NodeNames, capitalize_name},
 };
 use mews_base::{api::Api, date, id::BucketId, sort};
@@ -185,8 +185,8 @@ pub(super) async fn list_requests(
     let own = list_own_requests(cx, Some(request.clone())).await?;
     let status = cluster::read_status(cx).await;
     let body = json!(request).to_string();
-    let others =
-        ask_other_nodes(cx, &status, Call::ListNodeRequests, &body, REQUESTS_TIMEOUT).await;
+    let call = NodeCall::ListNodeRequests(call::ListNodeRequests);
+    let others = ask_other_nodes(cx, &status, call, &body, REQUESTS_TIMEOUT).await?;
     let mut list = ListRequestsResponse {
         warnings: describe_missing_nodes(&others.error, &status),
         missing_nodes: others.error,
@@ -227,23 +227,24 @@ pub(super) async fn list_own_traffic(cx: &Cx) -> api::LocalListKeyTrafficRespons
 }
 
 /// ListKeyTraffic.
-pub(super) async fn list_traffic(cx: &Cx) -> api::ListKeyTrafficResponse {
+pub(super) async fn list_traffic(cx: &Cx) -> Result<api::ListKeyTrafficResponse, AdminError> {
     let mut sum = list_own_traffic(cx).await;
     let status = cluster::read_status(cx).await;
+    let call = NodeCall::ListNodeKeyTraffic(call::ListNodeKeyTraffic);
     let others: api::PerNode<api::LocalListKeyTrafficResponse> =
-        ask_other_nodes(cx, &status, Call::ListNodeKeyTraffic, "", TRAFFIC_TIMEOUT).await;
+        ask_other_nodes(cx, &status, call, "", TRAFFIC_TIMEOUT).await?;
     for answer in others.success.into_values() {
         sum.counted_secs = sum.counted_secs.min(answer.counted_secs);
         for (id, traffic) in answer.keys {
             sum.keys.entry(id).and_modify(|sum| add_traffic(sum, &traffic)).or_insert(traffic);
         }
     }
-    api::ListKeyTrafficResponse {
+    Ok(api::ListKeyTrafficResponse {
         keys: sum.keys,
         since: date::to_iso8601(cx.now().wall.before(Duration::from_secs(sum.counted_secs))),
         warnings: describe_missing_nodes(&others.error, &status),
         missing_nodes: others.error,
-    }
+    })
 }
 
 fn add_traffic(sum: &mut api::KeyTraffic, more: &api::KeyTraffic) {
@@ -254,39 +255,21 @@ fn add_traffic(sum: &mut api::KeyTraffic, more: &api::KeyTraffic) {
     sum.since = sum.since.as_str().min(&more.since).to_owned();
 }
 
-/// Asks concurrently. Unlike [`per_node::fan_out`], it has a deadline, and spares nodes that are down.
+/// Asks no node that is down, because the call would wait for its connection.
 async fn ask_other_nodes<T: DeserializeOwned>(
     cx: &Cx,
     status: &Status,
-    call: Call,
+    call: NodeCall,
     body: &str,
     timeout: Duration,
-) -> api::PerNode<T> {
-    let mut answers = api::PerNode { success: BTreeMap::new(), error: BTreeMap::new() };
-    let mut replies = Vec::new();
-    for node in
-        status.nodes.iter().filter(|it| it.id != status.node && !status.is_locked_out(it.id))
-    {
-        let id = node.id.to_string();
-        if !node.up {
-            answers.error.insert(id, "it is down".to_owned());
-        } else {
-            replies.push((id, cx.call_admin(node.id, per_node::build_call(call, body))));
-        }
-    }
-    let deadline = cx.now().mono.after(timeout);
-    for (id, reply) in replies {
-        let timer = cx.sleep(deadline.since(cx.now().mono), Reason("the trace of another node"));
-        let answer = match either(reply, timer).await {
-            Either::Left(reply) => per_node::parse_reply(reply),
-            Either::Right(()) => Err("it has not answered in time".to_owned()),
-        };
-        match answer {
-            Ok(answer) => drop(answers.success.insert(id, answer)),
-            Err(reason) => drop(answers.error.insert(id, reason)),
-        }
-    }
-    answers
+) -> Result<api::PerNode<T>, AdminError> {
+    let others = status.nodes.iter().map(|node| node.id);
+    let others = others.filter(|id| *id != status.node && !status.is_locked_out(*id));
+    let (up, down): (Vec<_>, Vec<_>) = others.partition(|id| status.is_up(*id));
+    let mut answers =
+        per_node::fan_out_to(cx, status, &up, call, body.as_bytes(), Some(timeout)).await?;
+    answers.error.extend(down.iter().map(|id| (id.to_string(), "it is down".to_owned())));
+    Ok(answers)
 }
 
 fn describe_missing_nodes(missing: &BTreeMap<String, String>, status: &Status) -> Vec<String> {

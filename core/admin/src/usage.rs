@@ -1,12 +1,11 @@
 //! Storage usage of nodes. Their sum estimates the bytes that a layout change moves.
 
-use mews_admin_api::{api, call::Call};
-use mews_base::id::NodeId;
-use mews_cluster::{
-    node::status::Status,
-    placement::{explain::BinarySize, layout::Layout},
-    task::Cx,
+use mews_admin_api::{
+    api,
+    call::{self, Call, NodeCall},
 };
+use mews_base::{id::NodeId, size::BinarySize};
+use mews_cluster::{node::status::Status, placement::layout::Layout, task::Cx};
 use mews_domain::pager::{Pager, Paging};
 use mews_store::{
     Table,
@@ -109,22 +108,15 @@ async fn ask_storage_nodes(
     status: &Status,
     layout: &Layout,
 ) -> Result<Vec<(NodeId, api::LocalGetNodeStatisticsResponse)>, AdminError> {
-    let view = cx.view();
-    let call = per_node::build_call(Call::GetNodeStatistics, "");
-    let others = layout.storage.iter().filter(|node| **node != view.node && status.is_up(**node));
-    let asked: Vec<_> = others.map(|node| (*node, cx.call_admin(*node, call.clone()))).collect();
-    let mut counts = Vec::new();
-    if layout.storage.contains(&view.node) {
-        counts.push((view.node, get_node_statistics(cx).await?));
+    let nodes = Vec::from_iter(layout.storage.iter().copied().filter(|node| status.is_up(*node)));
+    let call = NodeCall::GetNodeStatistics(call::GetNodeStatistics);
+    let mut answers = Box::pin(per_node::fan_out_to(cx, status, &nodes, call, b"", None)).await?;
+    // The other nodes are enough for an estimate.
+    for (node, error) in &answers.error {
+        log::debug!("cannot get the usage of {node}: {error}");
     }
-    for (node, asked) in asked {
-        match per_node::parse_reply(asked.await) {
-            Ok(answer) => counts.push((node, answer)),
-            // The other nodes are enough for an estimate.
-            Err(error) => log::debug!("cannot get the usage of {node}: {error}"),
-        }
-    }
-    Ok(counts)
+    let take_answer = |node: NodeId| Some((node, answers.success.remove(&node.to_string())?));
+    Ok(nodes.into_iter().filter_map(take_answer).collect())
 }
 
 pub(super) fn extrapolate_total(layout: &Layout, counts: &[(NodeId, u64)]) -> Option<u64> {

@@ -8,13 +8,15 @@ use mews_admin_api::{
         SetVariableRequest, WorkerFilter, WorkerRequest,
     },
     refusal,
-    value::format_duration,
 };
-use mews_base::time::{Instant, Timestamp};
+use mews_base::{
+    size::BinarySize,
+    span::format_seconds,
+    time::{Instant, Timestamp},
+};
 use mews_cluster::{
     effect::PeerError,
     node::{control, status::JobError},
-    placement::explain::BinarySize,
     task::Cx,
 };
 use mews_daemon::snapshots;
@@ -209,7 +211,7 @@ pub(super) async fn list(
         let rest_ratio = job.job.traits().is_paced.then_some(status.pace.rest_ratio());
         let is_slowed = busy && status.pace.has_clients && rest_ratio.is_some_and(|it| it > 0);
         let pace = is_slowed.then(|| "slowed down for requests".to_owned());
-        let wait = wait.map(|secs| format!("next run in {}", format_duration(secs)));
+        let wait = wait.map(|secs| format!("next run in {}", format_seconds(secs)));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
         freeform.extend(job.stall.map(|reason| format!("{}{reason}", api::STALL_PREFIX)));
         let mut info = api::WorkerInfoResp {
@@ -275,7 +277,7 @@ pub(super) async fn list(
     });
     let repairs = repairs.iter().map(|(repair, row)| {
         let left =
-            row.time_left(now.wall).map(|left| format!("{} left", format_duration(left.as_secs())));
+            row.time_left(now.wall).map(|left| format!("{} left", format_seconds(left.as_secs())));
         let done = format!("{} checked, {} repaired", row.checked, row.repaired);
         let freeform: Vec<String> = [done].into_iter().chain(left).collect();
         api::WorkerInfoResp {
@@ -392,7 +394,7 @@ fn format_percent(thousandths: u16) -> String {
 
 fn describe_resync(resync: &FetchProgress) -> Option<String> {
     (resync.queued > 0).then(|| {
-        let left = resync.time_left.map(|left| format!(", {}", format_duration(left.as_secs())));
+        let left = resync.time_left.map(|left| format!(", {}", format_seconds(left.as_secs())));
         let bytes = BinarySize(resync.bytes_left);
         format!("{bytes}{} left", left.unwrap_or_default())
     })

@@ -13,6 +13,7 @@ pub mod id;
 pub mod level;
 pub mod metrics;
 mod named_enum;
+pub mod plural;
 pub mod rate;
 pub mod release;
 pub mod secret;

@@ -1,4 +1,6 @@
-//! Parses sizes in bytes, in configurations and on command lines.
+//! Parses and prints sizes in bytes.
+
+use std::fmt;
 
 /// The largest block, in plain bytes. It bounds `block_size` in the configuration, and the memory that a reader
 /// allocates because of a frame's header.
@@ -46,6 +48,71 @@ fn parse_unit(unit: &str) -> Option<u64> {
 fn scale_decimals(decimals: &str, factor: u64) -> u64 {
     // Each sum is at most ten times the factor, which fits even for EiB.
     decimals.bytes().rfold(0, |rest, digit| (u64::from(digit - b'0') * factor + rest).div_ceil(10))
+}
+
+/// A number of bytes, for people: three digits and a binary unit. Rounded down, so that no capacity is overstated.
+pub struct BinarySize(pub u64);
+
+impl fmt::Display for BinarySize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+        let unit = (self.0.max(1).ilog2() / 10) as usize;
+        let whole = self.0 >> (10 * unit);
+        let rest = self.0 - (whole << (10 * unit));
+        let text = if unit == 0 || whole >= 100 {
+            format!("{whole} {}", UNITS[unit])
+        } else {
+            let tenths = (u128::from(rest) * 10) >> (10 * unit);
+            format!("{whole}.{tenths} {}", UNITS[unit])
+        };
+        f.pad(&text)
+    }
+}
+
+/// A size that an operator has chosen, in the unit that was probably given: `20 GB` or `512 GiB`, and not `18.6 GiB`.
+pub struct RoundSize(pub u64);
+
+impl fmt::Display for RoundSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const UNITS: [(u64, &str); 2] = [(1000, "B"), (1024, "iB")];
+        const PREFIXES: [(u32, &str); 6] =
+            [(6, "E"), (5, "P"), (4, "T"), (3, "G"), (2, "M"), (1, "k")];
+        for (base, end) in UNITS {
+            for (power, prefix) in PREFIXES {
+                let unit = u128::from(base).pow(power);
+                let hundredths = (u128::from(self.0) * 100 + unit / 2) / unit;
+                // Capacities are rounded to whole partitions.
+                let exact = hundredths * unit / 100;
+                let fits = (100..u128::from(base) * 100).contains(&hundredths)
+                    && u64::try_from(exact).is_ok();
+                if fits && exact.abs_diff(self.0.into()) <= exact / 1_000_000 {
+                    let whole = hundredths / 100;
+                    let rest = format!("{:02}", hundredths % 100);
+                    let rest = rest.trim_end_matches('0');
+                    let prefix = if base == 1024 { &prefix.to_uppercase() } else { prefix };
+                    let point = if rest.is_empty() { "" } else { "." };
+                    return f.pad(&format!("{whole}{point}{rest} {prefix}{end}"));
+                }
+            }
+        }
+        BinarySize(self.0).fmt(f)
+    }
+}
+
+/// One word that stands for exactly this size.
+pub fn format_exact(bytes: u64) -> String {
+    const UNITS: [(u64, &str); 6] = [
+        (1 << 40, "TiB"),
+        (1_000_000_000_000, "T"),
+        (1 << 30, "GiB"),
+        (1_000_000_000, "G"),
+        (1 << 20, "MiB"),
+        (1_000_000, "M"),
+    ];
+    match UNITS.into_iter().find(|(unit, _)| bytes.is_multiple_of(*unit)) {
+        Some((unit, name)) => format!("{}{name}", bytes / unit),
+        None => bytes.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -104,5 +171,17 @@ mod tests {
             let reason = parse(text).expect_err(text);
             assert!(reason.contains(expected), "{reason}");
         }
+    }
+
+    #[test]
+    fn a_size_is_shown_in_the_unit_that_was_given() {
+        for text in ["500 GB", "1.5 TB", "20 GB", "512 GiB", "1.25 TiB", "4 KiB", "1 kB", "1 TiB"] {
+            let bytes = parse(text).expect("a size");
+            assert_eq!(RoundSize(bytes).to_string(), text);
+        }
+        // Rounded to 256 partitions.
+        assert_eq!(RoundSize(500_000_000_000 / 256 * 256 - 256).to_string(), "500 GB");
+        assert_eq!(RoundSize(123_456_789).to_string(), "117 MiB");
+        assert_eq!(RoundSize(12).to_string(), "12 B");
     }
 }

@@ -3,13 +3,9 @@
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which `>` of Windows PowerShell writes. Removes the mark, and
 /// those of UTF-8 files that were joined with `cat`.
 pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    let decode_utf16 = |to_unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(to_unit));
-        String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
-    };
     let text = match bytes {
-        [0xFF, 0xFE, ..] => decode_utf16(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => decode_utf16(u16::from_be_bytes),
+        [0xFF, 0xFE, ..] => String::from_utf16le(bytes).ok(),
+        [0xFE, 0xFF, ..] => String::from_utf16be(bytes).ok(),
         _ => String::from_utf8(bytes.to_vec()).ok(),
     };
     let text = text.ok_or("its encoding is unknown; save it as UTF-8")?;

@@ -60,6 +60,17 @@ pub async fn join<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
     .await
 }
 
+/// Runs all futures at once, and returns their outputs in the order of the futures.
+pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let mut window = Window::new(futures.len().max(1));
+    futures.into_iter().for_each(|future| window.push(future));
+    let mut outputs = Vec::new();
+    while let Some(output) = window.next().await {
+        outputs.push(output);
+    }
+    outputs
+}
+
 /// The outputs of all `calls`, in order of arrival, or the first error. The calls still open are then dropped, which
 /// cancels them.
 pub async fn try_join_all<T, E, F>(mut calls: Vec<F>) -> Result<Vec<T>, E>

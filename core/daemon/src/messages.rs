@@ -5,10 +5,9 @@ use core::{
     time::Duration,
 };
 
-use mews_base::{id::NodeId, release::OPTIMISATION_ADVICE, shell};
+use mews_base::{id::NodeId, release::OPTIMISATION_ADVICE, shell, size::BinarySize};
 use mews_cluster::{
     node::Api,
-    placement::explain::BinarySize,
     view::{Ports, WebConfig},
 };
 use mews_http::reject::Reject;

@@ -119,23 +119,6 @@ pub fn check_bare_number(number: u64, is_terminal: bool) -> Result<String, Strin
     Ok(format!("{number} has no unit, and counts as seconds; write {number}s"))
 }
 
-/// A duration with whole words, so that nobody takes `6m` for months.
-pub fn spell_duration(duration: Duration) -> String {
-    const UNITS: [(u64, &str); 4] =
-        [(86_400, "day"), (3600, "hour"), (60, "minute"), (1, "second")];
-    let mut left = duration.as_secs();
-    let mut parts = Vec::new();
-    for (seconds, name) in UNITS {
-        match left / seconds {
-            0 => {}
-            1 => parts.push(format!("1 {name}")),
-            count => parts.push(format!("{count} {name}s")),
-        }
-        left %= seconds;
-    }
-    if parts.is_empty() { "0 seconds".to_owned() } else { parts.join(" ") }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,7 +180,7 @@ mod tests {
 
     #[test]
     fn durations_are_spelled_in_words() {
-        let spell = |text| spell_duration(parse_duration(text).unwrap());
+        let spell = |text| mews_base::span::spell_duration(parse_duration(text).unwrap());
         assert_eq!(["6m", "25h", "0"].map(spell), ["6 minutes", "1 day 1 hour", "0 seconds"]);
     }
 }

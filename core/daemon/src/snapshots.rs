@@ -1,6 +1,7 @@
 //! Snapshots of the metadata on disk: their names, their place, and the texts about them.
 
-use mews_cluster::{effect::SnapshotId, placement::explain::BinarySize};
+use mews_base::size::BinarySize;
+use mews_cluster::effect::SnapshotId;
 use mews_store::block::disk::Space;
 
 use crate::plan;

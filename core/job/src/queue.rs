@@ -12,11 +12,11 @@ use std::{
 use mews_base::{
     backoff::Backoff,
     id::{Position, VersionId},
+    span::format_seconds,
     time::Instant,
 };
 use mews_cluster::{
-    effect::PeerError, flow::Window, node::pace::WorkKind, problem::format_duration, task::Cx,
-    view::OwnTime,
+    effect::PeerError, flow::Window, node::pace::WorkKind, task::Cx, view::OwnTime,
 };
 use mews_domain::{
     clock::{ClockState, assess_clock},
@@ -446,7 +446,7 @@ async fn postpone_entry(
         PeerError::Store(StoreError::Damaged { .. }) => {
             log::error!(
                 "{job:?} failed: {error}; retrying in {}",
-                format_duration(DAMAGED_RETRY_DELAY.as_secs())
+                format_seconds(DAMAGED_RETRY_DELAY.as_secs())
             );
             DAMAGED_RETRY_DELAY
         }
@@ -457,7 +457,7 @@ async fn postpone_entry(
         | PeerError::Outdated
         | PeerError::Syncing => {
             let wait = choose_retry_delay(now, &job);
-            log::debug!("{job:?} postponed by {}: {error}", format_duration(wait.as_secs()));
+            log::debug!("{job:?} postponed by {}: {error}", format_seconds(wait.as_secs()));
             wait
         }
         PeerError::Malformed
@@ -468,7 +468,7 @@ async fn postpone_entry(
         | PeerError::Disk(_) => {
             log::error!(
                 "{job:?} failed: {error}; retrying in {}",
-                format_duration(RETRY_DELAY.as_secs())
+                format_seconds(RETRY_DELAY.as_secs())
             );
             RETRY_DELAY
         }

@@ -8,14 +8,13 @@
 
 use std::sync::Arc;
 
-use mews_base::span;
+use mews_base::{size::RoundSize, span};
 use mews_cluster::{
     effect::PeerError,
     node::{
         control,
         turnover::{Allowance, QuotaHolder},
     },
-    placement::explain::RoundSize,
     quorum::{self, BucketUsage},
     task::Cx,
 };

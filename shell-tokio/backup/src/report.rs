@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use mews_admin_api::api::BackupDeletion;
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{plural::format_count, size::BinarySize, span::spell_duration};
 
 use crate::{
     error::BackupError,
@@ -249,8 +249,8 @@ impl RunReport {
         if self.expired != Expired::default() {
             let Expired { runs, objects, bytes } = self.expired;
             lines.push(format!(
-                "Expired, and deleted for good: {runs} earlier run{}, with {}, {}.",
-                if runs == 1 { "" } else { "s" },
+                "Expired, and deleted for good: {}, with {}, {}.",
+                format_count(runs, "earlier run", "earlier runs"),
                 format_objects(objects),
                 BinarySize(bytes)
             ));
@@ -267,7 +267,7 @@ impl RunReport {
         }
         if self.newly_gone > 0 {
             let newly_gone = format_objects(self.newly_gone);
-            let keep = format_keep(self.keep);
+            let keep = spell_duration(self.keep);
             let keep = if self.deletions.is_empty() { keep } else { format!("at least {keep}") };
             lines.push(format!(
                 "Deleted or changed in the store, and kept for {keep}: {newly_gone}."
@@ -302,7 +302,7 @@ impl RunReport {
 }
 
 pub fn format_objects(count: u64) -> String {
-    format!("{count} object{}", if count == 1 { "" } else { "s" })
+    format_count(count, "object", "objects")
 }
 
 /// Formats the time between two runs: in hours below three days, and otherwise in days.
@@ -310,13 +310,5 @@ pub fn format_pause(pause: Duration) -> String {
     match pause.as_secs() / 3600 {
         hours @ ..72 => format!("{hours} hours"),
         hours => format!("{} days", hours / 24),
-    }
-}
-
-/// Formats `--keep`: as "30 days" for two or more whole days, and otherwise like any duration.
-fn format_keep(keep: Duration) -> String {
-    match (keep.as_secs() / 86_400, keep.as_secs() % 86_400) {
-        (days @ 2.., 0) => format!("{days} days"),
-        _ => mews_base::span::format_duration(keep),
     }
 }

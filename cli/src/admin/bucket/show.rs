@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use mews_admin_api::api::{self, GetBucketInfoResponse, PermissionFlags};
-use mews_cluster::placement::explain::{BinarySize, RoundSize};
+use mews_base::{
+    plural::format_count,
+    size::{BinarySize, RoundSize},
+    span::format_seconds,
+};
 
 use super::{public, site};
 use crate::{
-    admin::value::{
-        format_count, format_duration, format_time, join_or_dash, labelled_row, or_dash, shorten_id,
-    },
+    admin::value::{format_time, join_or_dash, labelled_row, or_dash, shorten_id},
     page::Page,
 };
 
@@ -167,7 +169,7 @@ pub fn format_cors_rule(rule: &api::CorsRuleResponse) -> String {
     let read = some(&rule.expose_header, "exposed headers");
     let max_age = rule
         .max_age_seconds
-        .map(|seconds| format!("; max age {}", format_duration(seconds.try_into().unwrap_or(0))));
+        .map(|seconds| format!("; max age {}", format_seconds(seconds.try_into().unwrap_or(0))));
     format!("{methods} from {origins}{sent}{read}{}", max_age.unwrap_or_default())
 }
 

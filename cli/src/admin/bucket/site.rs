@@ -1,10 +1,11 @@
 //! Formats the website settings of buckets.
 
 use mews_admin_api::api::GetBucketInfoResponse;
+use mews_base::plural::format_count;
 use mews_domain::website::WebsiteRule;
 
 use super::show::display_name;
-use crate::admin::value::{format_count, or_dash};
+use crate::admin::value::or_dash;
 
 /// Whether a bucket is a website, and its documents, without the rules.
 pub fn summarize_website(bucket: &GetBucketInfoResponse) -> String {

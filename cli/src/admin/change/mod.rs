@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 pub use applier::{ChangeApplier, read_secret};
 use mews_admin_api::api::ZoneRedundancy;
-use mews_cluster::placement::explain::RoundSize;
+use mews_base::size::RoundSize;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -9,10 +9,12 @@ use std::{
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::api::NodeResp;
-use mews_base::shell;
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{
+    shell,
+    size::{self, BinarySize},
+};
 use mews_daemon::{
-    config::{self, MeasuredDir, format_capacity, round_capacity},
+    config::{self, MeasuredDir, round_capacity},
     folder::LastStart,
     plan,
 };
@@ -112,7 +114,7 @@ fn show_next_steps(node: &NodeResp, bytes: u64, restart: &str) -> Page {
         .line("Restart the node, which then uses the disk:")
         .line(format!("  {restart}"));
     let Some(capacity) = node.role.as_ref().and_then(|role| role.capacity) else { return page };
-    let capacity = format_capacity(round_capacity(capacity.saturating_add(bytes)));
+    let capacity = size::format_exact(round_capacity(capacity.saturating_add(bytes)));
     page.line("Tell the cluster of the new capacity:")
         .line(format!("  mews node set {} --capacity {capacity}", shorten_id(&node.id)))
         .line("If the old disks are full, move a share of their data to the new one:")

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{api, call, node_names::NodeNames};
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::size::BinarySize;
 use serde_json::json;
 
 use super::{

@@ -12,6 +12,7 @@ use mews_admin_api::{
     call,
     node_names::NodeNames,
 };
+use mews_base::plural::format_count;
 use serde_json::{Value, json};
 
 use super::{
@@ -19,7 +20,7 @@ use super::{
     plan::{Action, Plan, require_destroyed, show_result},
     status::{Cause, describe_accepted, is_deliberate, list_causes},
     trust,
-    value::{as_list, format_count},
+    value::as_list,
 };
 use crate::page::Page;
 

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mews_admin_api::{api::PerNode, call};
-use mews_base::span;
-use mews_cluster::{placement::explain::BinarySize, view::Tuning};
+use mews_base::{size::BinarySize, span};
+use mews_cluster::view::Tuning;
 
 use super::{Variables, fetch_variables, send_variable};
 use crate::{

@@ -4,7 +4,7 @@ use mews_admin_api::{
     api::{DeletionBurst, HistoryEntry, ListHistoryRequest, ListHistoryResponse, UndoRequest},
     call,
 };
-use mews_base::{date, time::Timestamp};
+use mews_base::{date, plural::format_count, time::Timestamp};
 use mews_cluster::history::{ActorKind, EntryKind};
 
 use super::{
@@ -16,7 +16,7 @@ use crate::{
     admin::{
         Client, Failure,
         confirm::{abort, ask_for_line, can_ask},
-        value::{format_count, format_time},
+        value::format_time,
     },
     client::wall_clock,
     page::Page,

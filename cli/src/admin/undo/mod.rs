@@ -20,7 +20,7 @@ pub use args::UndoArgs;
 pub(super) use deletions::subtract_margin;
 use deletions::{Period, UNKNOWN_START};
 use mews_admin_api::api::{UndoPage, UndoRequest, UndoTargetState};
-use mews_base::date;
+use mews_base::{date, plural::format_count};
 use pages::{Printer, Sums, read_pages};
 pub(super) use pause::describe_pause;
 use question::{Answer, confirm_plan};
@@ -31,7 +31,6 @@ use super::{
     Client, Failure, Output,
     confirm::{ask_yes_or_no, can_ask},
     find::fetch_status,
-    value::format_count,
 };
 use crate::{page::Page, terminal::StatusLine};
 

@@ -1,10 +1,9 @@
 //! The lines about the overwrites that an undo leaves in place, and the commands that revert them.
 
 use mews_admin_api::api::{OverwriteHour, UndoRequest, UndoTargetState};
-use mews_base::shell;
+use mews_base::{plural::format_count, shell};
 
 use super::{advice::format_undo, pages::Sums};
-use crate::admin::value::format_count;
 
 const ADVICE: &str = "If you suspect ransomware, open the objects below and run the first command \
                       whose object is damaged, which also reverts later edits and deletions:";

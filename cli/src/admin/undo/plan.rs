@@ -3,15 +3,10 @@
 use mews_admin_api::api::{
     ObjectCount, ReturningObject, UndoGapKind, UndoRequest, UndoTargetState,
 };
-use mews_base::{shell, time::Timestamp};
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{plural::format_count, shell, size::BinarySize, time::Timestamp};
 
 use super::{Mode, advice::format_times, overwrites, pages::Sums};
-use crate::{
-    admin::value::{format_count, format_time},
-    page::Page,
-    times::format_with_age,
-};
+use crate::{admin::value::format_time, page::Page, times::format_with_age};
 
 const QUOTA_ADVICE: &str =
     "Raise it with `mews bucket set-quotas`, or with `mews key set-quotas` for the bucket's owner.";

@@ -1,13 +1,13 @@
 //! The question after a plan. A habitual `y` never widens the period, and never accepts the work of ransomware.
 
 use mews_admin_api::api::{HARMLESS_CHANGES_MAX, UndoRequest};
+use mews_base::plural::format_count;
 
 use super::{Mode, advice::format_undo, pages::Sums, plan::name_contents_at_start};
 use crate::{
     admin::{
         Failure,
         confirm::{abort, ask_for_line, can_ask, require_confirmation},
-        value::format_count,
     },
     page::Page,
     terminal,

@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{size::BinarySize, span::format_seconds};
 use smol::Timer;
 
-use crate::{admin::value::format_duration, terminal::StatusLine};
+use crate::terminal::StatusLine;
 
 /// For the estimate of the remaining time: the requests for one object take about as long as the
 /// transfer of this many bytes.
@@ -80,7 +80,7 @@ impl Progress {
         let per_second = (self.bytes.get() as f64 / elapsed.as_secs_f64().max(0.001)) as u64;
         line += &format!(", {}/s", BinarySize(per_second));
         if let Some(seconds) = self.estimate_seconds_left(elapsed) {
-            line += &format!(", {} left", format_duration(seconds));
+            line += &format!(", {} left", format_seconds(seconds));
         }
         if self.failed.get() > 0 {
             line += &format!(", {} failed", self.failed.get());

@@ -5,7 +5,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{admin::value::format_count, transfer::model::notes::Notes};
+use mews_base::plural::format_count;
+
+use crate::transfer::model::notes::Notes;
 
 const SAMPLE_KEYS_MAX: usize = 10;
 const LISTED_FAILURES_MAX: usize = 1000;

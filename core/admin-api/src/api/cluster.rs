@@ -1,6 +1,6 @@
 //! Answers about the cluster and its nodes.
 
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::size::BinarySize;
 use serde::{Deserialize, Serialize};
 
 use super::{HealthStatus, ProblemSeverity};

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use mews_base::{backoff::Backoff, id::NodeId, seed::Seed, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
-    flow::{Either, either},
+    flow::{Either, either, join_all},
     job::{Job, JobOutcome, JobResult, ResultSlot},
     node::control,
     problem::{self, Subject, code},
@@ -21,7 +21,6 @@ use mews_store::{
 use super::{
     Target,
     acceptances::review_acceptances,
-    join_all,
     memory::{AlertMemory, Channel, Sightings},
     message::Message,
     parse_targets,

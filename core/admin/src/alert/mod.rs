@@ -10,7 +10,12 @@ mod plan;
 mod receipt;
 
 use mews_admin_api::api::{self, ErrorCode};
-use mews_cluster::{alert::Delivery, flow::Window, task::Cx, view::View};
+use mews_cluster::{
+    alert::Delivery,
+    flow::{Window, join_all},
+    task::Cx,
+    view::View,
+};
 use mews_daemon::webhook::{Url, format_authorization};
 use mews_domain::{
     self as domain,
@@ -80,16 +85,6 @@ async fn read_targets(cx: &Cx) -> Result<Vec<Target<'_>>, AdminError> {
         return Err(AdminError::invalid("a node without a role sends no alerts; ask another one"));
     }
     parse_targets(view, &job::read_row(cx, view.node, ALERT_TARGETS.key("")).await?)
-}
-
-async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let mut window = Window::new(futures.len().max(1));
-    let mut outputs = Vec::new();
-    futures.into_iter().for_each(|future| window.push(future));
-    while let Some(output) = window.next().await {
-        outputs.push(output);
-    }
-    outputs
 }
 
 pub(super) async fn list(cx: &Cx) -> Result<Vec<api::AlertTargetResp>, AdminError> {

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use mews_admin_api::{
     api::{GetClusterHealthResponse, SurvivalResp},
     node_names::NodeNames,
-    value::format_duration,
 };
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, plural::format_count, span::format_seconds};
 use mews_cluster::{
     node::{
         copies::Availability,
@@ -220,7 +219,7 @@ impl Findings<'_> {
             [(name, None)] => Some(format!("{name} is down")),
             [(name, Some(seen))] => {
                 let seconds = status.now.wall.0.saturating_sub(seen.0) / 1000;
-                Some(format!("{name} has been down for {}", format_duration(seconds)))
+                Some(format!("{name} has been down for {}", format_seconds(seconds)))
             }
             [(one, _), (other, _)] => Some(format!("{one} and {other} are down")),
             many if dead_zones.is_empty() => Some(format!("{} nodes are down", many.len())),
@@ -308,8 +307,4 @@ fn describe_healthy(
         text += &format!(". Requests to {names} fail for lack of connections to other nodes");
     }
     text
-}
-
-fn format_count(count: u64, one: &str, many: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
 }

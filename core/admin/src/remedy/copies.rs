@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use mews_admin_api::node_names::NodeNames;
-use mews_base::id::NodeId;
+use mews_base::{
+    id::NodeId,
+    plural::format_count,
+    size::{BinarySize, RoundSize},
+};
 use mews_cluster::{
     flow::{Either, either},
     node::{
@@ -11,7 +15,7 @@ use mews_cluster::{
         status::Status,
     },
     placement::{
-        explain::{BinarySize, LayoutPlan, NodePlan, RoundSize},
+        explain::{LayoutPlan, NodePlan},
         layout::REPLICATION_MAX,
         lineage::{ApplyError, Draft},
     },
@@ -26,7 +30,7 @@ use crate::{error::AdminError, kept, space, usage};
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn format_copies(copies: u16) -> String {
-    if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
+    format_count(copies, "copy", "copies")
 }
 
 /// Refuses a change while the sides of a fork would not follow it, or before the first layout.
@@ -152,7 +156,7 @@ pub(crate) fn describe_outcome(
 ) -> Vec<String> {
     let stores = plan.nodes.iter().filter(|node| node.partitions() > 0);
     let nodes: Vec<NodeId> = stores.map(|node| node.node).collect();
-    let zones = if plan.zones == 1 { "1 zone".to_owned() } else { format!("{} zones", plan.zones) };
+    let zones = format_count(plan.zones, "zone", "zones");
     let room = match space::estimate_room(status, plan, reusing) {
         Some(bytes) => format!(", with room for {} of new data", BinarySize(bytes)),
         None => "; `mews stats` shows the room for new data".to_owned(),

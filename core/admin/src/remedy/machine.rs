@@ -1,11 +1,15 @@
 //! The question about a node that is not connected.
 
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
-use mews_base::{id::NodeId, level::FULL_STOP_ADVICE, span};
+use mews_base::{
+    id::NodeId,
+    level::FULL_STOP_ADVICE,
+    span::{self, format_seconds},
+};
 use mews_cluster::{
     node::status::Status,
     placement::trackers::Step,
-    problem::{Problem, Question, code, format_duration, format_id, format_ids},
+    problem::{Problem, Question, code, format_id, format_ids},
 };
 
 use super::{
@@ -78,7 +82,7 @@ fn describe_absence(status: &Status, node: NodeId) -> String {
     let mut summary = match known.and_then(|it| it.last_seen) {
         Some(seen) => {
             let seconds = status.now.wall.0.saturating_sub(seen.0) / 1000;
-            format!("{name} has been unreachable for {}.", format_duration(seconds))
+            format!("{name} has been unreachable for {}.", format_seconds(seconds))
         }
         None => format!("{name} is unreachable."),
     };
@@ -200,7 +204,7 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
         Some(left) => format!(
             "It is off on purpose and will not trigger an alert for another {}. If it is gone for \
              good, run `mews fix`.",
-            format_duration(left.as_secs())
+            format_seconds(left.as_secs())
         ),
         None => {
             format!("{reconnect} If it is gone for good or has a new address, run `mews fix`.")

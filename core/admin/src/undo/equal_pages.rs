@@ -7,11 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Hash, NodeId};
-use mews_cluster::{effect::PeerError, flow::BoxFuture, quorum, task::Cx};
+use mews_cluster::{
+    effect::PeerError,
+    flow::{BoxFuture, join_all},
+    quorum,
+    task::Cx,
+};
 use mews_domain::undo::source::SnapshotSource;
 use mews_store::{Answer, ListQuery, Read};
-
-use super::listing::join_all;
 
 #[derive(Clone, Copy)]
 pub(super) enum ListSource<'a> {

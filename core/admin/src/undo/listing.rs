@@ -15,7 +15,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    flow::{self, BoxFuture},
+    flow::{self, BoxFuture, join_all},
     task::Cx,
     view::View,
 };
@@ -278,17 +278,6 @@ fn describe_failure(snapshot: &SnapshotSource, error: &PeerError) -> String {
         return format!("its snapshot {name} no longer exists");
     }
     format!("cannot read its snapshot {name}: {error}")
-}
-
-/// The outputs in the order of the futures.
-pub(super) async fn join_all<T>(futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
-    let mut window = flow::Window::new(futures.len().max(1));
-    futures.into_iter().for_each(|future| window.push(future));
-    let mut outputs = Vec::new();
-    while let Some(output) = window.next().await {
-        outputs.push(output);
-    }
-    outputs
 }
 
 /// The rows of each list. `slowest_rate` is that of the slowest incoming line, in bytes per second. Each page costs several

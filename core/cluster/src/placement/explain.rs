@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::id::NodeId;
+use mews_base::{
+    id::NodeId,
+    plural::format_count,
+    size::{BinarySize, RoundSize},
+};
 
 use super::{
     layout::{Layout, Role},
@@ -108,14 +112,13 @@ impl std::fmt::Display for LayoutPlan {
     /// The plan for people, in several lines: capacity, movement, failures survived, and a line for each node.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let copies = self.partitions * u64::from(self.replication);
-        let counted = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
         let copy = if self.replication == 1 { "replica" } else { "replicas" };
         writeln!(
             f,
             "Version {}: {} {copy} in {}; {} partitions of up to {}.",
             self.version,
             self.replication,
-            counted(self.zones, "zone"),
+            format_count(self.zones, "zone", "zones"),
             self.partitions,
             BinarySize(self.partition_size.1),
         )?;
@@ -142,8 +145,8 @@ impl std::fmt::Display for LayoutPlan {
             (self.tolerance.data, "no data is lost", "loses some data"),
         ];
         for (ToleratedFailures { zones, nodes }, still, or_else) in kinds {
-            let any_zones = counted(zones, "zone");
-            let any_nodes = counted(nodes, "node");
+            let any_zones = format_count(zones, "zone", "zones");
+            let any_nodes = format_count(nodes, "node", "nodes");
             match (zones, nodes) {
                 (0, 0) => writeln!(f, "The failure of one node {or_else}.")?,
                 (0, _) => writeln!(f, "With any {any_nodes} down, but no whole zone, {still}.")?,
@@ -198,55 +201,6 @@ impl std::fmt::Display for LayoutPlan {
             writeln!(f)?;
         }
         Ok(())
-    }
-}
-
-/// A number of bytes, for people: three digits and a binary unit. Rounded down, so that no capacity is overstated.
-pub struct BinarySize(pub u64);
-
-impl std::fmt::Display for BinarySize {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-        let unit = (self.0.max(1).ilog2() / 10) as usize;
-        let whole = self.0 >> (10 * unit);
-        let rest = self.0 - (whole << (10 * unit));
-        let text = if unit == 0 || whole >= 100 {
-            format!("{whole} {}", UNITS[unit])
-        } else {
-            let tenths = (u128::from(rest) * 10) >> (10 * unit);
-            format!("{whole}.{tenths} {}", UNITS[unit])
-        };
-        f.pad(&text)
-    }
-}
-
-/// A size that an operator has chosen, in the unit that was probably given: `20 GB` or `512 GiB`, and not `18.6 GiB`.
-pub struct RoundSize(pub u64);
-
-impl std::fmt::Display for RoundSize {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        const UNITS: [(u64, &str); 2] = [(1000, "B"), (1024, "iB")];
-        const PREFIXES: [(u32, &str); 6] =
-            [(6, "E"), (5, "P"), (4, "T"), (3, "G"), (2, "M"), (1, "k")];
-        for (base, end) in UNITS {
-            for (power, prefix) in PREFIXES {
-                let unit = u128::from(base).pow(power);
-                let hundredths = (u128::from(self.0) * 100 + unit / 2) / unit;
-                // Capacities are rounded to whole partitions.
-                let exact = hundredths * unit / 100;
-                let fits = (100..u128::from(base) * 100).contains(&hundredths)
-                    && u64::try_from(exact).is_ok();
-                if fits && exact.abs_diff(self.0.into()) <= exact / 1_000_000 {
-                    let whole = hundredths / 100;
-                    let rest = format!("{:02}", hundredths % 100);
-                    let rest = rest.trim_end_matches('0');
-                    let prefix = if base == 1024 { &prefix.to_uppercase() } else { prefix };
-                    let point = if rest.is_empty() { "" } else { "." };
-                    return f.pad(&format!("{whole}{point}{rest} {prefix}{end}"));
-                }
-            }
-        }
-        BinarySize(self.0).fmt(f)
     }
 }
 
@@ -322,22 +276,5 @@ fn compute_fault_tolerance(layout: &Layout) -> FaultTolerance {
         writes: failures(quorums.write),
         reads: failures(quorums.read),
         data: failures(1),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_size_is_shown_in_the_unit_that_was_given() {
-        for text in ["500 GB", "1.5 TB", "20 GB", "512 GiB", "1.25 TiB", "4 KiB", "1 kB", "1 TiB"] {
-            let bytes = mews_base::size::parse(text).expect("a size");
-            assert_eq!(RoundSize(bytes).to_string(), text);
-        }
-        // Rounded to 256 partitions.
-        assert_eq!(RoundSize(500_000_000_000 / 256 * 256 - 256).to_string(), "500 GB");
-        assert_eq!(RoundSize(123_456_789).to_string(), "117 MiB");
-        assert_eq!(RoundSize(12).to_string(), "12 B");
     }
 }

@@ -221,17 +221,6 @@ pub fn join_some(items: &[String]) -> String {
     }
 }
 
-/// A duration in one suitable unit, rounded.
-pub fn format_duration(seconds: u64) -> String {
-    let (unit, name) = match seconds {
-        0..120 => (1, "s"),
-        120..7200 => (60, "min"),
-        7200..172_800 => (3600, "h"),
-        _ => (86_400, "d"),
-    };
-    format!("{} {name}", seconds.saturating_add(unit / 2) / unit)
-}
-
 /// Replaces this node's problems of one code. They last until the next report, or the end of the process.
 pub async fn report(cx: &Cx, code: Code, problems: impl IntoIterator<Item = Problem>) {
     let command = control::ReportProblems(code, problems.into_iter().collect());

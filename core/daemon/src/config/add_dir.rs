@@ -1,5 +1,6 @@
 //! Adds a directory to `data_dir` in the text of a configuration file, for `mews disk add`.
 
+use mews_base::size;
 use mews_cluster::options::ValueType;
 use mews_store::block::files::DataDir;
 use toml::de::DeTable;
@@ -71,7 +72,7 @@ fn format_line(dir: &DataDir) -> Option<String> {
     Some(if dir.read_only {
         format!("  {{ {path}read_only = true }},\n")
     } else {
-        format!("  {{ {path}capacity = \"{}\" }},\n", format_capacity(dir.capacity))
+        format!("  {{ {path}capacity = \"{}\" }},\n", size::format_exact(dir.capacity))
     })
 }
 
@@ -79,22 +80,6 @@ fn format_line(dir: &DataDir) -> Option<String> {
 pub fn round_capacity(bytes: u64) -> u64 {
     let unit = 10_u64.pow(bytes.checked_ilog10().unwrap_or(0).saturating_sub(2));
     bytes / unit * unit
-}
-
-/// One word that stands for exactly this size.
-pub fn format_capacity(bytes: u64) -> String {
-    const UNITS: [(u64, &str); 6] = [
-        (1 << 40, "TiB"),
-        (1_000_000_000_000, "T"),
-        (1 << 30, "GiB"),
-        (1_000_000_000, "G"),
-        (1 << 20, "MiB"),
-        (1_000_000, "M"),
-    ];
-    match UNITS.into_iter().find(|(unit, _)| bytes.is_multiple_of(*unit)) {
-        Some((unit, name)) => format!("{}{name}", bytes / unit),
-        None => bytes.to_string(),
-    }
 }
 
 #[cfg(test)]

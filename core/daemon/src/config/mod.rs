@@ -24,7 +24,7 @@ mod webhooks;
 use core::{net::SocketAddr, time::Duration};
 use std::fmt;
 
-pub use add_dir::{MeasuredDir, add_data_dir, format_capacity, round_capacity};
+pub use add_dir::{MeasuredDir, add_data_dir, round_capacity};
 pub use copy::{CompletedFile, complete_file, list_uncopied};
 pub use environment::apply_environment;
 use ipnet::IpNet;

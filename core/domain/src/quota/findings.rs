@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mews_base::{id::BucketId, time::Timestamp};
+use mews_base::{id::BucketId, size::RoundSize, time::Timestamp};
 use mews_cluster::{
     node::turnover::QuotaHolder,
-    placement::explain::RoundSize,
     problem::{Problem, Subject, code, fill},
     quorum::BucketUsage,
 };

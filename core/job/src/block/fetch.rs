@@ -12,12 +12,11 @@ mod sources;
 use std::{sync::OnceLock, time::Duration};
 
 use failure::{FailureReason, RetryTrigger};
-use mews_base::{backoff::Backoff, id::Hash, time::Timestamp};
+use mews_base::{backoff::Backoff, id::Hash, span::format_seconds, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     flow::{Either, either},
     node::{control, pace::WorkKind},
-    problem::format_duration,
     quorum,
     task::{Cx, Reason},
     view::View,
@@ -338,7 +337,7 @@ impl FetchRun<'_> {
         log::log!(
             level,
             "cannot fetch block {block}: {reason}; retrying in {}",
-            format_duration(wait.as_secs())
+            format_seconds(wait.as_secs())
         );
         let row = BlockErrorRow {
             errors,

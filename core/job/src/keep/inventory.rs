@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, size::BinarySize};
 use mews_cluster::{
     effect::PeerError,
     node::pace::WorkKind,
-    placement::explain::BinarySize,
     problem::{self, Subject, code},
     task::Cx,
 };

@@ -1,7 +1,6 @@
 //! The sentences about a refusal. A reason states what the node has seen. A guess is marked as one.
 
-use mews_base::{date::to_iso8601, shell::quote};
-use mews_cluster::problem::format_duration;
+use mews_base::{date::to_iso8601, shell::quote, span::format_seconds};
 
 use super::{
     Refusal,
@@ -63,14 +62,14 @@ pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
         Refusal::WrongClock { dated, now } => format!(
             "The request is dated {}, {} {} this node's clock. The limit is {}.",
             to_iso8601(*dated),
-            format_duration(dated.seconds().abs_diff(now.seconds())),
+            format_seconds(dated.seconds().abs_diff(now.seconds())),
             if dated < now { "behind" } else { "ahead of" },
-            format_duration(SKEW_MAX.as_secs())
+            format_seconds(SKEW_MAX.as_secs())
         ),
         Refusal::SignatureExpired { at, now } => format!(
             "The presigned URL or form expired on {}, {} before this request.",
             to_iso8601(*at),
-            format_duration(now.seconds().saturating_sub(at.seconds()))
+            format_seconds(now.seconds().saturating_sub(at.seconds()))
         ),
         Refusal::KeyExpired { at } => format!("The access key expired on {}.", to_iso8601(*at)),
         Refusal::BucketInHost => "The request lists objects, but its path names no bucket. The \

@@ -37,7 +37,6 @@ use mews_core::{
     trust::KeyringFile,
     view::EncryptionKey,
 };
-use rustix::fs::FlockOperation;
 
 use crate::db::snapshot_reader::open_unchanged;
 use crate::{
@@ -207,7 +206,7 @@ impl StoppedNodes {
     /// Takes a shared lock, which needs no write access.
     fn lock_dir(&mut self, dir: &Path, name: &str) -> Result<(), String> {
         let locked = open_read_only(&dir.join(name)).and_then(|file| {
-            rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared)?;
+            file.try_lock_shared()?;
             Ok(file)
         });
         match if_found(locked) {

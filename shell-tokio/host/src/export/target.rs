@@ -6,7 +6,7 @@ use mews_backup::Folder;
 use mews_core::{
     admin_api::api::BucketRecord,
     daemon::export::{args::ExportArgs, moment::would_fill_disk},
-    placement::explain::BinarySize,
+    size::BinarySize,
 };
 
 use super::{nodes::StoppedNodes, source::ExportSource};

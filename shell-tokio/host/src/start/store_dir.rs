@@ -1,7 +1,7 @@
 //! The daemon's directories and their contents.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, TryLockError},
     io::{Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
@@ -36,7 +36,6 @@ use mews_core::{
     trust::Secret,
     view::EncryptionKey,
 };
-use rustix::fs::FlockOperation;
 
 use crate::{
     clock::Clock,
@@ -403,7 +402,7 @@ pub(super) struct DirLock(pub(super) File);
 
 impl Drop for DirLock {
     fn drop(&mut self) {
-        if let Err(error) = rustix::fs::flock(&self.0, FlockOperation::Unlock) {
+        if let Err(error) = self.0.unlock() {
             log::warn!("cannot unlock a directory: {error}");
         }
     }
@@ -413,9 +412,9 @@ impl Drop for DirLock {
 pub(super) fn try_lock_file(dir: &str, name: &str) -> Result<DirLock, ClaimError> {
     let failed = |error| ClaimError::Unusable(diagnose(dir, &error));
     let mut file = open_private_file(&Path::new(dir).join(name)).map_err(failed)?;
-    if let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        if error != rustix::io::Errno::WOULDBLOCK {
-            return Err(failed(error.into()));
+    if let Err(error) = file.try_lock() {
+        if let TryLockError::Error(error) = error {
+            return Err(failed(error));
         }
         let mut pid = String::new();
         // Only for the message: the other daemon may not have written its PID yet.

@@ -11,7 +11,6 @@ use std::{
 };
 
 use ring::digest;
-use rustix::fs::{FlockOperation, flock};
 
 use crate::programs;
 
@@ -69,7 +68,7 @@ fn fetch_once(kind: &str, pins: &str, fetch: impl Fn(&Path) -> Result<(), String
     let folder = programs::target_dir().join("clients");
     fs::create_dir_all(&folder).expect("a folder under target");
     let lock = File::create(folder.join(format!("{kind}.lock"))).expect("a file under target");
-    flock(&lock, FlockOperation::LockExclusive).expect("a lock on a file of ours");
+    lock.lock().expect("a lock on a file of ours");
     let hash = digest::digest(&digest::SHA256, pins.as_bytes());
     let ready = folder.join(format!("{kind}-{}", &hex::encode(hash)[..16]));
     let complete = ready.join("complete");

@@ -7,8 +7,7 @@ mod rules;
 use count::{Coverage, Tally};
 use document::{StoredRules, build_document, fetch_rules, update_rules};
 use mews_admin_api::{api::GetBucketInfoResponse, call};
-use mews_base::shell;
-use mews_cluster::placement::explain::BinarySize;
+use mews_base::{plural::format_count, shell, size::BinarySize};
 use mews_store::table::lifecycle::LifecycleRule;
 use rules::{Scope, describe_rule, format_days, has_tag_filter};
 use serde_json::{Value, json};
@@ -19,7 +18,6 @@ use super::{
 use crate::{
     admin::{
         Client, Failure, Output, confirm::require_confirmation, find, prefix::warn_of_odd_prefixes,
-        value::format_count,
     },
     page::Page,
     terminal::{self, StatusLine},

@@ -1,9 +1,7 @@
 //! Finds, changes and describes an expiry among the lifecycle rules of a bucket.
 
-use mews_base::{date, shell};
+use mews_base::{date, plural::format_count, shell};
 use mews_store::table::lifecycle::{Expiration, LifecycleRule, Noncurrent, RuleFilter};
-
-use crate::admin::value::format_count;
 
 /// The objects or versions that an expiry deletes. It identifies the expiry, whichever program has written the rule.
 pub struct Scope {

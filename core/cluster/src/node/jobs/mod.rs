@@ -15,6 +15,7 @@ use std::{
 
 use mews_base::{
     id::NodeId,
+    span::format_seconds,
     time::{Instant, Now},
 };
 
@@ -341,7 +342,7 @@ impl Jobs {
             // A peer that has just connected is busy for a moment. The next run is then due at once, and shows whether the
             // failure lasts.
             let level = if wait.as_secs() == 0 { log::Level::Info } else { log::Level::Warn };
-            let wait = crate::problem::format_duration(wait.as_secs());
+            let wait = format_seconds(wait.as_secs());
             log::log!(level, "{} failed; retrying in {wait}", job.name());
         }
     }

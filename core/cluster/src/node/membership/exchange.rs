@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mews_base::{
     id::{ClusterId, NodeId},
     level::Level,
+    span::format_seconds,
     time::{Now, Timestamp},
 };
 use mews_wire::Message;
@@ -417,7 +418,7 @@ impl Membership {
         if skew.abs() > CLOCK_SKEW_MAX_MILLIS
             && before.is_none_or(|before| before.abs() <= CLOCK_SKEW_MAX_MILLIS)
         {
-            let span = crate::problem::format_duration(skew.unsigned_abs() / 1000);
+            let span = format_seconds(skew.unsigned_abs() / 1000);
             let which = if skew > 0 { "ahead of" } else { "behind" };
             // Both nodes notice the difference, and one warning is enough.
             let level = if self.me < peer { log::Level::Warn } else { log::Level::Info };

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, size::BinarySize};
 
 use crate::{
     node::{
         copies::Availability,
         status::{ContactStatus, Status},
     },
-    placement::explain::BinarySize,
     problem::{Code, Problem, Subject, code, format_ids},
     view::Consistency,
 };

@@ -2,20 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use mews_base::rate;
+use mews_base::{rate, size::BinarySize, span::format_seconds};
 use mews_store::block::status::DiskState;
 
 use crate::{
     node::{
-        gossip::DoubtState,
-        gossip::Space,
+        gossip::{DoubtState, Space},
         status::{NodeStatus, Status},
     },
-    placement::explain::BinarySize,
     problem::{
         Problem, Subject, code,
         disk::{describe_errors, describe_hidden_limit, describe_state, report_full_disk},
-        format_duration,
     },
 };
 
@@ -212,7 +209,7 @@ impl CheckedNode<'_> {
         let seconds = self.node.network.fetch_seconds.filter(|seconds| *seconds > 0);
         let estimate = seconds.map(|seconds| {
             let rate = rate::format_rounded(missing.bytes / seconds);
-            format!(" This will take about {} at {rate}.", format_duration(seconds))
+            format!(" This will take about {} at {rate}.", format_seconds(seconds))
         });
         Some(code::MISSING_BLOCKS.report(
             Subject::Node,
@@ -295,7 +292,7 @@ impl CheckedNode<'_> {
     fn find_clock_skew(&self) -> Option<Problem> {
         let skew = self.node.clock_skew.filter(|it| it.unsigned_abs() > CLOCK_SKEW_MAX_MILLIS)?;
         let name = &self.name;
-        let time = format_duration(skew.unsigned_abs() / 1000);
+        let time = format_seconds(skew.unsigned_abs() / 1000);
         let side = if skew > 0 { "ahead of" } else { "behind" };
         Some(code::CLOCK_SKEW.report(
             Subject::Node,
