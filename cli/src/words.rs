@@ -64,7 +64,7 @@ pub fn parse_args(program: &str, words: Vec<String>) -> Result<TopLevel, EarlyEx
 
 /// The text of `mews --help`.
 pub fn format_help(program: &str) -> String {
-    parse_args(program, vec!["--help".to_owned()]).err().map(|exit| exit.output).unwrap_or_default()
+    parse_args(program, vec!["--help".to_owned()]).err().map_or_default(|exit| exit.output)
 }
 
 fn is_help(word: &str) -> bool {

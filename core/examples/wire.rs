@@ -83,7 +83,7 @@ fn measure_throughput(aes: bool) -> Result<(), WireError> {
     while done < ROUNDS {
         while sent < ROUNDS && sent - done < IN_FLIGHT_MAX {
             let message = Message { head: Bytes::from_static(b"store"), payload: block.clone() };
-            let timeout = Duration::from_secs(60);
+            let timeout = Duration::from_mins(1);
             match pair.dialer.request(now, Priority::Bulk, message, timeout) {
                 Ok(_) => sent += 1,
                 Err(error) => {

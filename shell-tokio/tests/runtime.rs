@@ -5,6 +5,7 @@
 mod runtime;
 
 use std::{
+    assert_matches,
     pin::pin,
     task::{Context, Waker},
 };
@@ -32,5 +33,5 @@ fn work_that_panics_is_a_disk_error() {
 
     let outcome: Result<(), _> =
         executor.block_on(runtime.run_blocking(|| panic!("a planted bug")));
-    assert!(matches!(outcome, Err(PeerError::Disk(_))), "{outcome:?}");
+    assert_matches!(outcome, Err(PeerError::Disk(_)));
 }

@@ -142,7 +142,7 @@ pub(super) fn connect_at(client: &Client, node: &str, text: &str) -> Result<Outp
     let addresses = [address.clone()];
     let json = client.post(call::ConnectClusterNodes, &addresses)?;
     let answer = json.parse()?.into_iter().next();
-    match answer.map(|it| (it.node, it.error)).unwrap_or_default() {
+    match answer.map_or_default(|it| (it.node, it.error)) {
         (Some(found), _) if found == node => {
             let line = format!("Connected to {} at {address}.", names.get(node));
             Ok(Output::with_line(json, line))

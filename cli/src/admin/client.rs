@@ -29,7 +29,7 @@ use crate::{
 const BODY_MAX: usize = 64 << 20;
 
 /// A layout plan for a hundred nodes takes some seconds, a snapshot of a large database minutes.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Names and values, not encoded.
 type Query<'a> = [(&'a str, &'a str)];
@@ -151,7 +151,7 @@ impl Client {
         }
         // The token may lack this call. Then the IDs stay, which identify the nodes as well.
         let status = || self.fetch(call::GetClusterStatus, &[]);
-        let fetch_names = || status().map(|it| NodeNames::from_answer(&it)).unwrap_or_default();
+        let fetch_names = || status().map_or_default(|it| NodeNames::from_answer(&it));
         self.node_names.get_or_init(fetch_names).replace_ids(text)
     }
 
@@ -215,7 +215,7 @@ impl Client {
         headers.extend(body.map(|_| ("content-type", "application/json")));
         let is_change = call.is_change(body.unwrap_or(&Value::Null));
         let if_unanswered = if is_change { Outcome::Unknown(call) } else { Outcome::Unchanged };
-        let body = body.map(Value::to_string).unwrap_or_default();
+        let body = body.map_or_default(Value::to_string);
         let response =
             self.exchange(call.method().name(), target, &headers, &body, if_unanswered)?;
         let outcome = if is_outcome_open(&response) { if_unanswered } else { Outcome::Unchanged };
@@ -312,7 +312,7 @@ impl Client {
     fn request_error(&self, reason: impl Display) -> Failure {
         let at = self.url();
         let url_file = self.url.file.as_ref();
-        let source = url_file.map(|path| format!(" (from {})", path.display())).unwrap_or_default();
+        let source = url_file.map_or_default(|path| format!(" (from {})", path.display()));
         Failure::Failed(format!("the Admin API at {at}{source}: {reason}"))
     }
 

@@ -18,7 +18,7 @@ use crate::page::Page;
 )]
 pub struct ConsoleArgs {}
 
-const LINK_LIFETIME: Duration = Duration::from_secs(300);
+const LINK_LIFETIME: Duration = Duration::from_mins(5);
 
 /// The name by which the console recognises the token, and deletes it after use.
 const LINK_TOKEN_NAME: &str = "console link";

@@ -29,12 +29,14 @@ fn format_expiry_time(now: SystemTime, valid: Duration) -> Result<String, Failur
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn expiry_time_is_now_plus_lifetime_and_rejects_overflow() {
-        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_767_225_600);
-        let day = Duration::from_secs(86_400);
+        let now = SystemTime::UNIX_EPOCH + Duration::from_hours(20454 * 24);
+        let day = Duration::from_hours(24);
         assert_eq!(format_expiry_time(now, 30 * day).ok().as_deref(), Some("2026-01-31T00:00:00Z"));
         assert!(format_expiry_time(now, Duration::from_secs(u64::MAX)).is_err());
         assert!(format_expiry_time(now, 366 * 10_000 * day).is_err());
@@ -42,7 +44,7 @@ mod tests {
 
     #[test]
     fn expires_in_and_never_expires_are_exclusive() {
-        assert!(matches!(to_expiration(None, true), Ok(None)));
+        assert_matches!(to_expiration(None, true), Ok(None));
         assert!(to_expiration(Some(Duration::from_secs(1)), true).is_err());
     }
 }

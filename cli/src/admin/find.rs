@@ -146,9 +146,8 @@ fn require_unique<'a>(
         [] => {
             let names = all.iter().flat_map(|it| it.names.iter().map(String::as_str));
             let meant = spelling::find_suggestion(names, wanted);
-            let meant = meant
-                .map(|name| format!(" Did you mean {}?", terminal::escape(name)))
-                .unwrap_or_default();
+            let meant =
+                meant.map_or_default(|name| format!(" Did you mean {}?", terminal::escape(name)));
             Err(Failure::Failed(format!(
                 "no {} matches {wanted}.{meant} See `{}`",
                 kind.singular, kind.list_command
@@ -368,6 +367,8 @@ fn take_only_answer(client: &Client, answers: &Value) -> Result<Value, Failure> 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn sample_items() -> Vec<NamedItem> {
@@ -396,7 +397,7 @@ mod tests {
             ("m", "22cc"),
         ] {
             let found = by_prefix(BUCKETS, &sample_items(), wanted).map(|it| it.id.clone());
-            assert!(matches!(&found, Ok(found) if found == id), "{wanted}: {found:?}");
+            assert_matches!(&found, Ok(found) if found == id, "{wanted}: {found:?}");
         }
     }
 
@@ -420,7 +421,7 @@ mod tests {
     fn destructive_commands_need_a_full_name_or_id_prefix() {
         for (wanted, id) in [("music", "22cc"), ("22", "22cc"), ("pictures", "11aa")] {
             let found = by_full_name(BUCKETS, &sample_items(), wanted).map(|it| it.id.clone());
-            assert!(matches!(&found, Ok(found) if found == id), "{wanted}: {found:?}");
+            assert_matches!(&found, Ok(found) if found == id, "{wanted}: {found:?}");
         }
         let Err(Failure::Failed(text)) = by_full_name(BUCKETS, &sample_items(), "mus") else {
             panic!("found")

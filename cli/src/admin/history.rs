@@ -111,7 +111,7 @@ fn format_failure(entry: &api::HistoryEntry, failure: &str) -> String {
         return format!("failed ({failure})");
     }
     let command = call::Call::from_name(&entry.operation).and_then(call::Call::check_command);
-    let check = command.map(|command| format!("; see `mews {command}`")).unwrap_or_default();
+    let check = command.map_or_default(|command| format!("; see `mews {command}`"));
     format!("failed ({failure}), but may have taken effect{check}")
 }
 

@@ -104,6 +104,8 @@ fn split_query_and_body(call: Call, document: Option<Value>) -> Result<RequestPa
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::*;
@@ -149,10 +151,8 @@ mod tests {
     fn body_for_a_call_without_one_is_a_usage_error() {
         let refused =
             split_query_and_body(Call::RevertClusterLayout, Some(json!({ "version": 2 })));
-        assert!(matches!(refused, Err(Failure::Usage(text)) if text.contains("takes no body")));
+        assert_matches!(refused, Err(Failure::Usage(text)) if text.contains("takes no body"));
         let refused = split_query_and_body(Call::GetClusterStatus, Some(json!([])));
-        assert!(
-            matches!(refused, Err(Failure::Usage(text)) if text.contains("does not accept this body"))
-        );
+        assert_matches!(refused, Err(Failure::Usage(text)) if text.contains("does not accept this body"));
     }
 }

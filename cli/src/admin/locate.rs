@@ -226,7 +226,7 @@ fn parse_url(Sourced { value, file }: Sourced<String>) -> Result<Sourced<ServerU
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{assert_matches, fs};
 
     use super::*;
 
@@ -253,7 +253,7 @@ mod tests {
             assert_eq!(parse(text).expect(text).to_string(), url);
         }
         for wrong in ["store.example:9003", "192.0.2.1:9003", "localhost:1@store.example", "9003"] {
-            assert!(matches!(parse(wrong), Err(Failure::Usage(_))), "{wrong}");
+            assert_matches!(parse(wrong), Err(Failure::Usage(_)), "{wrong}");
         }
     }
 
@@ -262,7 +262,7 @@ mod tests {
         let parse = |text: &str| parse_url(Sourced::given(text.to_owned())).map(|url| url.value);
         assert_eq!(parse("HTTPS://Store.example/\n").unwrap().to_string(), "https://store.example");
         for wrong in ["", ":9", "h:x", "h:65536", "[::1", "::1", "h/v2", "h?a", "u@h", "h\r\na"] {
-            assert!(matches!(parse(&format!("http://{wrong}")), Err(Failure::Usage(_))), "{wrong}");
+            assert_matches!(parse(&format!("http://{wrong}")), Err(Failure::Usage(_)), "{wrong}");
         }
     }
 

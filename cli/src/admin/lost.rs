@@ -13,7 +13,7 @@ use super::{Client, Failure, Output, follow_pages, wait::ProgressPrinter};
 use crate::terminal;
 
 /// A page may have objects of terabytes.
-pub const PAGE_TIMEOUT: Duration = Duration::from_secs(3600);
+pub const PAGE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// List the objects and versions whose data is not on any reachable node.
 #[derive(FromArgs, ArgsInfo, Debug)]

@@ -7,9 +7,9 @@ use crate::terminal;
 
 /// The prefix without a scheme, a leading slash and the bucket's name, up to its first wildcard.
 pub fn simplify_prefix<'a>(bucket: &str, prefix: &'a str) -> &'a str {
-    let path = prefix.strip_prefix("s3://").unwrap_or(prefix);
+    let path = prefix.trim_prefix("s3://");
     let path = path.trim_start_matches("./").trim_start_matches('/');
-    let key = path.strip_prefix(&format!("{bucket}/")).unwrap_or(path);
+    let key = path.trim_prefix(&format!("{bucket}/"));
     key.split('*').next().unwrap_or_default()
 }
 

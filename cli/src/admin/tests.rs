@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     io::{Read, Write},
     net::TcpListener,
 };
@@ -334,12 +335,12 @@ fn server_errors_and_truncated_responses_are_reported() {
         "HTTP/1.1 400 Bad Request\r\ncontent-length: 40\r\n\r\n{\"message\": \"no, that is wrong\"";
     let (client, server) = serve_once(answer);
     let error = run_status(&client, &Default::default(), false).expect_err("cut off");
-    assert!(matches!(error, Failure::Failed(text) if text.contains("truncated")));
+    assert_matches!(error, Failure::Failed(text) if text.contains("truncated"));
     server.join().expect("served");
     let answer = "HTTP/1.1 400 Bad Request\r\ncontent-length: 17\r\n\r\n{\"message\": \"no\"}";
     let (client, server) = serve_once(answer);
     let error = run_status(&client, &Default::default(), false).expect_err("refused");
-    assert!(matches!(error, Failure::Api { status: 400, message, .. } if message == "no (400)"));
+    assert_matches!(error, Failure::Api { status: 400, message, .. } if message == "no (400)");
     server.join().expect("served");
 }
 

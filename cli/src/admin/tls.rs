@@ -25,7 +25,7 @@ const WAITING_MESSAGE: &str = "Waiting for the authority. Ctrl-C does not stop t
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Longer than two orders, one for each kind of challenge.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(600);
+const RENEWAL_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// After the first failure, the daemon soon tries the other kind of challenge. A longer delay means that both failed.
 const RETRY_WAIT_MAX_SECS: u64 = 30;

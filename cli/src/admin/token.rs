@@ -199,7 +199,7 @@ const COLUMNS: [&str; 5] = ["token", "name", "created", "expires", "scope"];
 fn list_cells(token: GetAdminTokenInfoResponse) -> [String; 5] {
     let created = format_time(&token.created.unwrap_or_default());
     let expiry = format_expiry(&token.expiration, token.expired);
-    let parent = token.parent.map(|parent| format!(" (ends with {parent})")).unwrap_or_default();
+    let parent = token.parent.map_or_default(|parent| format!(" (ends with {parent})"));
     [or_dash(token.id), token.name + &parent, created, expiry, token.scope.join(", ")]
 }
 
@@ -212,6 +212,8 @@ fn show_created_token(token: CreateAdminTokenResponse) -> Page {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::{Value, json};
 
     use super::*;
@@ -258,6 +260,6 @@ a1b2   monitoring                            2026-11-30T01:02:03Z  never    GetC
     fn scope_parses_comma_separated_calls() {
         assert_eq!(parse_scope("A, B,").unwrap(), ["A", "B"]);
         assert_eq!(parse_scope("*").unwrap(), ["*"]);
-        assert!(matches!(parse_scope(" , "), Err(Failure::Usage(_))));
+        assert_matches!(parse_scope(" , "), Err(Failure::Usage(_)));
     }
 }

@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn invalid_duration_error_gives_examples() {
-        assert_eq!(parse_duration("1d 12h"), Ok(Duration::from_secs(36 * 3600)));
+        assert_eq!(parse_duration("1d 12h"), Ok(Duration::from_hours(36)));
         assert!(
             parse_duration("soon")
                 .is_err_and(|reason| reason.contains("invalid duration `soon`; examples"))

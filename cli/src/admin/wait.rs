@@ -284,6 +284,8 @@ fn format_repair_progress(answer: &WorkersByNode, name: &str) -> Option<String> 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::{Value, json};
 
     use mews_admin_api::api::ScrubAction;
@@ -316,10 +318,10 @@ mod tests {
     fn a_repair_is_complete_only_if_every_node_has_answered_and_left_nothing() {
         let worker = json!({ "name": "repair", "unrepaired": { "rebalance": "23 blocks" } });
         let answer = json!({ "success": { "aa": [worker] }, "error": {} });
-        assert!(matches!(
+        assert_matches!(
             assess_repair(&sample(&answer), RepairType::Tables),
             Ok(WaitStatus::Complete(_))
-        ));
+        );
         let Ok(WaitStatus::Failed(reason)) = assess_repair(&sample(&answer), RepairType::Rebalance)
         else {
             panic!("blocks are left");
@@ -339,11 +341,9 @@ mod tests {
                 RepairType::Blocks,
             )
         };
-        assert!(matches!(judge(3, 0), Ok(WaitStatus::Running(_))));
-        assert!(matches!(judge(0, 3), Ok(WaitStatus::Failed(_))));
-        assert!(
-            matches!(judge(0, 0), Ok(WaitStatus::Complete(words)) if words.contains("complete"))
-        );
+        assert_matches!(judge(3, 0), Ok(WaitStatus::Running(_)));
+        assert_matches!(judge(0, 3), Ok(WaitStatus::Failed(_)));
+        assert_matches!(judge(0, 0), Ok(WaitStatus::Complete(words)) if words.contains("complete"));
     }
 
     #[test]

@@ -421,6 +421,8 @@ impl ObjectReader for ClusterReader<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::client::tests::{response_with_body, start_server};
 
@@ -463,7 +465,7 @@ mod tests {
         let bucket = BucketRecord { id: "1".to_owned(), ..BucketRecord::default() };
         let version = ObjectRecord { key: "a".to_owned(), size: 1, ..ObjectRecord::default() };
         let read = source.open_reader().read_content(&bucket, &version, &mut Vec::new());
-        assert!(matches!(read, Err(ReadError::Failed(_))), "{read:?}");
+        assert_matches!(read, Err(ReadError::Failed(_)));
     }
 
     #[test]
@@ -476,6 +478,6 @@ mod tests {
         for _ in 0..20 {
             assert_eq!(judge(), ReadError::Failed("lost".to_owned()));
         }
-        assert!(matches!(judge(), ReadError::Unreachable(_)));
+        assert_matches!(judge(), ReadError::Unreachable(_));
     }
 }

@@ -101,7 +101,7 @@ fn check_usage(args: &BackupArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{bucket} is in both --turns-over and --protect")));
     }
     // `--keep 30` means 30 seconds. If days were meant, all deleted objects would expire at once.
-    if args.keep.is_some_and(|keep| !keep.is_zero() && keep < Duration::from_secs(3600)) {
+    if args.keep.is_some_and(|keep| !keep.is_zero() && keep < Duration::from_hours(1)) {
         return Err(Failure::usage("--keep must be 0 or at least 1h; example: --keep 30d"));
     }
     Ok(())

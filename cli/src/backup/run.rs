@@ -37,7 +37,7 @@ const DEFAULT_CONNECTIONS: usize = 8;
 const EXIT_RETRY_IS_USELESS: u8 = 3;
 
 /// With `--every`, a run that has ended early is repeated after this time at the latest.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3600);
+const RETRY_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Joins the name of a backup and its `--bucket` options: `laptop:/mnt/usb/mews for photos,docs`.
 const SELECTION_SEPARATOR: &str = " for ";

@@ -142,7 +142,7 @@ impl Fixture {
             connections: SETUP_CONNECTIONS
                 .min(usize::try_from(work.objects).unwrap_or(SETUP_CONNECTIONS)),
             threads: 1,
-            duration: Duration::from_secs(24 * 3600),
+            duration: Duration::from_hours(24),
             count: Some(work.objects),
             objects: 0,
             put_percent: 0,

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How long to wait for answers after the end.
-const GRACE_PERIOD: Duration = Duration::from_secs(60);
+const GRACE_PERIOD: Duration = Duration::from_mins(1);
 
 /// The pause of a connection after an error, so that a server that refuses requests is not flooded.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);

@@ -255,7 +255,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         None => mews_base::span::parse(text),
     };
     let duration = duration.ok_or_else(|| format!("invalid duration {text}; example: 10s"))?;
-    if duration.is_zero() || duration > Duration::from_secs(24 * 3600) {
+    if duration.is_zero() || duration > Duration::from_hours(24) {
         return Err("the duration must be more than 0 and at most one day".to_owned());
     }
     Ok(duration)

@@ -5,7 +5,7 @@ fn durations_are_parsed_within_bounds() {
     assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
     assert_eq!(
         (parse_duration("10"), parse_duration("2m")),
-        (Ok(Duration::from_secs(10)), Ok(Duration::from_secs(120)))
+        (Ok(Duration::from_secs(10)), Ok(Duration::from_mins(2)))
     );
     assert!(
         parse_duration("0").is_err()

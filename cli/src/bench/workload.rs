@@ -94,8 +94,7 @@ impl Workload {
             }
         };
         // With a number of operations, the duration is only an upper limit for any benchmark.
-        let duration =
-            if args.count.is_some() { Duration::from_secs(24 * 3600) } else { args.duration };
+        let duration = if args.count.is_some() { Duration::from_hours(24) } else { args.duration };
         let put_percent = if kind == WorkloadKind::Mixed { args.puts } else { 0 };
         Self { kind, size, connections, threads, duration, count: args.count, objects, put_percent }
     }

@@ -44,7 +44,7 @@ impl ServerUrl {
     pub fn parse(url: &str) -> Option<Self> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let scheme = ["http", "https"].into_iter().find(|known| *known == scheme)?;
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let rest = rest.trim_suffix('/');
         let is_port = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         let (host, port) = rest.rsplit_once(':').filter(|(_, port)| is_port(port)).unzip();
         let host = host.unwrap_or(rest).to_owned();

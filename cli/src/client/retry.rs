@@ -40,7 +40,7 @@ pub async fn back_off(attempts: u32) {
 
 /// Fails if nothing happens for too long.
 async fn with_io_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    with_timeout(Duration::from_secs(60), "no response for 60 seconds", work).await
+    with_timeout(Duration::from_mins(1), "no response for 60 seconds", work).await
 }
 
 /// A connection to a store, for any of its keys and buckets.

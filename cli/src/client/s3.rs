@@ -244,6 +244,8 @@ pub fn wall_clock() -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -253,7 +255,7 @@ mod tests {
         assert_eq!(parse("[::1]:3900"), "http://[::1]:3900");
         assert_eq!(parse("https://s3.example"), "https://s3.example");
         for wrong in ["http://", "http://h/path", "ftp://h"] {
-            assert!(matches!(S3Store::resolve(wrong, ""), Err(Failure::Usage(_))), "{wrong}");
+            assert_matches!(S3Store::resolve(wrong, ""), Err(Failure::Usage(_)), "{wrong}");
         }
         assert_eq!(S3Store::resolve(":9000", "").unwrap().server.authority, "127.0.0.1:9000");
         let endpoint = S3Store::resolve("https://[::1]", "").unwrap().endpoint;

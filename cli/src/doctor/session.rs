@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// How long a presigned URL is valid.
-pub const PRESIGNED_LIFETIME: Duration = Duration::from_secs(60);
+pub const PRESIGNED_LIFETIME: Duration = Duration::from_mins(1);
 
 /// The reason for which a probe cannot continue.
 #[derive(Debug)]

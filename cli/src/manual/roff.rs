@@ -91,7 +91,7 @@ fn format_flag(flag: &FlagInfo<'_>) -> String {
 
 fn format_options<'a>(heading: &str, flags: impl Iterator<Item = &'a FlagInfo<'static>>) -> String {
     let item = |flag: &FlagInfo<'_>| {
-        let short = flag.short.map(|short| format!("\\fB\\-{short}\\fR, ")).unwrap_or_default();
+        let short = flag.short.map_or_default(|short| format!("\\fB\\-{short}\\fR, "));
         format!(".TP\n{short}{}\n{}\n", format_flag(flag), escape_lines(flag.description))
     };
     let items: String = flags.filter(|flag| !flag.hidden).map(item).collect();

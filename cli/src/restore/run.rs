@@ -123,6 +123,8 @@ pub fn advise_runs(dir: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use mews_base::date;
 
     use super::*;
@@ -145,6 +147,6 @@ mod tests {
         ] {
             assert_eq!(parse(text), expected, "{text}");
         }
-        assert!(matches!(parse_choice("2 days ago"), Some(RunChoice::Before(_))));
+        assert_matches!(parse_choice("2 days ago"), Some(RunChoice::Before(_)));
     }
 }

@@ -170,8 +170,7 @@ fn select_buckets(source: &mut Inventory, target: &Inventory, options: &Transfer
 /// shows that all nodes lack one. A wrong yes is safe, because the cluster then refuses each
 /// encrypted copy.
 fn has_encryption_key(client: &Client) -> bool {
-    let status =
-        client.call(call::GetClusterStatus, &[]).map(serde_json::Value::from).unwrap_or_default();
+    let status = client.call(call::GetClusterStatus, &[]).map_or_default(serde_json::Value::from);
     let nodes = as_list(&status["nodes"]);
     let lacks_key = |node: &serde_json::Value| {
         node["encryptionKeys"]["configured"].as_array().is_some_and(Vec::is_empty)

@@ -14,7 +14,7 @@ use crate::admin::{
 
 /// The access key expires after this time, so no import can take longer. A killed import cannot
 /// delete its key, but nobody knows that key's secret.
-const TEMPORARY_KEY_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
+const TEMPORARY_KEY_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 pub struct TemporaryKey<'a> {
     client: &'a Client,

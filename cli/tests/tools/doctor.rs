@@ -81,7 +81,7 @@ fn handle_request(
 
 fn list_objects(query: &str, objects: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
     let prefix = query.split('&').find_map(|pair| pair.strip_prefix("prefix="));
-    let prefix = prefix.map(percent_decode).unwrap_or_default();
+    let prefix = prefix.map_or_default(percent_decode);
     let keys = objects.keys().filter(|key| key.starts_with(&prefix));
     let escaped = |key: &String| key.replace('&', "&amp;").replace('<', "&lt;");
     keys.map(|key| format!("<Contents><Key>{}</Key></Contents>", escaped(key)))

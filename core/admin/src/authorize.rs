@@ -35,7 +35,7 @@ pub(super) const READ_OR_WRITE_OBJECTS: &str = "ReadObjects or WriteObjects";
 
 /// Whether a scope permits `name`, by itself or as a step of something that it names.
 fn is_in_scope(scope: &Scope, name: &str) -> bool {
-    let others = Call::from_name(name).map(Call::other_scopes).unwrap_or_default();
+    let others = Call::from_name(name).map_or_default(Call::other_scopes);
     scope.covers(name)
         || name == Call::GetCurrentAdminTokenInfo.name()
         || (name == READ_OR_WRITE_OBJECTS
@@ -94,7 +94,7 @@ impl AdminPrincipal {
     /// Fails unless the token also permits `name`.
     pub(super) fn check_scope(&self, name: &str) -> Result<(), AdminError> {
         let missing = || AdminError::out_of_scope(format!("this token has no access to {name}"));
-        self.covers(name).then_some(()).ok_or_else(missing)
+        self.covers(name).ok_or_else(missing)
     }
 }
 

@@ -201,8 +201,7 @@ fn describe_gone_node(names: &NodeNames, node: &NodeStatus) -> api::GoneNodeResp
 
 fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::NodeResp {
     let may_be_switched_off = status.may_be_switched_off(node);
-    let last_keys =
-        may_be_switched_off.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
+    let last_keys = may_be_switched_off.map_or_default(|_| status.list_unshared_keys(node));
     let lineage = &status.lineage;
     let role = lineage.role(node.id);
     let space =

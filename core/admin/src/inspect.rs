@@ -80,7 +80,7 @@ async fn describe_version(
         inline: matches!(row.content, Content::Inline(_)),
         size: meta.map(|meta| meta.size),
         etag: meta.map(|meta| meta.etag.clone()),
-        headers: meta.map(|meta| meta.headers.iter().map(header).collect()).unwrap_or_default(),
+        headers: meta.map_or_default(|meta| meta.headers.iter().map(header).collect()),
         blocks,
     })
 }

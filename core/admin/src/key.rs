@@ -26,7 +26,7 @@ use crate::{
 /// The global aliases of existing buckets.
 type BucketAliases = BTreeMap<BucketId, Vec<String>>;
 
-const OVERLAP_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+const OVERLAP_MAX: Duration = Duration::from_hours(366 * 24);
 
 fn parse_settings(update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
     let expiration = row::parse_expiration(update.expiration, update.never_expires)?;

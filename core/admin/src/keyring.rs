@@ -51,10 +51,7 @@ pub(super) async fn save_change(cx: &Cx, command: TrustCommand) -> Result<(), Ad
     control_trust(cx, command).await?;
     let failure =
         "the change is applied, but cannot be saved on the disk of this node; see its log";
-    wait_until(cx, |_, trust| trust.is_saved)
-        .await?
-        .then_some(())
-        .ok_or_else(|| AdminError::internal(failure))
+    wait_until(cx, |_, trust| trust.is_saved).await?.ok_or_else(|| AdminError::internal(failure))
 }
 
 fn includes_connected(status: &Status, nodes: &BTreeSet<NodeId>) -> bool {

@@ -86,7 +86,7 @@ fn describe_layout(
     });
     api::GetClusterLayoutResponse {
         version: layout.map_or(0, |layout| layout.version),
-        roles: layout.map(describe_roles).unwrap_or_default(),
+        roles: layout.map_or_default(describe_roles),
         parameters: describe_parameters(parameters),
         partition_size: layout.map_or(0, Layout::partition_size),
         staged_role_changes: staged_roles.collect(),

@@ -158,7 +158,7 @@ fn write_pressing_problems(page: &mut MetricsPage, status: &Status) {
         *counts.entry((&problem.code, problem.severity, problem.node)).or_default() += 1;
     }
     for ((code, severity, node), count) in counts {
-        let id = node.map(|node| node.to_string()).unwrap_or_default();
+        let id = node.map_or_default(|node| node.to_string());
         page.sample(&family::PRESSING_PROBLEMS, &[code, severity.name(), &id], count);
     }
     let mut away = crate::absence::list_away_nodes(status);
@@ -173,8 +173,8 @@ fn node_labels(lineage: &Lineage, node: &NodeStatus) -> [String; 4] {
     let capacity = role.and_then(|role| role.capacity);
     [
         node.id.to_string(),
-        role.map(|role| role.zone.clone()).unwrap_or_default(),
-        capacity.map(|bytes| bytes.to_string()).unwrap_or_default(),
+        role.map_or_default(|role| role.zone.clone()),
+        capacity.map_or_default(|bytes| bytes.to_string()),
         u8::from(role.is_some() && capacity.is_none()).to_string(),
     ]
 }

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Long enough to begin a download, or to watch the beginning of a video. A player that seeks later needs a new one.
-const TICKET_LIFETIME: Duration = Duration::from_secs(600);
+const TICKET_LIFETIME: Duration = Duration::from_mins(10);
 
 /// The object that a ticket is for.
 #[derive(Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use time::{Date, OffsetDateTime};
 
 use crate::time::Timestamp;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// The last millisecond of the year 9999, the limit of all formats.
 const MAX_MILLIS: u64 = 253_402_300_799_999;

@@ -9,7 +9,7 @@ pub fn parse(text: &str) -> Option<u64> {
         return size::parse(bytes).ok();
     }
     let text = text.trim().replace("bps", "bit").to_ascii_lowercase();
-    let bits = text.strip_suffix("/s").unwrap_or(&text).strip_suffix("bit")?;
+    let bits = text.trim_suffix("/s").strip_suffix("bit")?;
     size::parse(bits).ok().map(|bits| bits / 8)
 }
 

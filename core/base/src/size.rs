@@ -33,7 +33,7 @@ pub fn parse(text: &str) -> Result<u64, String> {
 }
 
 fn parse_unit(unit: &str) -> Option<u64> {
-    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let unit = unit.trim_suffix('b');
     let (prefix, base) = match unit.strip_suffix('i') {
         Some("") => return None,
         Some(prefix) => (prefix, 1024_u64),

@@ -31,7 +31,7 @@ impl Instant {
 pub struct Timestamp(pub u64);
 
 /// A stored time may be this far ahead of a clock without being wrong: clocks differ, and are corrected in small steps.
-const CLOCK_SLACK: Duration = Duration::from_secs(15 * 60);
+const CLOCK_SLACK: Duration = Duration::from_mins(15);
 
 /// The beginning of 2020, which is earlier than every release.
 const PRESENT_MIN: Timestamp = Timestamp(1_577_836_800_000);

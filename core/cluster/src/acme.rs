@@ -6,7 +6,7 @@ use std::{fmt, time::Duration};
 use mews_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// The directory of Let's Encrypt, the default authority.
 pub const LETS_ENCRYPT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";

@@ -91,7 +91,7 @@ mod tests {
                     .map(|at| (at.offset, at.offset + u64::from(at.len)))
                     .collect();
                 spans.sort_unstable();
-                assert!(spans.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{spans:?}");
+                assert!(spans.array_windows().all(|[one, next]| one.1 <= next.0), "{spans:?}");
                 assert!(index.file_len <= 10 * SLOT_ALIGNMENT && index.order.len() <= 10);
             }
             assert_eq!(index.allocate_slot(Hash::of(b"long"), 11 << 14, size, 0), None);

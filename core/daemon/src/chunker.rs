@@ -212,6 +212,8 @@ fn allocate_aligned(bytes: usize) -> BytesMut {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use mews_s3::body::S3BodyDecoder;
 
     use super::*;
@@ -268,13 +270,10 @@ mod tests {
     fn small_bodies_are_inline_and_need_no_permit() {
         for (len, known, piece) in [(1, true, 1), (10, true, 3), (10, false, 100)] {
             let (cuts, permits) = split_body(len, known, piece);
-            assert!(matches!(cuts[..], [Chunk { content: ChunkContent::Inline(_), .. }]), "{len}");
+            assert_matches!(cuts[..], [Chunk { content: ChunkContent::Inline(_), .. }], "{len}");
             assert_eq!(permits, 0);
         }
-        assert!(matches!(
-            split_body(0, true, 1).0[..],
-            [Chunk { content: ChunkContent::None, .. }]
-        ));
+        assert_matches!(split_body(0, true, 1).0[..], [Chunk { content: ChunkContent::None, .. }]);
     }
 
     #[test]
@@ -319,7 +318,7 @@ mod tests {
     #[test]
     fn short_last_block_needs_no_memory_permit() {
         let (cuts, permits) = split_body(105, true, 105);
-        assert!(matches!(cuts[1].content, ChunkContent::Block(_)));
+        assert_matches!(cuts[1].content, ChunkContent::Block(_));
         assert_eq!(permits, 1);
     }
 

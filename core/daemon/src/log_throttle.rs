@@ -11,7 +11,7 @@ use mews_domain::request_log::REFUSED_LOG;
 const KIND_FIELD: &str = "kind";
 
 /// After a line is logged, others of its kind are suppressed for this time.
-const THROTTLE_INTERVAL: Duration = Duration::from_secs(60);
+const THROTTLE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The maximum number of separate kinds, of about 100 bytes each. Further ones count as one kind.
 const KINDS_MAX: usize = 256;

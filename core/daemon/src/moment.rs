@@ -56,7 +56,7 @@ fn parse_period(text: &str) -> Option<(Timestamp, Timestamp)> {
     }
     let (local, zone) = split_zone(text);
     let local = local.trim_end().replacen(' ', "T", 1);
-    let offset = complete_offset(zone.strip_prefix("UTC").unwrap_or(zone));
+    let offset = complete_offset(zone.trim_prefix("UTC"));
     let second = if local.contains('.') { 1 } else { 1000 };
     let endings = [("", second), (":00", 60_000), ("T00:00:00", 86_400_000)];
     endings.into_iter().find_map(|(ending, millis)| {

@@ -31,7 +31,7 @@ impl DataDirOwner {
     }
 
     pub fn to_text(self) -> String {
-        let database = self.database.map(|id| format!(" {id}")).unwrap_or_default();
+        let database = self.database.map_or_default(|id| format!(" {id}"));
         format!("{} {}{database}\n", self.node, self.start_count)
     }
 

@@ -562,7 +562,7 @@ mod tests {
             };
             cluster.run_flow(2, |cx| async move { prepare_store(&cx, options).await })
         };
-        cluster.elapse(Duration::from_secs(60));
+        cluster.elapse(Duration::from_mins(1));
         cluster.set_down(&[0, 1]);
         assert!(start(&mut cluster).is_err(), "nobody can say whether the bucket exists");
         assert_eq!(alias(&cluster, 2), None);

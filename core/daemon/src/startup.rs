@@ -26,7 +26,7 @@ pub enum StartupError {
     /// Another daemon uses the directory.
     #[error(
         "{dir} is in use by another Mews daemon{}. Stop it, or choose another directory.",
-        pid.map(|pid| format!(" (process {pid})")).unwrap_or_default()
+        pid.map_or_default(|pid| format!(" (process {pid})"))
     )]
     Locked {
         dir: String,

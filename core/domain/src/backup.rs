@@ -19,7 +19,7 @@ const PAGE_ROWS: usize = 32;
 pub const NEVER_OVERDUE: u64 = u64::MAX;
 
 /// The allowed time without a success, if the last run has failed and the owner has set none. A nightly run may fail once.
-const FAILING_TIME_MAX: Duration = Duration::from_secs(2 * 24 * 3600);
+const FAILING_TIME_MAX: Duration = Duration::from_hours(2 * 24);
 
 /// The state of a backup after its last reported run. The times are from the clocks of the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,11 +8,11 @@ use mews_http::RequestHead;
 /// The client's address for logs. Empty if a proxy names no valid one.
 pub fn format_client(head: &RequestHead, config: &Config) -> String {
     if config.trusted_proxies.is_some() && head.get("x-forwarded-for").is_some() {
-        return resolve_client(head, config).0.map(|client| client.to_string()).unwrap_or_default();
+        return resolve_client(head, config).0.map_or_default(|client| client.to_string());
     }
     // Every request pays for this, so it does not parse the address.
     let address = head.peer.rsplit_once(':').unwrap_or_default().0.trim_matches(['[', ']']);
-    address.strip_prefix("::ffff:").unwrap_or(address).to_owned()
+    address.trim_prefix("::ffff:").to_owned()
 }
 
 /// The client's address, and whether it uses TLS. A proxy that the configuration names says so in `X-Forwarded-For`

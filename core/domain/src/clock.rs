@@ -25,14 +25,14 @@ const CLOCK_ROW: MetaRow<ClockRow> = MetaRow::new(MetaKey::Clock);
 const WAKE_UP_ROW: MetaRow<WakeUpRow> = MetaRow::new(MetaKey::WakeUp);
 
 /// The uptime after which a clock counts as right without a confirmation. It adds up over restarts.
-const DOUBT_MAX: Duration = Duration::from_secs(24 * 3600);
+const DOUBT_MAX: Duration = Duration::from_hours(24);
 
 /// The interval between writes of the row. Each wakes the disk.
-const SAVE_INTERVAL: Duration = Duration::from_secs(3600);
+const SAVE_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The interval while the clock is in doubt, and after a wake-up. It is shorter, because a restart
 /// loses the uptime since the last write.
-const DOUBT_SAVE_INTERVAL: Duration = Duration::from_secs(600);
+const DOUBT_SAVE_INTERVAL: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ClockRow {

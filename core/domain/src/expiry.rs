@@ -22,13 +22,13 @@ use mews_store::{
 use crate::pager::Pager;
 
 /// A credential that was issued for this time or less is meant to end.
-const SHORT_TERM: Duration = Duration::from_secs(30 * 24 * 3600);
+const SHORT_TERM: Duration = Duration::from_hours(30 * 24);
 
 /// Clients compute the date by their own clocks, so one of exactly 30 days may be a little later.
-const CLIENT_CLOCK_LEAD: Duration = Duration::from_secs(3600);
+const CLIENT_CLOCK_LEAD: Duration = Duration::from_hours(1);
 
 /// The warning lasts this long before the expiry. It lasts as long after it, so that no alert calls the expiry a cure.
-const WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 3600);
+const WARNING_TIME: Duration = Duration::from_hours(14 * 24);
 
 /// A key or a token in a sentence. The console offers text in backticks as a command, so a name must have none.
 pub fn label_credential(id: &str, name: &str) -> String {

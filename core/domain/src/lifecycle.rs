@@ -13,7 +13,7 @@ use mews_store::table::{
 pub const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// Longer than a write takes, and than clocks differ. The tombstone of an expiry is dated back by this time.
-pub const TOMBSTONE_BACKDATING: Duration = Duration::from_secs(600);
+pub const TOMBSTONE_BACKDATING: Duration = Duration::from_mins(10);
 
 /// An object version, delete marker or upload that a rule may remove.
 #[derive(Clone, Copy, Debug)]

@@ -23,7 +23,7 @@ pub const BUCKETS_PER_KEY_MAX: usize = 10_000;
 pub const BUCKETS_PER_QUOTA_MAX: usize = 100;
 
 /// The maximum lifetime of a presigned URL: seven days.
-pub const EXPIRES_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const EXPIRES_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// Whether XML 1.0 allows every character of `text`.
 pub fn is_xml_text(text: &str) -> bool {

@@ -111,7 +111,7 @@ impl EventContext {
             version,
             object: meta.map(|meta| (meta.size, meta.etag.clone())),
             minio_headers: is_minio_arn(&rule.arn)
-                .then(|| meta.map(|meta| meta.headers.clone()).unwrap_or_default()),
+                .then(|| meta.map_or_default(|meta| meta.headers.clone())),
             rule: rule.id.clone(),
             bucket: self.bucket.clone(),
             cause: self.cause.clone(),
@@ -188,7 +188,7 @@ impl Target {
 }
 
 /// How long the replicas remember that an event was delivered. Also covers writes that reach one of them late.
-pub const DELIVERY_RETENTION: Duration = Duration::from_secs(600);
+pub const DELIVERY_RETENTION: Duration = Duration::from_mins(10);
 
 /// Keys are form-encoded, except for their slashes.
 const KEY_ENCODE_SET: &AsciiSet =

@@ -125,7 +125,7 @@ async fn read_versions(
     are_enough: impl Fn(&[ObjectRow]) -> bool,
 ) -> Result<Vec<ObjectRow>, PeerError> {
     let (mut from, until) = key::prefix_range(key::versions_prefix(row_key));
-    let resume = resume.map(|id| key::version(row_key, Some(id))).unwrap_or_default();
+    let resume = resume.map_or_default(|id| key::version(row_key, Some(id)));
     let mut versions = Vec::new();
     loop {
         let read =

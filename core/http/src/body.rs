@@ -223,6 +223,8 @@ fn parse_trailers(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Reads a body from `bytes`, given in pieces of `step`: its data, and the number of bytes after it.
@@ -307,7 +309,7 @@ mod tests {
             "0\r\n\n",
             "1 a\r\n",
         ] {
-            assert!(matches!(read_chunked(text), Err(BodyFault::Malformed(_))), "{text:?}");
+            assert_matches!(read_chunked(text), Err(BodyFault::Malformed(_)), "{text:?}");
         }
         for text in ["", "3", "3\r\n", "3\r\nabc", "3\r\nabc\r\n", "0\r\n", "0\r\nX: y\r\n"] {
             assert_eq!(read_chunked(text), Err(BodyFault::Incomplete), "{text:?}");
@@ -318,11 +320,11 @@ mod tests {
     fn chunk_lines_and_trailers_are_size_limited() {
         let limits = Limits::default();
         let line = format!("1;{}", "x".repeat(limits.chunk_line_bytes));
-        assert!(matches!(read_chunked(&line), Err(BodyFault::Malformed(_))));
+        assert_matches!(read_chunked(&line), Err(BodyFault::Malformed(_)));
         let trailers = format!("0\r\nx: {}", "x".repeat(limits.trailer_bytes));
-        assert!(matches!(read_chunked(&trailers), Err(BodyFault::Malformed(_))));
+        assert_matches!(read_chunked(&trailers), Err(BodyFault::Malformed(_)));
         let trailers = format!("0\r\n{}\r\n", "x: y\r\n".repeat(limits.trailer_count + 1));
-        assert!(matches!(read_chunked(&trailers), Err(BodyFault::Malformed(_))));
+        assert_matches!(read_chunked(&trailers), Err(BodyFault::Malformed(_)));
     }
 
     #[test]

@@ -57,7 +57,7 @@ impl RequestHead {
     pub fn has_http_1_0_hop(&self) -> bool {
         let is_old = |hop: &[u8]| {
             let hop = hop.trim_ascii();
-            hop.strip_prefix(b"HTTP/").unwrap_or(hop).starts_with(b"1.0 ")
+            hop.trim_prefix(b"HTTP/").starts_with(b"1.0 ")
         };
         let mut hops = self.get_all("via").flat_map(|value| value.split(|byte| *byte == b','));
         self.is_http_1_0 || hops.any(is_old)

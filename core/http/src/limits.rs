@@ -56,7 +56,7 @@ impl Default for Limits {
             keep_alive_timeout: Duration::from_secs(130),
             head_timeout: Duration::from_secs(15),
             body_timeout: Duration::from_secs(30),
-            write_timeout: Duration::from_secs(60),
+            write_timeout: Duration::from_mins(1),
             min_progress_bytes: 4 << 10,
             drain_bytes: 64 << 10,
             linger_bytes: 4 << 20,

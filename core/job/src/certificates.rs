@@ -38,9 +38,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::JobOutcome;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 const WEEK: Duration = DAY.saturating_mul(7);
 
 /// How long a node may take for an order. It has three steps at most, and the host gives up each after 90 s.

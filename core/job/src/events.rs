@@ -43,13 +43,13 @@ use crate::{
 };
 
 /// How long it is a replica's turn to deliver an event.
-const TURN_LENGTH: Duration = Duration::from_secs(60);
+const TURN_LENGTH: Duration = Duration::from_mins(1);
 
 /// A delivery does not begin in the last part of a turn. So it has usually ended when another replica takes over.
 const TURN_END_MARGIN: Duration = Duration::from_secs(15);
 
 /// Older events are dropped. By then, a webhook needs a new listing of the bucket anyway.
-const EVENT_AGE_MAX: Duration = Duration::from_secs(3 * 24 * 3600);
+const EVENT_AGE_MAX: Duration = Duration::from_hours(3 * 24);
 
 /// For each webhook.
 const CONCURRENT_DELIVERIES: usize = 16;

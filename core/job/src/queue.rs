@@ -55,10 +55,10 @@ const CONCURRENT_ITEMS: usize = 8;
 const BATCH_BYTES: usize = 2 << 20;
 
 /// Retry delay of a job that could not reach a node, or whose disk failed.
-const RETRY_DELAY: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_mins(1);
 
 /// Retry delay of a job that met a damaged row. A repair may replace the row meanwhile.
-const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(3600);
+const DAMAGED_RETRY_DELAY: Duration = Duration::from_hours(1);
 
 /// Retry delays of a job that belongs to an upload. For example, data of a replaced part stays while the upload
 /// is open.
@@ -68,7 +68,7 @@ const ITEMS_PER_LOG_LINE: u64 = 10_000;
 
 /// A job counts as misdated only if its due time is too late by more than this. Smaller corrections of a clock are
 /// normal.
-const MISDATED_MARGIN: Duration = Duration::from_secs(24 * 3600);
+const MISDATED_MARGIN: Duration = Duration::from_hours(24);
 
 /// A queued job, with the key of its row.
 type QueueEntry = (Vec<u8>, QueueItem);

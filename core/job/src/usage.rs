@@ -84,7 +84,7 @@ impl Measurement<'_> {
         let bucket: Option<BucketRow> = get_row(cx, Table::Bucket, &id.0).await?;
         let mut seen = 0;
         let mut bytes = 0;
-        'sample: for shard in bucket.map(|bucket| bucket.all_shards()).unwrap_or_default() {
+        'sample: for shard in bucket.map_or_default(|bucket| bucket.all_shards()) {
             let range = key::prefix_range(key::shard_prefix(id, shard | Position::VERSIONS_FLAG));
             let mut pager = Pager::local(cx, Table::Object, range);
             while let Some(rows) = pager.next_page().await? {

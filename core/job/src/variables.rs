@@ -26,7 +26,7 @@ const STAMPS_ROW: MetaRow<BTreeMap<String, Stamp>> = MetaRow::new(MetaKey::Varia
 
 type SavedVariables = BTreeMap<String, String>;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 const UNLIMITED: &str = "unlimited";
 const ANY: &str = "any";

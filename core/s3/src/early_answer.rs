@@ -196,7 +196,7 @@ async fn send_result(
             let Body::Full(document) = &response.body else {
                 unreachable!("copies and completions have a document")
             };
-            let root = document.strip_prefix(DECLARATION.as_bytes()).unwrap_or(document);
+            let root = document.trim_prefix(DECLARATION.as_bytes());
             cx.send(document.slice_ref(root)).await?;
             cx.send(Bytes::new()).await?;
             Ok(AnswerState::Complete)

@@ -76,7 +76,7 @@ pub(crate) fn record_deletion(
     error: Option<&S3Error>,
 ) {
     let Some(failure) = name_failure(error) else { return };
-    let detail = &version.map(|version| format!("version {version}")).unwrap_or_default();
+    let detail = &version.map_or_default(|version| format!("version {version}"));
     let kind = EntryKind::Deletion;
     let operation = call.request.op.name();
     record_change(cx, Action { kind, operation, key, detail, failure });

@@ -135,7 +135,7 @@ fn decode_and_check<'a>(document: &'a [u8], root: &str) -> Result<&'a str, S3Err
 }
 
 fn decode_utf8(document: &[u8]) -> Result<&str, S3Error> {
-    let document = document.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(document);
+    let document = document.trim_prefix(b"\xEF\xBB\xBF");
     std::str::from_utf8(document).map_err(|_| malformed_error("not UTF-8"))
 }
 

@@ -64,9 +64,9 @@ pub(crate) const PHASE_OPS: u64 = 60;
 /// The maximum number of days for completing the work that a disaster has left.
 const WORK_DAYS_MAX: u32 = 5;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 impl Disaster {
     pub const ALL: [Self; 20] = [

@@ -14,8 +14,8 @@ use crate::{
     stress::Stress,
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The default number of partitions of a layout.
 const PARTITIONS: usize = 256;

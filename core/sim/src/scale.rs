@@ -33,7 +33,7 @@ const CLIENTS: u64 = 1024;
 const PAGE_KEYS: u64 = 1000;
 
 /// How long an idle cluster is observed: the interval of anti-entropy, so that each node runs it about once.
-const IDLE_PERIOD: Duration = Duration::from_secs(600);
+const IDLE_PERIOD: Duration = Duration::from_mins(10);
 
 /// Messages between nodes, with their bytes. A request and its answer are two messages.
 #[derive(Clone, Copy, Debug)]

@@ -46,7 +46,7 @@ use crate::{
 };
 
 /// The maximum time that a script waits for an event.
-const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
+const SCRIPT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Plays a script with or without a fault. Returns the error found, if any.
 pub(crate) fn run_script(script: Script, seed: u64, fault: Option<PlantedFault>) -> Option<String> {
@@ -164,7 +164,7 @@ fn fetch_blocks_slowly(stress: &mut Stress) -> Result<(), String> {
     stress.members = vec![1];
     // Long enough for the former holder to check several times whether it may drop the data, and to reap it.
     let now = stress.cluster.world.now;
-    stress.run_until(now.after(Duration::from_secs(600)))?;
+    stress.run_until(now.after(Duration::from_mins(10)))?;
     release_effects(stress);
     stress.read_all()
 }
@@ -177,7 +177,7 @@ pub(crate) const REMOVED_QUORUM_RETURNS: Script =
 fn reconnect_removed_quorum(stress: &mut Stress) -> Result<(), String> {
     partition_hosts(stress, &[0, 1], &[2]);
     // Waits for hanging connections to time out.
-    stress.run_until(stress.cluster.world.now.after(Duration::from_secs(60)))?;
+    stress.run_until(stress.cluster.world.now.after(Duration::from_mins(1)))?;
     let written = send_put(stress, 0, TestContent { number: 1_001, len: 21 });
     wait_for_response(stress, written)?;
     let lost = [0, 1].map(|host| stress.cluster.hosts[host].node).to_vec();

@@ -25,10 +25,10 @@ use crate::{
 pub(crate) const STARTUP_WORK_TIME: Duration = Duration::from_secs(320);
 
 /// The maximum time until a node must be idle.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Long enough for orphaned files to be removed.
-pub const LONG_DOWNTIME: Duration = Duration::from_secs(2 * 3600);
+pub const LONG_DOWNTIME: Duration = Duration::from_hours(2);
 
 pub struct SingleNodeSim {
     /// The machine, and the virtual time.

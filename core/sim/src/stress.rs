@@ -46,20 +46,20 @@ use crate::{
 
 /// The maximum time until a healed cluster must have converged: two rounds of anti-entropy, which runs every ten
 /// minutes, their remaining work, and the time for which its results are remembered.
-const CONVERGE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+const CONVERGE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// After this time, all replicas have been synchronised at least once.
-pub(crate) const SYNC_TIME: Duration = Duration::from_secs(15 * 60);
+pub(crate) const SYNC_TIME: Duration = Duration::from_mins(15);
 
 /// After this time, a cluster without a fault serves everything again. A hanging connection times out after 15 s of
 /// silence and is dialled again within a second. After a long outage, the last failing attempt takes at most 10 s, and
 /// the next one follows after at most 30 s, the longest wait. Requests on a hanging connection time out after another
 /// 10 s.
-const RECOVERY_TIME: Duration = Duration::from_secs(60);
+const RECOVERY_TIME: Duration = Duration::from_mins(1);
 
 /// How long all hosts are off in the end. After that, monthly jobs are due, and all remains of crashes are old enough
 /// to be cleaned up.
-pub(crate) const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
+pub(crate) const MONTH: Duration = Duration::from_hours(32 * 24);
 
 /// Idle machines run for this long, and are then suspended for the time below. Otherwise gossip and empty runs of jobs
 /// would be most of a run.

@@ -64,7 +64,7 @@ async fn handle_and_log(
         operation = name,
         millis = cx.now().mono.since(began).as_secs_f64() * 1000.0,
         peer = peer.to_string().as_str();
-        "{name} for {peer}{}", failure.map(|error| format!(": {error}")).unwrap_or_default()
+        "{name} for {peer}{}", failure.map_or_default(|error| format!(": {error}"))
     );
     result
 }

@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
 use super::*;
 use crate::{
@@ -59,13 +59,10 @@ fn peer_request_with_an_outdated_layout_is_refused() {
     let commit =
         |layout| Request::Commit { layout, batch: sample_batch(), vouched: None, request: None };
     let refused = serve_one(single_view(), &commit(0), Bytes::new());
-    assert!(matches!(refused, Err(Reply::Failed(PeerError::Outdated))));
+    assert_matches!(refused, Err(Reply::Failed(PeerError::Outdated)));
     for layout in [1, 2] {
         let served = serve_one(single_view(), &commit(layout), Bytes::new());
-        assert!(
-            matches!(served, Ok(Effect::At(LOCAL_NODE, PeerEffect::Commit(_)))),
-            "newer is fine"
-        );
+        assert_matches!(served, Ok(Effect::At(LOCAL_NODE, PeerEffect::Commit(_))), "newer is fine");
     }
 }
 
@@ -79,7 +76,7 @@ fn recovering_node_refuses_reads_and_accepts_writes() {
         request: None,
     };
     let answer = serve_one(view(), &read, Bytes::new());
-    assert!(matches!(answer, Err(Reply::Failed(PeerError::Syncing))));
+    assert_matches!(answer, Err(Reply::Failed(PeerError::Syncing)));
     let commit = Request::Commit { layout: 1, batch: sample_batch(), vouched: None, request: None };
     assert!(serve_one(view(), &commit, Bytes::new()).is_ok());
 }
@@ -162,7 +159,7 @@ fn unbounded_peer_reads_are_refused() {
         rows(1 << 20),
         Read::Count(vec![Table::Object]),
     ] {
-        assert!(matches!(served(read.clone()), Ok(Effect::At(_, PeerEffect::Read(_)))), "{read:?}");
+        assert_matches!(served(read.clone()), Ok(Effect::At(_, PeerEffect::Read(_))), "{read:?}");
     }
     let keys = Read::Get(vec![(Table::Object, vec![1]); 10_001]);
     let counts = Read::Recount(RecountQuery::Position(Position(1)));
@@ -170,7 +167,7 @@ fn unbounded_peer_reads_are_refused() {
         [scan(usize::MAX), hashes(usize::MAX), ranges(u64::MAX), rows(usize::MAX), keys, counts];
     for read in many.into_iter().chain([Read::Compare(cut)]) {
         let answer = served(read.clone());
-        assert!(matches!(answer, Err(Reply::Failed(PeerError::Malformed))), "{read:?}");
+        assert_matches!(answer, Err(Reply::Failed(PeerError::Malformed)), "{read:?}");
     }
 }
 
@@ -194,7 +191,7 @@ fn received_block_is_verified_and_keeps_its_encoding() {
     let mut damaged = sent.message.payload.to_vec();
     damaged[12] ^= 1;
     let answer = serve_one(single_view(), &request, damaged.into());
-    assert!(matches!(answer, Err(Reply::Failed(PeerError::Corrupt))), "{answer:?}");
+    assert_matches!(answer, Err(Reply::Failed(PeerError::Corrupt)));
     // The same for the opposite direction.
     let (head, bytes) = BlockHead::split_block(&block);
     let reply = encode_reply(&Reply::Block(head), bytes);
@@ -203,7 +200,7 @@ fn received_block_is_verified_and_keeps_its_encoding() {
         other => panic!("{other:?}"),
     }
     let other = to_completion(ExpectedReply::Loaded(HASH, LoadForm::Plain), Ok(reply));
-    assert!(matches!(other, Completion::Loaded(Err(PeerError::Malformed))), "another block");
+    assert_matches!(other, Completion::Loaded(Err(PeerError::Malformed)), "another block");
 }
 
 #[test]
@@ -214,7 +211,7 @@ fn damaged_frame_of_a_peer_is_refused_in_both_forms() {
     let reply = encode_reply(&Reply::Block(head), other.stored_bytes().1.clone());
     for form in [LoadForm::Plain, LoadForm::Stored] {
         let loaded = to_completion(ExpectedReply::Loaded(block.hash(), form), Ok(reply.clone()));
-        assert!(matches!(loaded, Completion::Loaded(Err(PeerError::Corrupt))), "{form:?}");
+        assert_matches!(loaded, Completion::Loaded(Err(PeerError::Corrupt)), "{form:?}");
     }
 }
 

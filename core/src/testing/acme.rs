@@ -13,7 +13,7 @@ use crate::{
     store::{Snapshot, Table},
 };
 
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(90 * 24);
 
 #[derive(Debug, Default)]
 pub struct TestAuthority {

@@ -22,7 +22,7 @@ mod req;
 mod running;
 mod trace;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{assert_matches, collections::BTreeMap, sync::Arc, time::Duration};
 
 pub use acme::TestAuthority;
 pub use admin::AdminResponse;
@@ -57,7 +57,7 @@ pub const SECRET: &str = "a secret for tests";
 pub const HOST: &str = "s3.example.org";
 
 /// How far a wrong clock is off in tests.
-pub const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const YEAR: Duration = Duration::from_hours(365 * 24);
 
 /// The initial wall time: 2023-11-14T22:13:20Z.
 pub const START: Timestamp = Timestamp(1_700_000_000_000);
@@ -239,7 +239,7 @@ impl Host {
         let batch = Batch::new(self.now.wall, ops);
         let delays = self.delays();
         let outcome = apply::apply_batch(&batch, &mut self.store, &delays);
-        assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
+        assert_matches!(outcome, Ok(Outcome::Applied(_)));
     }
 
     /// Merges a row directly, without a request.

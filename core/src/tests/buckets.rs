@@ -1,5 +1,7 @@
 //! Buckets on several nodes: rows that some nodes lack, deletion, refusals by some replicas.
 
+use std::assert_matches;
+
 use serde_json::json;
 
 use super::{get_object, put_object, spread_cluster};
@@ -169,7 +171,7 @@ fn guard_refusal_needs_to_prevent_a_quorum_to_fail_write() {
                 quorum::write(&cx, Position(0), batch).await
             })
         };
-        assert!(matches!(outcome(&mut cluster, absent), Ok(Outcome::Applied(_))));
+        assert_matches!(outcome(&mut cluster, absent), Ok(Outcome::Applied(_)));
         let live = Guard::Live { table, key: key.clone() };
         assert_eq!(outcome(&mut cluster, live), Ok(Outcome::Refused { guard: 0 }));
     }

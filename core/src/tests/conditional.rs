@@ -154,7 +154,7 @@ fn upload_aborted_during_conditional_completion_stays_readable() {
         for at in 0..3 {
             assert_eq!(cluster.run(at, Job::Queue), JobOutcome::Done);
         }
-        cluster.elapse(Duration::from_secs(3600));
+        cluster.elapse(Duration::from_hours(1));
     }
     assert_eq!(cluster.send(1, put_if_absent("b")).outcome(), "412 PreconditionFailed");
     assert_eq!(get_object(&mut cluster, 2, "k"), Ok(test_bytes(900)));

@@ -216,7 +216,7 @@ fn loser_leaves_its_data_if_a_replica_may_have_accepted_its_proposal() {
     assert_eq!(cluster.hosts[0].count(Table::BlockList), 1);
 
     cluster.set_down(&[]);
-    cluster.elapse(Duration::from_secs(26 * 3600));
+    cluster.elapse(Duration::from_hours(26));
     cluster.gossip_clocks();
     cluster.run(0, Job::Intents);
     cluster.run(0, Job::Queue);
@@ -249,7 +249,7 @@ fn count_files_after_refusal(prepare: impl Fn(&mut Cluster)) -> usize {
     let loser = begin_until(&mut cluster, 1, request, |call| call.effect.starts_with("StoreBlock"));
     assert_eq!(cluster.send(2, put_if_absent("winner")).outcome(), "200");
     assert_eq!(run_to_outcome(&mut cluster, loser), LOST);
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     cluster.run(0, Job::Queue);
     let files = cluster.hosts[0].disk.list_files();
     files.iter().filter(|path| path.contains("/blocks/")).count()

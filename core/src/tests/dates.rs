@@ -13,7 +13,7 @@ use crate::{
     time::Timestamp,
 };
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Writes `k` while the clocks are a year ahead.
 pub(super) fn put_under_fast_clock(cluster: &mut Cluster) {

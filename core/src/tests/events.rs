@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// Three nodes, and a bucket that reports everything.
 fn cluster_with_webhook() -> Cluster {

@@ -34,7 +34,7 @@ fn send_with_late_commit(cluster: &mut Cluster, request: Req) {
     assert_eq!(cluster.deliver_delayed(), 1);
     for _ in 0..3 {
         cluster.run(1, Job::Queue);
-        cluster.elapse(Duration::from_secs(3600));
+        cluster.elapse(Duration::from_hours(1));
     }
 }
 

@@ -131,7 +131,7 @@ fn read_during_layout_change_takes_one_round_trip() {
 fn old_rows_are_not_written_back_during_layout_change() {
     let mut cluster = Cluster::new(6, &old_layout());
     put_object(&mut cluster, 0, "k", "old");
-    cluster.elapse(std::time::Duration::from_secs(86_400));
+    cluster.elapse(std::time::Duration::from_hours(24));
     cluster.set_layouts(&[&old_layout(), &new_layout()], 1);
     for dead in [vec![], vec![3, 4, 5]] {
         cluster.set_network(move |call| {

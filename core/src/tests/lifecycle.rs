@@ -35,7 +35,7 @@ fn begin_expiration_in(
         assert_eq!(cluster.send(0, Req::put("/bucket?versioning", status)).outcome(), "200");
     }
     put_object(&mut cluster, 0, "k", body);
-    cluster.elapse(Duration::from_secs(3 * 24 * 3600));
+    cluster.elapse(Duration::from_hours(3 * 24));
     for at in 0..3 {
         let mut job = cluster.begin_job(at, Job::Lifecycle);
         while !job.is_done() && job.pending_calls().is_empty() {

@@ -127,7 +127,7 @@ fn run_in_random_order(
             }
         }
         let calls_of = |(at, session): (usize, &Option<Session>)| {
-            let calls = session.as_ref().map(Session::pending_calls).unwrap_or_default();
+            let calls = session.as_ref().map_or_default(Session::pending_calls);
             calls.into_iter().map(move |(id, _)| (at, id))
         };
         let calls: Vec<_> = sessions.iter().enumerate().flat_map(calls_of).collect();

@@ -13,7 +13,7 @@ use crate::{
     testing::{Req, cluster::Cluster},
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 pub(super) fn enable_object_lock(cluster: &mut Cluster) {
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";

@@ -10,7 +10,7 @@ use crate::{
     testing::{Req, cluster::Cluster},
 };
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// A node that has stored its time, and the ID of a version with a retention of 30 days.
 fn lock_for_a_month(mode: &str) -> (Cluster, String) {

@@ -250,7 +250,7 @@ fn upload_stays_while_a_hidden_completion_can_still_become_current() {
         0 => Delivery::Slow(Duration::from_secs(5)),
         _ => Delivery::Answered,
     });
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
     cluster.set_down(&[]);
     for job in [Job::Queue, Job::Sync, Job::Queue] {
@@ -268,7 +268,7 @@ fn deleted_upload_is_dropped_while_a_holder_is_down() {
     cluster.set_down(&[2]);
     assert_eq!(cluster.send(0, Req::new("DELETE", "/bucket/big")).outcome(), "204");
     for _ in 0..6 {
-        cluster.elapse(Duration::from_secs(600));
+        cluster.elapse(Duration::from_mins(10));
         cluster.run(0, Job::Queue);
     }
     assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);

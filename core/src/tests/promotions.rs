@@ -59,7 +59,7 @@ fn deliver_next(cluster: &mut Cluster, session: &mut Session) -> bool {
 /// Gives the jobs the time to end promotions, to resolve claims, and to drop the data of deleted
 /// versions.
 fn run_queues(cluster: &mut Cluster) {
-    for wait in [2 * WRITE_DURATION_MAX, 2 * WRITE_DURATION_MAX, Duration::from_secs(3600)] {
+    for wait in [2 * WRITE_DURATION_MAX, 2 * WRITE_DURATION_MAX, Duration::from_hours(1)] {
         cluster.elapse(wait);
         for at in 0..3 {
             assert_ne!(cluster.run(at, Job::Queue), JobOutcome::Failed);
@@ -112,7 +112,7 @@ impl Stack {
         };
         let reply = cluster.send(0, Req::new("DELETE", "/bucket/k"));
         let marker = reply.header("x-amz-version-id").expect("an ID").to_owned();
-        cluster.elapse(Duration::from_secs(26 * 3600));
+        cluster.elapse(Duration::from_hours(26));
         cluster.gossip_clocks();
         run_queues(&mut cluster);
         assert_eq!(cluster.hosts[0].count(Table::Object), 3, "only the rows of the versions");

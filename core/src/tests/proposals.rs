@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-const PAST_ALL_DELAYS: Duration = Duration::from_secs(26 * 3600);
+const PAST_ALL_DELAYS: Duration = Duration::from_hours(26);
 
 /// The data that some replica lists.
 fn collect_listed_data(cluster: &Cluster) -> BTreeSet<Vec<u8>> {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 const GATEWAY: usize = 6;
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 const KEYS: [&str; 8] = ["a", "b/1", "b/2", "b/3", "c", "d/e/1", "d/f", "e"];
 
 /// Six storage nodes and a gateway, with a bucket of two shards that moves one key of each at a time.

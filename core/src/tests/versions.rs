@@ -269,11 +269,11 @@ fn conditional_write_has_its_own_last_modified_time() {
         reply.header("last-modified").expect("a time").to_owned()
     };
     let before = modified(&mut cluster);
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     let put = Req::put("/bucket/k", "b").header("if-match", "*");
     assert_eq!(cluster.send(0, put).outcome(), "200");
     let after = modified(&mut cluster);
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     put_version(&mut cluster, 0, "c");
     let later = modified(&mut cluster);
     let hour = |text: &str| text[17..19].parse::<u32>().expect("an hour");
@@ -289,7 +289,7 @@ fn node_that_missed_versioning_replaces_no_version() {
         enable_versioning(&mut cluster);
         let b = put_version(&mut cluster, 0, "b");
         // Before that, replicas cannot tell a refused write from one that was in flight.
-        cluster.elapse(Duration::from_secs(180));
+        cluster.elapse(Duration::from_mins(3));
         cluster.set_down(&[]);
         (cluster, b)
     };
@@ -316,7 +316,7 @@ fn node_that_missed_versioning_replaces_no_version() {
 fn assert_first_version_stays(cluster: &mut Cluster, body: &[u8]) {
     for job in [Job::Sync, Job::Sync, Job::Queue] {
         (0..3).for_each(|at| assert_ne!(cluster.run(at, job), JobOutcome::Failed));
-        cluster.elapse(Duration::from_secs(3600));
+        cluster.elapse(Duration::from_hours(1));
     }
     for at in 0..3 {
         let ids = list_versions(cluster, at);
@@ -333,7 +333,7 @@ fn a_failed_write_of_a_node_that_was_cut_off_replaces_no_version() {
             put_object(&mut cluster, 0, "k", test_bytes(len));
             cluster.set_down(&[2]);
             enable_versioning(&mut cluster);
-            cluster.elapse(Duration::from_secs(180));
+            cluster.elapse(Duration::from_mins(3));
             assert_eq!(cluster.send(2, ask.clone()).status, 503);
             cluster.elapse(Duration::from_secs(1));
             cluster.set_down(&[]);
@@ -353,11 +353,11 @@ fn a_null_version_that_one_outdated_replica_keeps_does_not_lose_its_data() {
     put_version(&mut cluster, 0, "a");
     cluster.set_down(&[2]);
     set_versioning(&mut cluster, "Suspended");
-    cluster.elapse(Duration::from_secs(180));
+    cluster.elapse(Duration::from_mins(3));
     cluster.set_down(&[]);
     // Node 2 takes this for the write of a node that has missed versioning.
     put_object(&mut cluster, 0, "k", "new");
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     for away in [&[2][..], &[]] {
         cluster.set_down(away);
         for at in [0, 1, 0, 1] {

@@ -1,7 +1,7 @@
 #[path = "apply_bucket_tests.rs"]
 mod buckets;
 
-use std::collections::BTreeMap;
+use std::{assert_matches, collections::BTreeMap};
 
 use bytes::Bytes;
 use mews_base::{
@@ -24,7 +24,7 @@ use crate::{
 };
 
 const DELAYS: DeletionDelays =
-    DeletionDelays { block: Duration::from_secs(600), tombstone: Duration::from_secs(86_400) };
+    DeletionDelays { block: Duration::from_mins(10), tombstone: Duration::from_hours(24) };
 const NOW: Timestamp = Timestamp(1_000_000);
 const BUCKET: BucketId = BucketId([5; 16]);
 
@@ -353,7 +353,7 @@ fn guards_check_the_state_before_the_batch() {
     let absent = Guard::Absent { table: Table::Object, key: key.clone() };
     let batch = Batch::new(NOW, vec![object_op(1, Content::Inline(sized_meta(1)))])
         .with_guard(absent.clone());
-    assert!(matches!(apply_batch(&batch, &mut store, &DELAYS), Ok(Outcome::Applied(_))));
+    assert_matches!(apply_batch(&batch, &mut store, &DELAYS), Ok(Outcome::Applied(_)));
     let before = store.clone();
     assert_eq!(apply_batch(&batch, &mut store, &DELAYS), Ok(Outcome::Refused { guard: 0 }));
     assert_eq!(store, before, "a refused batch changes nothing");
@@ -402,7 +402,7 @@ fn invalid_batches_are_errors() {
     for op in bad {
         let batch = Batch::new(NOW, vec![op]);
         let error = apply_batch(&batch, &mut MapStore::default(), &DELAYS);
-        assert!(matches!(error, Err(StoreError::Damaged { .. })), "{batch:?} gave {error:?}");
+        assert_matches!(error, Err(StoreError::Damaged { .. }), "{batch:?} gave {error:?}");
     }
 }
 

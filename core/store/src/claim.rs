@@ -22,7 +22,7 @@ use crate::table::{
 
 /// Longer than any conditional write takes: 20 s until its last claim, 30 s for that and its reads, and 10 s for its proposal. After
 /// this time, a lost promise does no harm, and another writer may complete any proposal.
-pub const WRITE_DURATION_MAX: Duration = Duration::from_secs(60);
+pub const WRITE_DURATION_MAX: Duration = Duration::from_mins(1);
 
 /// The key in [`Table::Meta`] of the greatest ballot among the promises that this replica has deleted. A proposal under
 /// such a ballot may wait at an absent replica. It would replace the write of a node whose clock is behind.
@@ -30,7 +30,7 @@ pub const FORGOTTEN_BALLOT_KEY: &[u8] = MetaKey::ForgottenBallot.bytes();
 
 /// The greatest difference between clocks for which that ballot counts. Beyond it, a node refuses its clients as well.
 /// Otherwise, one fast clock would push the ballots of all conditional writes into the future.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(15 * 60);
+const CLOCK_SKEW_MAX: Duration = Duration::from_mins(15);
 
 /// One run of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,6 +254,8 @@ fn decode_rank(found: &ObjectReply) -> Result<WriteOrder, StoreError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{
         Applied, Batch, Outcome, Snapshot,
@@ -265,7 +267,7 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1 << 40);
     const KEY: &[u8] = b"\0\0the key of an object row";
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
 
     fn ballot_no(n: u64) -> VersionId {
         VersionId::new(Stamp(Stamp::from_wall(NOW).0 + n), [0; 8])
@@ -339,7 +341,7 @@ mod tests {
         let mut store = MapStore::default();
         apply_op(&mut store, NOW, forget_promise(&mut None, ballot_no(5), NOW).expect("a change"));
         assert_eq!(send_claim(&mut store, 4, None), ClaimReply::Refused { promised: ballot_no(5) });
-        assert!(matches!(send_claim(&mut store, 6, None), ClaimReply::Granted { .. }));
+        assert_matches!(send_claim(&mut store, 6, None), ClaimReply::Granted { .. });
     }
 
     #[test]
@@ -352,7 +354,7 @@ mod tests {
             NOW,
             forget_promise(&mut None, ahead, NOW.after(DAY)).expect("a change"),
         );
-        assert!(matches!(send_claim(&mut store, 1, None), ClaimReply::Granted { .. }));
+        assert_matches!(send_claim(&mut store, 1, None), ClaimReply::Granted { .. });
     }
 
     #[test]

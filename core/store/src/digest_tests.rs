@@ -20,8 +20,8 @@ use crate::{
 };
 
 const DELAYS: DeletionDelays = DeletionDelays {
-    block: std::time::Duration::from_secs(600),
-    tombstone: std::time::Duration::from_secs(86_400),
+    block: std::time::Duration::from_mins(10),
+    tombstone: std::time::Duration::from_hours(24),
 };
 
 fn data_id(number: u64) -> VersionId {

@@ -12,7 +12,7 @@ mod migration;
 mod salvage;
 
 use std::{
-    io,
+    assert_matches, io,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -201,13 +201,11 @@ fn refused_or_invalid_batch_does_not_affect_others_in_its_commit() {
         put_batch("taken", 0),
     ];
     let outcomes = db.commit(&group).expect("committed");
-    assert!(matches!(outcomes[0], Ok(Outcome::Applied(_))));
+    assert_matches!(outcomes[0], Ok(Outcome::Applied(_)));
     assert_eq!(outcomes[1], Ok(Outcome::Refused { guard: 0 }));
-    assert!(matches!(outcomes[2], Err(StoreError::Damaged { table: Table::Counter, .. })));
-    assert!(matches!(outcomes[3], Ok(Outcome::Applied(_))));
-    assert!(
-        matches!(&outcomes[4], Ok(Outcome::Applied(applied)) if applied.superseded_by == Some(Stamp(1)))
-    );
+    assert_matches!(outcomes[2], Err(StoreError::Damaged { table: Table::Counter, .. }));
+    assert_matches!(outcomes[3], Ok(Outcome::Applied(_)));
+    assert_matches!(&outcomes[4], Ok(Outcome::Applied(applied)) if applied.superseded_by == Some(Stamp(1)));
     let there = ["a", "b", "c", "d", "taken"].map(|name| read_text(&db, name).is_some());
     assert_eq!(there, [true, false, false, true, true]);
 }
@@ -248,15 +246,15 @@ fn disk_failure_fails_commits_until_the_database_is_reopened() {
     let db = open_db(&disk);
     db.commit(&[put_batch("a", 1)]).expect("committed");
     disk.lock_state().1 = true;
-    assert!(matches!(db.commit(&[put_batch("b", 1)]), Err(StoreError::Engine(_))));
+    assert_matches!(db.commit(&[put_batch("b", 1)]), Err(StoreError::Engine(_)));
     disk.lock_state().1 = false;
     let again = db.commit(&[put_batch("c", 1)]);
-    assert!(matches!(again, Err(StoreError::Engine(_))), "not before it was opened again");
+    assert_matches!(again, Err(StoreError::Engine(_)), "not before it was opened again");
     drop(db);
     assert_eq!(read_text(&open_db(&disk), "a").as_deref(), Some("a 1"));
     disk.lock_state().1 = true;
     let error = Db::open(disk.clone(), CACHE_BYTES, DELAYS).expect_err("the disk fails");
-    assert!(matches!(error, OpenError::Disk(_)), "{error}");
+    assert_matches!(error, OpenError::Disk(_), "{error}");
 }
 
 /// A redb file with this marker in a table of our name, or without a marker.
@@ -287,7 +285,7 @@ fn foreign_file_is_refused_and_left_unchanged() {
     ] {
         let before = disk.lock_state().0.clone();
         let error = Db::open(disk.clone(), CACHE_BYTES, DELAYS).expect_err("it is not ours");
-        assert!(matches!(error, OpenError::Foreign(_)), "{error:?}");
+        assert_matches!(error, OpenError::Foreign(_));
         assert!(error.to_string().contains("Check the path of the metadata directory"), "{error}");
         if matches!(&before[..4], b"this") {
             assert_eq!(disk.lock_state().0, before);
@@ -306,7 +304,7 @@ fn interrupted_database_creation_is_repeated() {
     // A file with anything behind the header is not ours to overwrite.
     disk.lock_state().0[..9].fill(0);
     let error = Db::open(disk.clone(), CACHE_BYTES, DELAYS).expect_err("it is damaged");
-    assert!(matches!(error, OpenError::Foreign(_)), "{error:?}");
+    assert_matches!(error, OpenError::Foreign(_));
 }
 
 #[test]
@@ -414,7 +412,7 @@ fn damaged_database_fails_to_open_with_recovery_advice() {
     // Overwrite everything but the header.
     disk.lock_state().0[4096..].fill(0xa5);
     let error = Db::open(disk.clone(), CACHE_BYTES, DELAYS).expect_err("it is damaged");
-    assert!(matches!(error, OpenError::Damaged(_)), "{error:?}");
+    assert_matches!(error, OpenError::Damaged(_));
     assert!(error.to_string().contains("restore a snapshot"), "{error}");
     // Cut short.
     let cut = TestDisk::default();
@@ -422,7 +420,7 @@ fn damaged_database_fails_to_open_with_recovery_advice() {
     let half = cut.lock_state().0.len() / 2;
     cut.lock_state().0.truncate(half);
     let error = Db::open(cut, CACHE_BYTES, DELAYS).expect_err("it is cut short");
-    assert!(matches!(error, OpenError::Damaged(_)), "{error:?}");
+    assert_matches!(error, OpenError::Damaged(_));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::table::{
 };
 
 /// A write that is this much younger than the start of versioning was not in flight beside it, even if clocks differ.
-const VERSIONING_GRACE: Duration = Duration::from_secs(120);
+const VERSIONING_GRACE: Duration = Duration::from_mins(2);
 
 /// Whether the writer of a row has missed that versioning is enabled: the row is clearly younger than that, and has no ID.
 /// Most replicas have refused such a write. It must not destroy the version that it replaces.
@@ -128,7 +128,7 @@ pub(super) fn assign_missing_slot(
 }
 
 /// How long the node that deletes a version has to replace it in the object row, before the replicas do that.
-const PROMOTION_DELAY: Duration = Duration::from_secs(60);
+const PROMOTION_DELAY: Duration = Duration::from_mins(1);
 
 pub(super) fn queue_promotion(
     applier: &mut BatchApplier<'_>,

@@ -1,6 +1,6 @@
 //! Versions of an object beside its current row.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
 use mews_base::{
     id::{BucketId, VersionId},
@@ -55,7 +55,7 @@ fn delete_ops(version: Option<u64>, n: u64) -> Vec<Op> {
 fn apply_ops(store: &mut MapStore, ops: Vec<Op>) {
     let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
     let outcome = apply_batch(&Batch::new(Timestamp(1), ops), store, &delays);
-    assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
+    assert_matches!(outcome, Ok(Outcome::Applied(_)));
 }
 
 /// The rows of the tables that all replicas must agree on, and the counters.

@@ -83,7 +83,7 @@ fn expand_paths<'t>(
             rest = expand_paths(rest, path.clone(), paths);
             // Skips an `as` clause, too.
             rest = &rest[rest.find([',', '}']).expect("the end of the group")..];
-            rest = rest.strip_prefix(',').unwrap_or(rest);
+            rest = rest.trim_prefix(',');
         }
         return &rest.trim_start()[1..];
     }

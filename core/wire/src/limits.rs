@@ -70,7 +70,7 @@ pub const SMALL_MESSAGE_MAX: usize = 4 << 10;
 pub const MEDIUM_MESSAGE_MAX: usize = 256 << 10;
 
 /// The timeout of a request that waits while others make progress: a full queue takes five minutes at 1 Mbit/s.
-pub const QUEUE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
+pub const QUEUE_WAIT_MAX: Duration = Duration::from_mins(15);
 
 /// The most bytes that [`poll_output`](super::Connection::poll_output) appends, give or take a record: a socket's usual
 /// buffer. More would only delay urgent frames behind bytes that are already encrypted.

@@ -96,10 +96,8 @@ pub fn expire_runs(
     let mut cutoffs = choose_cutoffs(gather_facts(folder, identity, now, report)?);
     cutoffs.awaited.extend(unfinished.iter().map(|bucket| (bucket.clone(), 0)));
     let oldest_run = cutoffs.find_oldest_run();
-    for pair in folder.list_runs()?.windows(2) {
-        if let [run, next_run] = *pair
-            && run < oldest_run
-        {
+    for &[run, next_run] in folder.list_runs()?.array_windows() {
+        if run < oldest_run {
             folder.remove_run(run, next_run)?;
             report.expired.runs += 1;
         }

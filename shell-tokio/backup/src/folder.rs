@@ -30,7 +30,7 @@ use crate::{
     remote::looks_remote,
 };
 
-pub const DEFAULT_KEEP: Duration = Duration::from_secs(30 * 86_400);
+pub const DEFAULT_KEEP: Duration = Duration::from_hours(30 * 24);
 
 /// A run fills this file with a few megabytes before it copies objects. If the disk becomes full,
 /// deleting the file makes room to commit the finished copies.

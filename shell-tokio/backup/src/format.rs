@@ -278,7 +278,7 @@ pub fn is_in_tree(path: &str) -> bool {
 
 /// Whether a path that was read from a document stays inside the backup. `../x` and `/x` do not.
 pub fn is_contained(path: &str) -> bool {
-    let path = path.strip_suffix('/').unwrap_or(path);
+    let path = path.trim_suffix('/');
     path.split('/').all(|name| !matches!(name, "" | "." | ".."))
 }
 

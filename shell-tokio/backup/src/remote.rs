@@ -34,6 +34,8 @@ fn begins_with_minute(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{BackupError, Folder};
 
@@ -44,7 +46,7 @@ mod tests {
         let hosts = ["me@nas:backup", "nas:/srv/12:30", "me@192.0.2.10:22/mews", "[::1]:mews"];
         for target in [&urls[..], &remotes, &hosts].concat() {
             let result = Folder::check_target(Path::new(target));
-            assert!(matches!(result, Err(BackupError::RemoteTarget(_))), "{target}");
+            assert_matches!(result, Err(BackupError::RemoteTarget(_)), "{target}");
         }
     }
 

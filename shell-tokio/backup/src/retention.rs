@@ -11,7 +11,7 @@ use std::time::Duration;
 use mews_base::time::Timestamp;
 
 /// A pause of up to this length always counts. A daily timer stays below it.
-const USUAL_PAUSE: Duration = Duration::from_secs(36 * 3600);
+const USUAL_PAUSE: Duration = Duration::from_hours(36);
 
 /// After this many long pauses, they are the backup's schedule, as with a weekly run. From then on,
 /// pauses of a similar length count for `--keep`.

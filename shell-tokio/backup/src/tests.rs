@@ -109,7 +109,7 @@ impl Source for MemoryStore {
 impl ObjectReader for &MemoryStore {
     fn look_up_key(&mut self, _: &BucketRecord, key: &str) -> Result<Vec<ObjectRecord>, String> {
         let present = self.later.as_ref().unwrap_or(&self.listed);
-        Ok(present.get(key).map(|all| to_records(key, all)).unwrap_or_default())
+        Ok(present.get(key).map_or_default(|all| to_records(key, all)))
     }
 
     fn list_parts(&mut self, _: &BucketRecord, _: &ObjectRecord) -> Result<Vec<u64>, ReadError> {
@@ -227,7 +227,7 @@ impl Bench {
                 let content = match entry.content_file() {
                     Some(file) => fs::read_to_string(folder.locate_file(file)).unwrap(),
                     None if entry.object.delete_marker => "-".to_owned(),
-                    None => entry.missing.map(|_| "missing".to_owned()).unwrap_or_default(),
+                    None => entry.missing.map_or_default(|_| "missing".to_owned()),
                 };
                 objects.entry(entry.object.key).or_default().push(content);
             }

@@ -32,7 +32,7 @@ impl Clock {
     /// Converts to the standard library's type.
     pub fn to_std(self, at: Instant) -> time::Instant {
         // Far enough in the future never to come.
-        let never = Duration::from_secs(30 * 365 * 86400);
+        let never = Duration::from_hours(30 * 365 * 24);
         let since = at.since(Instant::default()).min(never);
         self.origin + since
     }
@@ -46,6 +46,6 @@ mod tests {
     fn maximum_instant_converts_without_overflow() {
         let clock = Clock::start();
         let never = Instant::default().after(Duration::MAX);
-        assert!(clock.to_std(never) > clock.to_std(clock.mono()) + Duration::from_secs(86400));
+        assert!(clock.to_std(never) > clock.to_std(clock.mono()) + Duration::from_hours(24));
     }
 }

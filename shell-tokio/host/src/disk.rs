@@ -382,6 +382,8 @@ impl Disk for StdDisk {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Like FUSE, `/proc` answers `syncfs` with success and does nothing. Unlike it, it refuses the sync of a file.
@@ -475,6 +477,6 @@ mod tests {
         // These devices refuse direct IO, as some file systems do.
         assert!(write_private_file(Path::new("/dev/null"), large, direct).is_err());
         disk.create_direct("/dev/null", large).unwrap();
-        assert!(matches!(disk.create_direct("/dev/full", large), Err(DiskError::NoSpace)));
+        assert_matches!(disk.create_direct("/dev/full", large), Err(DiskError::NoSpace));
     }
 }

@@ -1,7 +1,6 @@
 //! Drives one task: performs its effects and returns their completions, until the task is done.
 
 use std::{
-    convert::Infallible,
     future::Future,
     pin::Pin,
     sync::Arc,
@@ -41,7 +40,7 @@ struct PendingEffect<R: Runtime> {
     /// `None` once it is cancelled.
     future: Option<Pin<Box<dyn Future<Output = EffectResult<R>> + Send>>>,
     /// Dropped once the task no longer waits for a write, or for an effect at another node.
-    abandon_on_drop: Option<oneshot::Sender<Infallible>>,
+    abandon_on_drop: Option<oneshot::Sender<!>>,
 }
 
 impl<R: Runtime> Future for PendingEffect<R> {

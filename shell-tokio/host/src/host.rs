@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    mem::DropGuard,
     pin::pin,
     sync::{
         Arc, OnceLock,
@@ -298,19 +299,15 @@ impl<R: Runtime> Host<R> {
         head: RequestHead,
         client: RequestClient<R>,
     ) {
-        struct ReleaseOnDrop<'a, R: Runtime>(&'a Arc<Host<R>>, Origin);
-        impl<R: Runtime> Drop for ReleaseOnDrop<'_, R> {
-            fn drop(&mut self) {
-                self.0.with_node_now(|node, now| node.end_request(now, self.1));
-            }
-        }
         let downloads = self.downloads.count_taken_places();
         let task = self.with_node_now(|node, now| {
             node.record_downloads(downloads);
             node.admit(api, now, head)
         });
         // Released even if the task panics.
-        let released = ReleaseOnDrop(self, task.origin());
+        let released = DropGuard::new(task.origin(), |origin| {
+            self.with_node_now(|node, now| node.end_request(now, origin));
+        });
         let client = drive_task(self, task, Some(client)).await;
         // A client that sends the rest of its body slowly does not count as a request.
         drop(released);
@@ -417,17 +414,13 @@ impl<R: Runtime> Host<R> {
 
 /// Drives a job of the node. It counts as done even if it panics, and the node starts it again when it is due.
 async fn run_job<R: Runtime>(host: Arc<Host<R>>, id: EffectId, task: Task) {
-    struct JobDoneOnDrop<R: Runtime>(Arc<Host<R>>, EffectId);
-    impl<R: Runtime> Drop for JobDoneOnDrop<R> {
-        fn drop(&mut self) {
-            if self.0.stopping.load(Ordering::Relaxed) {
-                return;
-            }
-            let job = self.0.jobs.lock().remove(&self.1);
-            drop(job);
-            self.0.notify_node(self.1, NodeEvent::Done);
+    let host = DropGuard::new(host, |host| {
+        if host.stopping.load(Ordering::Relaxed) {
+            return;
         }
-    }
-    let done = JobDoneOnDrop(host, id);
-    drive_task(&done.0, task, None).await;
+        let job = host.jobs.lock().remove(&id);
+        drop(job);
+        host.notify_node(id, NodeEvent::Done);
+    });
+    drive_task(&host, task, None).await;
 }

@@ -229,7 +229,7 @@ fn deleted_object_is_exported_from_the_daily_snapshot_of_a_running_node(binary: 
     }
     let daily = daemon.dir().join(plan::DATA_DIR).join(DAILY_DIR);
     let is_daily = |entry: fs::DirEntry| entry.file_name().to_string_lossy().ends_with("-daily");
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let deadline = Instant::now() + Duration::from_mins(2);
     while !fs::read_dir(&daily).is_ok_and(|entries| entries.flatten().any(is_daily)) {
         assert!(Instant::now() < deadline, "no daily snapshot:\n{}", daemon.output());
         std::thread::sleep(Duration::from_millis(50));

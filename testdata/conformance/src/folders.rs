@@ -59,7 +59,7 @@ fn create_invitation(daemon: &Daemon) -> String {
 fn wait_until(daemon: &Daemon, is_done: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_done() {
-        assert!(began.elapsed() < Duration::from_secs(120), "{}", daemon.output());
+        assert!(began.elapsed() < Duration::from_mins(2), "{}", daemon.output());
         thread::sleep(Duration::from_millis(100));
     }
 }

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Longer than the minute for which trials must confirm a refusal, also on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// A subvolume with a quota, on a file system of 8 GiB. Unmounted when dropped.
 struct Share {

@@ -179,7 +179,7 @@ fn an_interrupted_import_continues(binary: &Path) {
     let began = Instant::now();
     // Listings are sorted, so `all/0` comes first.
     while signed::get(&stores.target, "all/0").status != 200 {
-        assert!(began.elapsed() < Duration::from_secs(60), "nothing is copied");
+        assert!(began.elapsed() < Duration::from_mins(1), "nothing is copied");
         thread::sleep(Duration::from_millis(2));
     }
     child.kill().expect("the child is ours");

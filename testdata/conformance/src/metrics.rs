@@ -3,6 +3,7 @@
 mod refused;
 
 use std::{
+    assert_matches,
     collections::BTreeSet,
     fs,
     io::Write,
@@ -217,7 +218,7 @@ fn promtool_accepts_the_metrics(binary: &Path) {
     let promtool = find_promtool();
     let (code, text) = run_promtool(&promtool, &["check", "metrics"], page);
     // Exit code 3: all metrics parse, but promtool recommends other names for some.
-    assert!(matches!(code, Some(0 | 3)), "{code:?}: {text}\n{page}");
+    assert_matches!(code, Some(0 | 3), "{code:?}: {text}\n{page}");
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         assert!(!line.starts_with("mews_"), "{line}");
         let name = line.split(' ').next().unwrap_or(line);

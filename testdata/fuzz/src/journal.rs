@@ -19,7 +19,7 @@ pub fn check_input(input: &[u8]) {
 fn count_records(file: &[u8]) -> usize {
     let Ok(remains) = journal::parse_journal(file, "machine") else { return 0 };
     let numbers: Vec<u64> = remains.records.map(|(number, _)| number).collect();
-    assert!(numbers.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1])));
+    assert!(numbers.array_windows().all(|[one, next]| one.checked_add(1) == Some(*next)));
     numbers.len()
 }
 

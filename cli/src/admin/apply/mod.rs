@@ -162,7 +162,7 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
 /// Zero if the token lacks this call. Then only the change itself shows a refusal.
 fn count_active_layouts(client: &Client) -> usize {
     let history = client.fetch(call::GetClusterLayoutHistory, &[]);
-    let versions = history.map(|history| history.versions).unwrap_or_default();
+    let versions = history.map_or_default(|history| history.versions);
     versions
         .iter()
         .filter(|version| version.status != api::ClusterLayoutVersionStatus::Historical)

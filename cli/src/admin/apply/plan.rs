@@ -108,7 +108,7 @@ fn plan_bucket(
     }
     for (key, names) in &wanted.local_aliases {
         let grant = find_grant(current, all.keys.get(key));
-        let has = grant.map(|grant| &grant.bucket_local_aliases[..]).unwrap_or_default();
+        let has = grant.map_or_default(|grant| &grant.bucket_local_aliases[..]);
         for alias in names.iter().filter(|name| !has.contains(name)) {
             let bucket = name.clone();
             let key = key.clone();
@@ -171,10 +171,10 @@ fn find_grant<'a>(
 
 /// The permissions to grant to a key, and those to revoke.
 fn compare_permissions(desired: [bool; 3], grant: Option<&GetBucketInfoKey>) -> [[bool; 3]; 2] {
-    let whole = grant.map(|it| it.permissions).unwrap_or_default();
+    let whole = grant.map_or_default(|it| it.permissions);
     let has = [whole.read, whole.write, whole.owner];
     let to_grant = std::array::from_fn(|at| desired[at] && !has[at]);
-    let prefixes = grant.map(|it| &it.prefixes[..]).unwrap_or_default();
+    let prefixes = grant.map_or_default(|it| &it.prefixes[..]);
     let has_in_part =
         [prefixes.iter().any(|it| it.read), prefixes.iter().any(|it| it.write), false];
     let to_revoke = std::array::from_fn(|at| (has[at] || has_in_part[at]) && !desired[at]);

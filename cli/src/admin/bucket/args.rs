@@ -318,7 +318,7 @@ pub struct BucketCleanup {
     #[argh(
         option,
         arg_name = "duration",
-        default = "Duration::from_secs(86_400)",
+        default = "Duration::from_hours(24)",
         from_str_fn(parse_duration)
     )]
     pub older_than: Duration,

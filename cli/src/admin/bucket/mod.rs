@@ -207,7 +207,7 @@ fn refuse_short_id(bucket: &find::NamedItem, wanted: &str, option: &str) -> Resu
 fn add_alias(client: &Client, args: &BucketAlias) -> Result<Output, Failure> {
     let id = find::bucket_id(client, &args.bucket)?;
     let key = args.local.as_ref().map(|key| find::key_id(client, key)).transpose()?;
-    let whose = key.as_ref().map(|key| format!(" for the key {key}")).unwrap_or_default();
+    let whose = key.as_ref().map_or_default(|key| format!(" for the key {key}"));
     let json = client.post(call::AddBucketAlias, &build_alias_request(&id, &args.name, key))?;
     let message = format!("Added alias {1} to bucket {0}{whose}.", args.bucket, args.name);
     Ok(Output::with_line(json, message))
@@ -223,7 +223,7 @@ fn remove_alias(client: &Client, args: &BucketUnalias) -> Result<Output, Failure
         }
     };
     let bucket = buckets.iter().find(has_alias).ok_or_else(|| {
-        let who = key.as_ref().map(|key| format!(" for the key {key}")).unwrap_or_default();
+        let who = key.as_ref().map_or_default(|key| format!(" for the key {key}"));
         let name = &args.name;
         Failure::Failed(format!("no bucket has the alias {name}{who}. See `mews bucket list`"))
     })?;
@@ -329,7 +329,7 @@ pub(super) fn merge_documents(
 /// `None` disables the website.
 pub(super) fn build_website_change(site: Option<WebsiteDocuments>) -> UpdateBucketRequest {
     let enabled = site.is_some();
-    let (index_document, error_document) = site.map(|it| (it.index, it.error)).unwrap_or_default();
+    let (index_document, error_document) = site.map_or_default(|it| (it.index, it.error));
     let website_access =
         Some(WebsiteAccess { enabled, index_document, error_document, ..Default::default() });
     UpdateBucketRequest { website_access, ..Default::default() }

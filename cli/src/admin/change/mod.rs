@@ -231,7 +231,7 @@ impl Change {
 
 /// Empty without a value.
 fn add_label(label: &str, value: &Option<String>) -> String {
-    value.as_ref().map(|value| format!("{label} {value}")).unwrap_or_default()
+    value.as_ref().map_or_default(|value| format!("{label} {value}"))
 }
 
 fn join_pair(first: Option<String>, separator: &str, second: Option<String>) -> Option<String> {

@@ -1,4 +1,4 @@
-use std::time::Instant;
+use std::{assert_matches, time::Instant};
 
 use super::{
     agenda::{Agenda, REPORT_TIME, SETTLE_TIMEOUT, Turn},
@@ -85,7 +85,7 @@ fn run_does_not_end_before_the_consequences_of_its_step_are_known() {
     });
     for status in [changing, counting] {
         let answer = sample(&status);
-        assert!(matches!(agenda.choose_turn(&answer, now + SETTLE_TIMEOUT), Turn::Settle));
+        assert_matches!(agenda.choose_turn(&answer, now + SETTLE_TIMEOUT), Turn::Settle);
         let (text, failure) = render_ending(status);
         assert!(text.starts_with("No problem is known, but a change is under way."), "{text}");
         assert_eq!(failure, None);

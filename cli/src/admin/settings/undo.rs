@@ -21,7 +21,7 @@ pub(super) const NAME: &str = "undo";
 
 const OFF: &str = "off";
 const HOLD: &str = "metadata-snapshot-hold";
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Nodes accept a hold of up to 366 days.
 const DAYS_MAX: u32 = 365;

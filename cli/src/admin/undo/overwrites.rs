@@ -13,7 +13,7 @@ const LABEL_WIDTH_MAX: usize = 50;
 
 /// The line of the menu, whose source, the history, has no overwrites.
 pub(super) fn advise_on_overwrites(bucket: &str, prefix: Option<&str>) -> String {
-    let prefix = prefix.map(|it| format!(" --prefix {}", shell::quote(it))).unwrap_or_default();
+    let prefix = prefix.map_or_default(|it| format!(" --prefix {}", shell::quote(it)));
     format!(
         "For overwritten objects, run: mews undo {} --since 0s{prefix} --dry-run",
         shell::quote(bucket)

@@ -31,7 +31,7 @@ const LISTED_MAX: usize = 1000;
 const EXAMPLES_MAX: usize = 5;
 
 /// How long a page is repeated after a 503. A node restarts within that time.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 

@@ -78,7 +78,7 @@ pub(super) fn revives_bucket(plan: &Sums, request: &UndoRequest) -> bool {
 
 /// Continues a sentence about deletions.
 pub(super) fn describe_prefix(prefix: Option<&str>) -> String {
-    prefix.map(|prefix| format!(" with the prefix {prefix:?}")).unwrap_or_default()
+    prefix.map_or_default(|prefix| format!(" with the prefix {prefix:?}"))
 }
 
 /// For a prefix that has matched nothing. It may be meant as a path, a URL or a pattern.
@@ -120,7 +120,7 @@ fn describe_deleted(plan: &Sums, request: &UndoRequest) -> String {
         0 => format!("Deleted {period}{prefix}: nothing to restore."),
         1 => {
             let object = plan.returning.iter().find(|object| !object.is_overwritten);
-            let name = object.map(|object| format!(": {:?}", object.key)).unwrap_or_default();
+            let name = object.map_or_default(|object| format!(": {:?}", object.key));
             format!("{amount} was deleted {period} and will be restored{name}.")
         }
         _ => format!("{amount} were deleted {period} and will be restored."),

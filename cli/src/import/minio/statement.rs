@@ -217,7 +217,7 @@ fn note_foreign_actions(actions: &PatternList, notes: &mut Notes) {
 fn parse_resources(json: &Value, sender: Sender<'_>) -> PatternList {
     let mut resources = PatternList::parse(json, "Resource");
     for pattern in &mut resources.patterns {
-        let path = pattern.strip_prefix(ARN_PREFIX).unwrap_or(pattern);
+        let path = pattern.trim_prefix(ARN_PREFIX);
         let (bucket, key) = path.split_at(path.find('/').unwrap_or(path.len()));
         *pattern = sender.insert_name(bucket) + &sender.adapt_variables(key);
     }

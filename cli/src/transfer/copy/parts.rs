@@ -119,7 +119,7 @@ async fn copy_with_layout(
     layout: PartLayout,
 ) -> Result<Option<StoredCopy>, CopyError> {
     let file = task.version.listed.file.as_ref();
-    let checksum = file.map(|file| list_checksum_headers(file)).unwrap_or_default();
+    let checksum = file.map_or_default(|file| list_checksum_headers(file));
     let upload = Upload::begin_upload(copier, task, layout, checksum).await?;
     let result = match upload.copy_parts(copier).await {
         Ok(Some(etags)) => upload.complete(copier, &etags).await.map(Some),

@@ -21,7 +21,7 @@ pub trait ParsedSetting: Default {
 
     /// A malformed document gives the default. The cluster will refuse that document, and say why.
     fn parse(document: &str) -> Self {
-        Element::parse_any(document).map(|root| Self::from_root(&root)).unwrap_or_default()
+        Element::parse_any(document).map_or_default(|root| Self::from_root(&root))
     }
 }
 

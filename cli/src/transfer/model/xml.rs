@@ -92,7 +92,7 @@ fn parse_elements(xml: &str, depth: usize) -> Result<Vec<Element>, String> {
             continue;
         };
         let name = start.name().0.rsplit(':').next().unwrap_or_default().to_owned();
-        let literal = content.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
+        let literal = content.strip_circumfix("<![CDATA[", "]]>");
         let (text, children) = match literal {
             Some(text) => (text.to_owned(), Vec::new()),
             None if content.contains('<') => (String::new(), parse_elements(content, depth + 1)?),

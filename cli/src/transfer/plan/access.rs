@@ -136,7 +136,7 @@ fn review_bucket(
     bucket: &InventoryBucket,
     existing: Option<&InventoryBucket>,
 ) -> AccessReview {
-    let present = existing.map(InventoryBucket::find_audience).unwrap_or_default();
+    let present = existing.map_or_default(InventoryBucket::find_audience);
     let outcome = predict_audience(plan, bucket, existing);
     let is_in_use = existing.is_some() && !bucket.treatment.is_unfinished();
     AccessReview {

@@ -132,6 +132,8 @@ fn plan_rights(plan: &mut TransferPlan, key: &InventoryKey, existing: Option<&In
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -155,6 +157,6 @@ mod tests {
             assert_eq!(judge_key(source, cluster), verdict, "{source:?} {cluster:?}");
         }
         let invalid = InventoryKey { secret: "ü".into(), ..valid };
-        assert!(matches!(judge_key(&invalid, None), KeyVerdict::Invalid(_)));
+        assert_matches!(judge_key(&invalid, None), KeyVerdict::Invalid(_));
     }
 }

@@ -83,7 +83,7 @@ pub struct DeletionBurst {
 
 impl DeletionBurst {
     /// An undo reaches this far beyond both ends: a deletion can be older than its entry in the history, and clocks differ.
-    pub const MARGIN: Duration = Duration::from_secs(60);
+    pub const MARGIN: Duration = Duration::from_mins(1);
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -114,6 +114,8 @@ impl<'de> Deserializer<'de> for LenientValue<'de> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::{super::*, *};
@@ -133,7 +135,7 @@ mod tests {
     fn unknown_words_and_variants_are_accepted() {
         let health: GetClusterHealthResponse = read_answer(&json!({ "status": "new" })).unwrap();
         assert_eq!(health.status.as_str(), "new");
-        assert!(matches!(read_answer(&json!({ "new": 2 })), Ok(ZoneRedundancy::Maximum)));
-        assert!(matches!(read_answer(&json!({ "atLeast": 2 })), Ok(ZoneRedundancy::AtLeast(2))));
+        assert_matches!(read_answer(&json!({ "new": 2 })), Ok(ZoneRedundancy::Maximum));
+        assert_matches!(read_answer(&json!({ "atLeast": 2 })), Ok(ZoneRedundancy::AtLeast(2)));
     }
 }

@@ -33,7 +33,7 @@ fn as_text(value: &Value) -> &str {
 }
 
 fn as_list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
+    value.as_array().map_or_default(Vec::as_slice)
 }
 
 fn format_name(name: &str, is_required: bool) -> String {
@@ -104,7 +104,7 @@ fn format_call(path: &str, method: &str, call: &Value) -> String {
         method.to_uppercase(),
         as_text(&call["summary"]),
         parameters.collect::<Vec<_>>().join(", "),
-        body.map(format_type).unwrap_or_default(),
+        body.map_or_default(format_type),
     )
 }
 

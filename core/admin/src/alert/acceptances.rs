@@ -25,7 +25,7 @@ const LAST_SEEN: ClusterSetting<Dates> =
     ClusterSetting::new(SettingPrefix::SeenProblems, "dates of accepted problems");
 
 /// A lasting problem causes one write in this time.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const RENEWAL_INTERVAL: Duration = Duration::from_hours(24);
 
 /// A week, and the day by which a date may lag. With less, a cache that fills each weekend would warn each time.
 const LIFETIME: Duration = RENEWAL_INTERVAL.saturating_mul(8);

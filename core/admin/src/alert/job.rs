@@ -37,7 +37,7 @@ const QUIET_TIME: Duration = Duration::from_secs(90);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(45);
 
 const RETRY: Backoff =
-    Backoff { first: Duration::from_secs(30), max: Duration::from_secs(900), factor: 2 };
+    Backoff { first: Duration::from_secs(30), max: Duration::from_mins(15), factor: 2 };
 
 pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     let slot = ResultSlot::default();

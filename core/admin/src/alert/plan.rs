@@ -14,8 +14,8 @@ use super::memory::{Sighting, Sightings};
 use super::message::{Message, clip_text};
 use crate::{absence, remedy::follows_from};
 
-const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Longer than a reboot.
 const BEGIN_DELAY: Duration = MINUTE.saturating_mul(3);

@@ -69,7 +69,7 @@ fn find_credential(entry: &HistoryEntry) -> Option<Credential> {
 /// The ID in `field="ID"`. No part of another value can match, because quotes inside values are escaped.
 fn find_id(detail: &str, field: &str) -> Option<String> {
     let start = format!("{field}=\"");
-    let id = detail.split(' ').find_map(|word| word.strip_prefix(&start)?.strip_suffix('"'));
+    let id = detail.split(' ').find_map(|word| word.strip_circumfix(&start, '"'));
     id.map(str::to_owned)
 }
 

@@ -229,7 +229,7 @@ pub(super) fn offer_answers(
         kind: RemedyKind::Question,
         summary: texts.summary,
         step: texts.step,
-        question: Some(question.replace("{node}", &node.map(format_id).unwrap_or_default())),
+        question: Some(question.replace("{node}", &node.map_or_default(format_id))),
         choices,
     }
 }

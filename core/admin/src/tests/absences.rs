@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{absence, alert::Survey, health::get_health, metrics};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn switch_off(status: &mut Status, node: usize) {
     status.nodes[node].up = false;

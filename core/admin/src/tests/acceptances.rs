@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Sets the step that a disk of the node `cellar` has reached.
 fn fill_disk(status: &mut Status, step: Option<u8>) {

@@ -11,7 +11,7 @@ use super::{
     *,
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn read_menu(store: &mut Store) -> ListHistoryResponse {
     let request = json!({ "bucket": "bucket", "bursts": true });

@@ -7,7 +7,7 @@ use mews_core::testing::Host;
 
 use super::*;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 fn list_warnings(host: &mut Host) -> Vec<String> {
     host.admin("GetClusterStatus", &Value::Null).ok();

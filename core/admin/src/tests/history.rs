@@ -104,7 +104,7 @@ fn a_bucket_keeps_its_history_after_its_deletion() {
     ] {
         assert!(host.send(req).status < 300);
     }
-    host.elapse(Duration::from_secs(3 * 86_400));
+    host.elapse(Duration::from_hours(3 * 24));
     host.run(Job::Lifecycle);
     let id = host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["id"].take();
     host.admin("AddBucketAlias", &json!({ "bucketId": id, "globalAlias": "second" })).ok();

@@ -67,7 +67,7 @@ fn sign_request(method: &str, target: &str) -> Req {
 /// A link as the page makes it for an image or a download.
 fn presign_link(cluster: &Cluster, target: &str) -> String {
     let mut signer = RequestSigner::new(KEY_ID, SECRET, &cluster.hosts[1].view.config.region);
-    let link = signer.presign("GET", "console", target, Duration::from_secs(600), cluster.now.wall);
+    let link = signer.presign("GET", "console", target, Duration::from_mins(10), cluster.now.wall);
     to_console_target(&link.expect("a valid target"))
 }
 
@@ -215,7 +215,7 @@ fn session_and_links_end_when_the_key_expires_or_is_deleted() {
         assert_eq!(cluster.object_request(1, &link, "", b"").outcome(), expected, "the link");
     };
     let update = format!("UpdateKey?id={KEY_ID}");
-    let expiration = date::to_iso8601(cluster.now.wall.after(Duration::from_secs(60)));
+    let expiration = date::to_iso8601(cluster.now.wall.after(Duration::from_mins(1)));
     cluster.admin(1, &update, &json!({ "expiration": expiration })).ok();
     check(&mut cluster, "200");
     cluster.elapse(Duration::from_secs(61));

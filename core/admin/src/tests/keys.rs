@@ -112,7 +112,7 @@ fn requests_with_an_expired_key_are_denied() {
         (&json!(false), &json!("2023-11-14T22:14:20.000Z"))
     );
     assert_eq!(host.send(Req::get("/")).outcome(), "200");
-    host.elapse(Duration::from_secs(60));
+    host.elapse(Duration::from_mins(1));
     let reply = host.send(Req::get("/"));
     assert_eq!(reply.outcome(), "403 AccessDenied");
     assert!(reply.text().contains("expired on 2023-11-14T22:14:20.000Z"), "{}", reply.text());

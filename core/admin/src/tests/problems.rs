@@ -287,7 +287,7 @@ fn a_problem_of_a_later_release_reaches_status_health_and_metrics() {
 #[test]
 fn a_cut_off_node_advises_neither_recovery_nor_replacement() {
     let mut status = three_nodes();
-    let last_seen = Some(status.now.wall.before(std::time::Duration::from_secs(49 * 3600)));
+    let last_seen = Some(status.now.wall.before(std::time::Duration::from_hours(49)));
     status.nodes[1].up = false;
     status.nodes[1].last_seen = last_seen;
     assert_eq!(status.list_problems()[0].since, last_seen);

@@ -90,7 +90,7 @@ fn a_quota_that_refuses_uploads_is_a_problem_until_they_fit() {
 
     assert_eq!(put(&mut cluster, 2, 40_000), 403);
     assert_eq!(list_problems(&mut cluster), ["quota-full:bucket"]);
-    cluster.elapse(Duration::from_secs(2 * 24 * 3600));
+    cluster.elapse(Duration::from_hours(2 * 24));
     assert_eq!(list_problems(&mut cluster), [""; 0], "a single refusal does not count for ever");
 }
 

@@ -1,5 +1,7 @@
 //! The remedies of problems, for statuses that are made up, and their steps on one node.
 
+use std::assert_matches;
+
 use mews_admin_api::api::{self, ChoiceKind, Refusal, RemedyKind, RemedyResp};
 use mews_base::level::{FULL_STOP_ADVICE, Level};
 use mews_cluster::{
@@ -209,7 +211,7 @@ fn a_successor_needs_no_room_for_the_blocks_that_it_has() {
     assert_eq!(plan_join(&status, empty, Some(1 << 29)), Ok(Growth::MayNotFit));
     assert_eq!(list_choices(&list_causes(&status)[0]), ["grow", "leave"], "the operator decides");
     let filled = Newcomer { has_blocks: true, ..empty };
-    assert!(matches!(plan_join(&status, filled, Some(1 << 29)), Ok(Growth::Planned(_))));
+    assert_matches!(plan_join(&status, filled, Some(1 << 29)), Ok(Growth::Planned(_)));
 }
 
 #[test]
@@ -229,7 +231,7 @@ fn find_remedy_of_fork(status: &Status) -> RemedyResp {
 }
 
 fn make_fork_old(status: &mut Status) {
-    let long_ago = status.now.wall.before(std::time::Duration::from_secs(600));
+    let long_ago = status.now.wall.before(std::time::Duration::from_mins(10));
     status.first_seen.insert((code::FORK.name.to_owned(), None, Subject::Cluster), long_ago);
 }
 

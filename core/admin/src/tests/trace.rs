@@ -148,7 +148,7 @@ fn the_trace_hides_an_encoded_signature_also_without_a_failure() {
 fn key_traffic_sums_valid_signatures_and_does_not_wait_for_a_hung_node() {
     let cluster = &mut create_cluster();
     cluster.send(0, Req::put("/bucket/a", "hello"));
-    cluster.elapse(Duration::from_secs(60));
+    cluster.elapse(Duration::from_mins(1));
     let restart = date::to_iso8601(cluster.now.wall);
     cluster.hosts[2].requests = Trace::new(2, cluster.now);
     cluster.send(2, Req::get("/bucket/a"));

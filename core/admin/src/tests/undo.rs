@@ -10,7 +10,7 @@ use mews_store::Table;
 
 use super::*;
 
-pub(super) const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const HOUR: Duration = Duration::from_hours(1);
 
 /// A cluster with the bucket `bucket`, and the time from which an undo reaches back.
 pub(super) struct Store {

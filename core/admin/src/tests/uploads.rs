@@ -25,7 +25,7 @@ fn cleanup_aborts_only_uploads_older_than_the_given_age() {
             let target = format!("/bucket/old?uploadId={old}&partNumber={part}");
             assert_eq!(cluster.send(0, Req::put(&target, bytes)).outcome(), "200");
         }
-        cluster.elapse(Duration::from_secs(3600));
+        cluster.elapse(Duration::from_hours(1));
         create_upload(&mut cluster, "new");
         let unfinished = |cluster: &mut Cluster| {
             let info = cluster.admin(0, &format!("GetBucketInfo?id={id}"), &Value::Null).ok();

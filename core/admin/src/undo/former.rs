@@ -62,7 +62,7 @@ impl<'a> FormerBucket<'a> {
     ) -> Result<BTreeMap<String, SettingRow>, PeerError> {
         let mut settings = BTreeMap::new();
         let add_setting = |name: &[u8], row: SettingRow| {
-            let name = String::from_utf8_lossy(name.strip_prefix(&id.0).unwrap_or(name));
+            let name = String::from_utf8_lossy(name.trim_prefix(&id.0));
             settings.insert(name.into_owned(), row);
         };
         self.scan_rows(cx, key::prefix_range(id.0), add_setting).await?;

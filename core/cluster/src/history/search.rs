@@ -25,8 +25,8 @@ impl Grouping {
     /// The longest pause within a group.
     pub fn pause_max(self) -> Duration {
         match self {
-            Self::Overview => Duration::from_secs(300),
-            Self::Bursts => Duration::from_secs(60),
+            Self::Overview => Duration::from_mins(5),
+            Self::Bursts => Duration::from_mins(1),
         }
     }
 }

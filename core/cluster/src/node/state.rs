@@ -32,7 +32,7 @@ const RTT_CHANGE_DIVISOR: u32 = 4;
 const RTT_CHANGE_MIN: Duration = Duration::from_millis(1);
 
 /// The clock of a peer must jump or drift by this much before the view changes. It only decides much longer delays.
-pub(super) const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(60);
+pub(super) const CLOCK_CHANGE_MIN: Duration = Duration::from_mins(1);
 
 /// After this time, a node serves in any case, and reports errors to clients itself. Clients usually wait a minute for
 /// an answer.

@@ -219,7 +219,7 @@ pub fn compare_layouts(old: Option<&Layout>, new: &Layout) -> LayoutPlan {
         });
     }
     for partition in 0..new.partitions() {
-        let before = old.map(|layout| layout.replicas(partition)).unwrap_or_default();
+        let before = old.map_or_default(|layout| layout.replicas(partition));
         let after = new.replicas(partition);
         for node in before.iter().chain(&after).collect::<BTreeSet<_>>() {
             let Some(plan) = nodes.get_mut(node) else { continue };

@@ -274,12 +274,12 @@ impl Layout {
         let distinct = |indices: &[u16]| {
             let mut seen = indices.to_vec();
             seen.sort_unstable();
-            seen.windows(2).all(|pair| pair[0] < pair[1])
+            seen.array_windows().all(|[one, next]| one < next)
                 && seen.last().is_none_or(|last| usize::from(*last) < self.storage.len())
         };
         let fits = self.version > 0
             && self.storage.iter().all(stores)
-            && self.storage.windows(2).all(|pair| pair[0] < pair[1])
+            && self.storage.array_windows().all(|[one, next]| one < next)
             && self.assignment.len() == self.partitions() * copies
             && self.assignment.chunks(copies).all(distinct);
         if fits { Ok(()) } else { Err(LayoutError::Assignment) }

@@ -82,7 +82,7 @@ pub fn compute_layout(
     let previous = previous.filter(|layout| layout.parameters.bits == parameters.bits);
     let index = |node: &NodeId| storage.binary_search(node).ok();
     let before = |partition| {
-        let nodes = previous.map(|layout| layout.replicas(partition)).unwrap_or_default();
+        let nodes = previous.map_or_default(|layout| layout.replicas(partition));
         nodes.iter().filter_map(index).collect()
     };
     let problem = AssignmentProblem {

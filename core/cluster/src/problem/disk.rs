@@ -72,7 +72,7 @@ pub(crate) fn describe_errors(node: &str, disk: &DiskStatus) -> Option<Problem> 
             "The {} may be damaged: it has had {read} read, {write} write and {checksum} checksum \
              errors.{}",
             format_disk(node, disk),
-            last.map(|error| format!(" Last error: {error}.")).unwrap_or_default()
+            last.map_or_default(|error| format!(" Last error: {error}."))
         ),
     ))
 }

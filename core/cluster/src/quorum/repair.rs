@@ -304,7 +304,7 @@ fn is_repairable(table: Table) -> bool {
 
 /// The time after which every replica has a row that it missed at first. Anti-entropy runs every ten minutes, and some
 /// runs may fail.
-const ANTI_ENTROPY_DELAY: Duration = Duration::from_secs(3600);
+const ANTI_ENTROPY_DELAY: Duration = Duration::from_hours(1);
 
 /// Whether a row is so old that all replicas have it by now, including those of a layout that reads do not use yet. Its
 /// writer is done, and anti-entropy has run since. Clocks differ by less than the life of tombstones.

@@ -55,7 +55,7 @@ const _: () = assert!(RPC_TIMEOUT.as_secs() < VERSION_RETENTION.as_secs());
 
 /// How long a request with a block may make no progress. The rows that go with a block rely on no time limit: a late
 /// one finds its data dropped, or has a guard.
-pub const BLOCK_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub const BLOCK_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {

@@ -1,4 +1,4 @@
-use std::{collections::BTreeMap, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use mews_base::{
@@ -238,19 +238,19 @@ fn reply_of_the_wrong_kind_is_malformed() {
     let reply = |reply: &Reply| Ok(encode_reply(reply, Bytes::new()));
     let held = Reply::Held(vec![true]);
     let answer = to_completion(ExpectedReply::Read, reply(&held));
-    assert!(matches!(answer, Completion::Read(Err(PeerError::Malformed))));
+    assert_matches!(answer, Completion::Read(Err(PeerError::Malformed)));
     let answer = to_completion(ExpectedReply::Held(2), reply(&held));
-    assert!(matches!(answer, Completion::Held(Err(PeerError::Malformed))));
+    assert_matches!(answer, Completion::Held(Err(PeerError::Malformed)));
     let answer = to_completion(ExpectedReply::Held(1), reply(&held));
-    assert!(matches!(answer, Completion::Held(Ok(held)) if held == [true]));
+    assert_matches!(answer, Completion::Held(Ok(held)) if held == [true]);
     let lost = to_completion(ExpectedReply::Committed, Err(PeerError::TimedOut));
-    assert!(matches!(lost, Completion::Committed(Err(PeerError::TimedOut))));
+    assert_matches!(lost, Completion::Committed(Err(PeerError::TimedOut)));
     let origin = Origin { background: true, ..Origin::default() };
     let load =
         build_call(NODE, PeerEffect::LoadBlock { hash: HASH, form: LoadForm::Plain }, origin);
     assert_eq!(
         (load.priority, load.timeout),
-        (Priority::Background, RequestTimeout::Idle(Duration::from_secs(60)))
+        (Priority::Background, RequestTimeout::Idle(Duration::from_mins(1)))
     );
 }
 

@@ -1,5 +1,7 @@
 //! A task's effects, timers and client.
 
+use std::assert_matches;
+
 use mews_base::time::Stamp;
 use mews_store::{Answer, Read};
 
@@ -44,13 +46,11 @@ fn a_dropped_wait_cancels_its_effect_and_its_late_answer_is_ignored() {
         }
     });
     let (id, effect) = task.poll_effect().expect("the read");
-    assert!(matches!(effect, Effect::At(_, PeerEffect::Read(_))));
+    assert_matches!(effect, Effect::At(_, PeerEffect::Read(_)));
     assert_eq!(task.waiting_for(), [("Read", Instant(0))]);
     assert_eq!(task.poll_timeout(), Some((Instant(5), Reason("patience"))));
     task.handle_timeout(at_nanos(5));
-    assert!(
-        matches!(task.poll_effect(), Some((cancelled, Effect::Cancel(of))) if cancelled == of && of == id)
-    );
+    assert_matches!(task.poll_effect(), Some((cancelled, Effect::Cancel(of))) if cancelled == of && of == id);
     task.handle_event(at_nanos(6), id, empty_completion());
     assert!(!task.is_done());
     task.handle_timeout(at_nanos(10));
@@ -90,15 +90,15 @@ fn timeouts_that_come_too_early_do_nothing() {
 #[test]
 fn task_is_notified_of_a_client_disconnect() {
     let mut task = start_task(|cx| async move {
-        assert!(matches!(
+        assert_matches!(
             either(read_nothing(&cx), cx.wait_for_disconnect()).await,
             Either::Right(())
-        ));
+        );
     });
     assert!(task.poll_effect().is_some());
     task.handle_disconnect(at_nanos(1));
     assert!(task.is_done());
-    assert!(matches!(task.poll_effect(), Some((_, Effect::Cancel(_)))));
+    assert_matches!(task.poll_effect(), Some((_, Effect::Cancel(_))));
 }
 
 #[test]

@@ -21,7 +21,7 @@ const TOKEN_PREFIX: &str = mews_base::secret::INVITATION_PREFIX;
 const CHECKSUM_LEN: usize = 4;
 
 /// Clocks that differ by less are no reason for a refusal.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
+const CLOCK_TOLERANCE: Duration = Duration::from_mins(1);
 
 /// The longest host name of Linux.
 const NAME_LEN_MAX: usize = 64;
@@ -81,7 +81,7 @@ pub fn check_node_name(name: &str) -> Result<(), String> {
     let is_valid = name.len() <= NAME_LEN_MAX
         && name.starts_with(char::is_alphanumeric)
         && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
-    is_valid.then_some(()).ok_or_else(|| {
+    is_valid.ok_or_else(|| {
         format!(
             "{name:?} cannot name a node; choose up to {NAME_LEN_MAX} letters, digits, dots and \
              hyphens with --name"

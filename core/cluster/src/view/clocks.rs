@@ -11,10 +11,10 @@ use super::{AgreedTime, CorrectedTime, LatestTime, MedianTime, View};
 
 /// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions would also get dates
 /// that are too early by this much.
-const CLOCK_LEAD_MAX: Duration = Duration::from_secs(3600);
+const CLOCK_LEAD_MAX: Duration = Duration::from_hours(1);
 
 /// The only storage node doubts its clock if that is further from its [trusted](View::trusted_clock) one.
-pub const CLOCK_JUMP_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const CLOCK_JUMP_MAX: Duration = Duration::from_hours(24);
 
 /// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of this node's wall clock
 /// does not move it.

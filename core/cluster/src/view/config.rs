@@ -41,13 +41,13 @@ pub struct Tuning {
 impl Tuning {
     /// The duration of the holds that never yield. Their default is shorter, because they can fill a disk.
     pub fn firm_hold(self) -> Duration {
-        const DEFAULT: Duration = Duration::from_secs(3 * 24 * 3600);
+        const DEFAULT: Duration = Duration::from_hours(3 * 24);
         if self.is_hold_set { self.snapshot_hold } else { self.snapshot_hold.min(DEFAULT) }
     }
 
     /// How long the trash keeps a deletion: as long as the daily holds do at least. `None` if the settings turn it off.
     pub fn trash_lifetime(self) -> Option<Duration> {
-        const DAY: Duration = Duration::from_secs(24 * 3600);
+        const DAY: Duration = Duration::from_hours(24);
         if !self.daily_snapshot || self.snapshots_kept == 0 || self.snapshot_hold <= DAY {
             return None;
         }
@@ -57,7 +57,7 @@ impl Tuning {
 
 impl Default for Tuning {
     fn default() -> Self {
-        const DAY: Duration = Duration::from_secs(24 * 3600);
+        const DAY: Duration = Duration::from_hours(24);
         Self {
             pace: Pace::Normal,
             scrub_interval: 30 * DAY,
@@ -260,8 +260,8 @@ impl Default for Config {
             page_rows_max: usize::MAX,
             slice_length: Duration::from_secs(20),
             resharding: Some(Resharding::default()),
-            block_delay: Duration::from_secs(600),
-            tombstone_delay: Duration::from_secs(24 * 3600),
+            block_delay: Duration::from_mins(10),
+            tombstone_delay: Duration::from_hours(24),
             trash_budget: 512 << 20,
             consistency: Consistency::Consistent,
             tuning: Tuning::default(),
@@ -269,7 +269,7 @@ impl Default for Config {
             has_snapshots_dir: false,
             replication_factor: 3,
             metadata_fsync: true,
-            upload_idle_max: Some(Duration::from_secs(7 * 24 * 3600)),
+            upload_idle_max: Some(Duration::from_hours(7 * 24)),
             retention_days_max: None,
             allow_public_access: true,
             trusted_proxies: None,

@@ -25,7 +25,7 @@ impl SlowRates {
 
 impl View {
     pub fn slow_rates(&self, node: NodeId) -> SlowRates {
-        self.peers.get(&node).map(|peer| peer.slow_rates).unwrap_or_default()
+        self.peers.get(&node).map_or_default(|peer| peer.slow_rates)
     }
 
     /// Whether a block to or from `node` would pass one of its `holders`.

@@ -1,5 +1,7 @@
 //! Tests of the command line.
 
+use std::assert_matches;
+
 use super::*;
 
 fn parse_line(line: &str) -> Invocation {
@@ -128,7 +130,7 @@ fn usage_errors_name_the_invalid_argument() {
 #[test]
 fn port_zero_never_conflicts() {
     let line = "quickstart --s3-addr 127.0.0.1:0 --rpc-addr 127.0.0.1:0";
-    assert!(matches!(parse_line(line), Invocation::Quickstart(_)));
+    assert_matches!(parse_line(line), Invocation::Quickstart(_));
 }
 
 #[test]
@@ -172,10 +174,10 @@ fn container_of_a_cluster_never_creates_a_store() {
             |name: &str| if name == "MEWS_CREATE_STORE" { Some(value.to_owned()) } else { None };
         parse("mewsd", &["quickstart".to_owned()], read)
     };
-    assert!(matches!(start("false"), Invocation::Join(_, options) if options.token.is_none()));
-    assert!(matches!(
+    assert_matches!(start("false"), Invocation::Join(_, options) if options.token.is_none());
+    assert_matches!(
         [start("true"), start("")],
         [Invocation::Quickstart(_), Invocation::Quickstart(_)]
-    ));
-    assert!(matches!(start("no"), Invocation::UsageError(text) if text.contains("true or false")));
+    );
+    assert_matches!(start("no"), Invocation::UsageError(text) if text.contains("true or false"));
 }

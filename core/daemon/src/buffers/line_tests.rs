@@ -83,7 +83,7 @@ fn uploads_that_share_a_line_are_not_closed_and_never_wait_for_a_minute() {
     for (rate, is_patient) in [(10 * MBIT, false), (10 * MBIT, true), (MBIT, true)] {
         for upload in run_uploads(rate, vec![Upload { is_patient, ..Upload::default() }; 64]) {
             assert_eq!(upload.closed_at, None, "{rate} B/s");
-            assert!(upload.longest_wait < Duration::from_secs(60), "{rate} B/s: {upload:?}");
+            assert!(upload.longest_wait < Duration::from_mins(1), "{rate} B/s: {upload:?}");
         }
     }
 }

@@ -138,7 +138,7 @@ pub(super) fn format_value(value_type: ValueType, value: &str) -> Option<String>
 
 /// Whether a new node starts with this value.
 fn is_valid(section: Option<&str>, key: &str, value: &str) -> bool {
-    let prefix = section.map(|section| format!("{section}.")).unwrap_or_default();
+    let prefix = section.map_or_default(|section| format!("{section}."));
     let text = format!("metadata_dir = 'meta'\ndata_dir = 'data'\n{prefix}{key} = {value}\n");
     let source = ConfigSource {
         path: "",
@@ -194,7 +194,7 @@ mod tests {
         let theirs = StoreOptions::from_config(&Config {
             retention_days_max: Some(30),
             allow_public_access: false,
-            upload_idle_max: Some(Duration::from_secs(36 * 3600)),
+            upload_idle_max: Some(Duration::from_hours(36)),
             region: "a\"\nalert_command = ['x']\n#\\".to_owned(),
             region_strict: true,
             signature_v2: false,

@@ -47,7 +47,7 @@ fn is_for_another_program(name: &str) -> bool {
 
 fn list_unknown_variables(variables: &[(String, String)]) -> Vec<&str> {
     let is_unknown = |(name, value): &&(String, String)| {
-        let secret = name.strip_suffix("_FILE").unwrap_or(name);
+        let secret = name.trim_suffix("_FILE");
         let is_known = PLAIN_VARIABLES.contains(&name.as_str())
             || name == ALLOW_READABLE_ENV
             || SECRET_KEYS.iter().any(|key| to_variable(key) == secret);

@@ -61,11 +61,11 @@ const ZSTD_LEVELS: (i64, i64) = (-99, 22);
 
 /// The allowed intervals of snapshots. Each snapshot reads and writes the whole database.
 const SNAPSHOT_INTERVAL_RANGE: (Duration, Duration) =
-    (Duration::from_secs(10), Duration::from_secs(366 * 24 * 3600));
+    (Duration::from_secs(10), Duration::from_hours(366 * 24));
 
 /// The allowed times until idle uploads are aborted. The parts of a live upload may be an hour apart.
 const UPLOAD_IDLE_RANGE: (Duration, Duration) =
-    (Duration::from_secs(3600), Duration::from_secs(366 * 24 * 3600));
+    (Duration::from_hours(1), Duration::from_hours(366 * 24));
 
 /// The input of the configuration.
 pub struct ConfigSource<'a> {
@@ -337,7 +337,7 @@ fn read_node_config(
         signature_v2: version2.unwrap_or(defaults.signature_v2),
         root_domain: s3
             .and_then(|table| read_root_domain(reader, table, "[s3_api]", "s3.example.org")),
-        web: web.map(|table| read_web_config(reader, table)).unwrap_or_default(),
+        web: web.map_or_default(|table| read_web_config(reader, table)),
         public_url: s3.and_then(|table| read_public_url(reader, table)),
         block_size: read_block_size(reader, top).unwrap_or(defaults.block_size),
         block_cache_size: reader
@@ -441,7 +441,7 @@ fn read_root_domain(
     example: &str,
 ) -> Option<String> {
     let Located { line, value } = reader.string(table, "root_domain")?;
-    let domain = value.strip_prefix('.').unwrap_or(&value).to_ascii_lowercase();
+    let domain = value.trim_prefix('.').to_ascii_lowercase();
     let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.');
     if domain.is_empty() || domain.ends_with('.') || !domain.bytes().all(letter) {
         let expected = format!("must be a domain such as \"{example}\"");

@@ -8,7 +8,7 @@ pub(super) fn is_placeholder(text: &str) -> bool {
             |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
         !name.is_empty() && name.bytes().all(is_letter)
     };
-    let name = text.strip_prefix('$').or_else(|| text.strip_prefix('%')?.strip_suffix('%'));
+    let name = text.strip_prefix('$').or_else(|| text.strip_circumfix('%', '%'));
     [("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter().any(is_between)
         || name.is_some_and(is_name)
 }

@@ -196,7 +196,7 @@ fn all_config_values_reach_the_setup() {
         compression: None,
         consistency: Consistency::Degraded,
         replication_factor: 2,
-        snapshot_interval: Some(Duration::from_secs(36 * 3600)),
+        snapshot_interval: Some(Duration::from_hours(36)),
         has_snapshots_dir: true,
         tuning: mews_cluster::view::Tuning { daily_snapshot: false, ..Default::default() },
         upload_idle_max: None,
@@ -211,7 +211,7 @@ fn all_config_values_reach_the_setup() {
 #[test]
 fn idle_uploads_are_kept_for_an_hour_at_least() {
     let set = |value| format!("{MINIMAL}abort_idle_uploads_after = \"{value}\"\n");
-    let day = Duration::from_secs(24 * 3600);
+    let day = Duration::from_hours(24);
     assert_eq!(parse_setup(&set("1d")).config.upload_idle_max, Some(day));
     let text = expect_errors(&set("5min"));
     assert!(text.contains("from 1h to 366d, such as \"7d\", or \"never\""), "{text}");

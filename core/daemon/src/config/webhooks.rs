@@ -72,5 +72,5 @@ pub(super) fn read_alert_command(reader: &mut ConfigReader<'_>, top: Table<'_, '
             .collect::<Option<Vec<_>>>()
             .filter(|words| words.first().is_some_and(|it| !it.is_empty()))
     });
-    words.map(|words| words.value).unwrap_or_default()
+    words.map_or_default(|words| words.value)
 }

@@ -259,7 +259,7 @@ pub fn list_keys<'a>(
     let shards = shards.flat_map(|shard| [shard, shard | Position::VERSIONS_FLAG]);
     let ranges: Vec<_> = shards.map(|it| key::prefix_range(key::shard_prefix(id, it))).collect();
     let find_key = |row_key: &[u8]| {
-        key::parse_shard_and_key(Table::Object, row_key).map(|(_, key)| key).unwrap_or_default()
+        key::parse_shard_and_key(Table::Object, row_key).map_or_default(|(_, key)| key)
     };
     let keys = scan_groups(replicas, &ranges, find_key).map(move |(key, mut copies)| {
         // During resharding, a key has rows in two shards. Only those count that requests use.

@@ -33,7 +33,7 @@ pub fn find_mount(mountinfo: &str, path: &str) -> Mount {
         (rest.is_empty() || rest.starts_with('/')).then_some((point.len(), mount))
     });
     // Of several mounts at one point, the last covers the others.
-    mounts.max_by_key(|(len, _)| *len).map(|(_, mount)| mount).unwrap_or_default()
+    mounts.max_by_key(|(len, _)| *len).map_or_default(|(_, mount)| mount)
 }
 
 #[cfg(test)]

@@ -167,8 +167,8 @@ async fn read_bucket(
     if row.deleted {
         return Ok(None);
     }
-    let permissions = key.map(|key| key.permissions(id)).unwrap_or_default();
-    let prefixes = key.map(|key| key.prefix_permissions(id)).unwrap_or_default();
+    let permissions = key.map_or_default(|key| key.permissions(id));
+    let prefixes = key.map_or_default(|key| key.prefix_permissions(id));
     Ok(Some(ResolvedBucket {
         name: name.to_owned(),
         id,

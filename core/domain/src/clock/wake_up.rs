@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{DOUBT_MAX, are_far_apart};
 
 /// Allows for one missed week. A wrong clock can make deletions this early at each wake-up.
-const SLEEP_MAX: Duration = Duration::from_secs(16 * 24 * 3600);
+const SLEEP_MAX: Duration = Duration::from_hours(16 * 24);
 
 /// Whether a start at `now` is a wake-up.
 pub(super) fn has_slept(stopped_at: Timestamp, now: Timestamp) -> bool {

@@ -26,7 +26,7 @@ use crate::{
 
 /// Longer than a write takes, and than clocks differ. The copy is dated back by this time, so that every write of a client
 /// that is in flight replaces it, also another copy onto itself.
-const BACKDATE_BY: Duration = Duration::from_secs(600);
+const BACKDATE_BY: Duration = Duration::from_mins(10);
 
 /// Why an object keeps its old key.
 pub enum ReencryptError {

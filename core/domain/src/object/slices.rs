@@ -254,7 +254,7 @@ impl BlockSlices {
                 }
                 // After a failure, each part gets a read of its own, which reports the error if it lasts.
                 let answer = quorum::read(cx, position, Read::Get(keys)).await;
-                answer.map(Answer::into_values).unwrap_or_default()
+                answer.map_or_default(Answer::into_values)
             };
             let page = self.runs[0].read_page(cx, position, from..until, page_size);
             let (page, values) = flow::join(page, later).await;

@@ -179,7 +179,7 @@ impl BucketPolicy {
         key: Option<&str>,
         context: &dyn RequestValues,
     ) -> Decision {
-        let resource = key.map(|key| format!("/{key}")).unwrap_or_default();
+        let resource = key.map_or_default(|key| format!("/{key}"));
         let action = ActionSet::from_name(action);
         let applies = |effect| {
             let statements = self.statements.iter().filter(move |each| each.effect == effect);
@@ -209,7 +209,7 @@ impl BucketPolicy {
         key: Option<&str>,
         context: &dyn RequestValues,
     ) -> Option<usize> {
-        let resource = key.map(|key| format!("/{key}")).unwrap_or_default();
+        let resource = key.map_or_default(|key| format!("/{key}"));
         let action = ActionSet::from_name(action);
         let denies = |each: &Statement| {
             each.effect == Effect::Deny && each.applies(action, &resource, context) == Truth::True

@@ -144,7 +144,7 @@ fn parse_variable(inside: &str) -> Result<PatternToken, String> {
     let (name, default) = match inside.split_once(',') {
         Some((name, default)) => {
             let default = default.trim();
-            let quoted = default.strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
+            let quoted = default.strip_circumfix('\'', '\'');
             let quoted =
                 quoted.ok_or_else(|| format!("${{{inside}}}: the default needs quotes"))?;
             (name.trim(), Some(quoted.to_owned()))

@@ -21,10 +21,10 @@ pub const FINDINGS: ClusterSetting<QuotaFindings> =
     ClusterSetting::new(SettingPrefix::QuotaFindings, "findings about quotas");
 
 /// A refusal counts for longer than the pause between two nightly backups.
-const REFUSAL_LIFETIME: Duration = Duration::from_secs(2 * 24 * 3600);
+const REFUSAL_LIFETIME: Duration = Duration::from_hours(2 * 24);
 
 /// Further refusals change the row at most this often.
-const REFUSAL_INTERVAL: Duration = Duration::from_secs(3600);
+const REFUSAL_INTERVAL: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaFinding {

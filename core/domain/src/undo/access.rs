@@ -15,7 +15,7 @@ pub fn list_new_openings(
     key: &[u8],
     config: &Config,
 ) -> Vec<String> {
-    let earlier = then.map(|row| PublicAccess::of(row, config).settings).unwrap_or_default();
+    let earlier = then.map_or_default(|row| PublicAccess::of(row, config).settings);
     let has_same_policy =
         then.and_then(|row| row.policy.value.as_ref()) == now.policy.value.as_ref();
     let was_served = earlier.iter().any(|setting| serves_key(setting, key));

@@ -127,12 +127,12 @@ impl Rule<'_> {
         later.retain(|it| !self.is_after_accident(record, &it.row));
         sort::by_key(&mut later, |sighting| self.rank(&sighting.row));
         let last_contents = later.iter().rev().find_map(|it| it.row.content.meta())?;
-        later.windows(2).rev().find_map(|pair| {
-            let row = &pair[0].row;
+        later.array_windows().rev().find_map(|[earlier, following]| {
+            let row = &earlier.row;
             if row.content.meta()? == last_contents {
                 return None;
             }
-            let next = self.date_row(record, &pair[1].row);
+            let next = self.date_row(record, &following.row);
             let end = self.find_successor(record, row).map_or(next, |it| it.at.min(next));
             // No time separates two writes within one millisecond.
             if self.date_row(record, row) < end { Some(end) } else { None }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -138,7 +140,7 @@ fn redirect_host_must_be_hostname_or_ip_address() {
         ["", "o.example/path", "a b", "bücher.example", "u@o", "o?x", "o\r\nx: y", "\"", &long]
     {
         let found = parse_redirect(json!({ "HostName": host }));
-        assert!(matches!(found, Err(WebsiteError::Host(_))), "{host:?}: {found:?}");
+        assert_matches!(found, Err(WebsiteError::Host(_)), "{host:?}: {found:?}");
     }
 }
 
@@ -203,10 +205,10 @@ fn rules_are_limited_in_number_and_size() {
     let long =
         |len| RoutingRule { replace: Some(KeyRewrite::Key("k".repeat(len))), ..redirect_to("o") };
     assert_eq!(check_config(&with(vec![long(KEY_MAX)])), Ok(()));
-    assert!(matches!(
+    assert_matches!(
         check_config(&with(vec![long(KEY_MAX + 1)])),
         Err(WebsiteError::TextTooLong(_))
-    ));
+    );
     let much = check_config(&with(vec![long(KEY_MAX); 64]));
     assert_eq!(much, Err(WebsiteError::ConfigTooLarge("index.html".len() + 64 * (KEY_MAX + 1))));
 }

@@ -37,7 +37,7 @@ use crate::{
 
 /// The default duration of a pass.
 #[cfg(test)]
-pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_hours(30 * 24);
 
 pub(crate) const PROGRESS_ROW: MetaRow<ScrubRow> = MetaRow::new(MetaKey::Scrub);
 
@@ -139,9 +139,9 @@ pub struct ScrubStatus {
 }
 
 /// The default length of a pause. It ends by itself, in case the operator forgets it.
-pub const DEFAULT_PAUSE: Duration = Duration::from_secs(24 * 3600);
+pub const DEFAULT_PAUSE: Duration = Duration::from_hours(24);
 
-pub const PAUSE_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
+pub const PAUSE_MAX: Duration = Duration::from_hours(90 * 24);
 
 /// Separate from the progress, because a run of the job keeps that row in memory.
 const CONTROL_ROW: MetaRow<ScrubControl> = MetaRow::new(MetaKey::ScrubControl);

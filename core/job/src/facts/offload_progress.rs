@@ -250,7 +250,7 @@ pub(crate) struct HandOverProgress {
 mews_store::impl_decode!(HandOverProgress);
 
 /// A pass that is stuck at one page for this long begins again. That allows three attempts at the job's longest retry delay.
-const RESUME_TIME_MAX: Duration = Duration::from_secs(16 * 60);
+const RESUME_TIME_MAX: Duration = Duration::from_mins(16);
 
 /// The first page on which a row of the current pass had to wait. The next attempt begins there, so a pass ends although a
 /// connection breaks in each attempt. It is kept in memory, and after a restart the pass begins again.
@@ -315,7 +315,7 @@ pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
 
 /// Whether a salvage may have restored withheld references that their holders still lack.
 pub(crate) async fn owes_references(cx: &Cx) -> Result<bool, PeerError> {
-    let row = PROGRESS_ROW.read(cx).await?.map(Stored::sound_or_default).unwrap_or_default();
+    let row = PROGRESS_ROW.read(cx).await?.map_or_default(Stored::sound_or_default);
     if row.hand_over.damaged > 0 {
         return Ok(!damage::is_withholding(cx).await?);
     }

@@ -26,7 +26,7 @@ const RECEIVED_ROW: MetaRow<ReceivedRow> = MetaRow::new(MetaKey::Received);
 
 /// The time between two observations of a peer. It covers a period of anti-entropy, clocks that
 /// differ, and the gossip of a peer's previous process.
-const RECEIPT_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const RECEIPT_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Receipts of nodes that have left stay while their layout is known, because these nodes may be
 /// the other side of a fork.

@@ -20,10 +20,10 @@ use super::{
 use crate::rows::commit_local;
 
 /// Long enough for a drop to spread by anti-entropy, and for its cleanup to run.
-const RECHECK_DELAY: Duration = Duration::from_secs(3600);
+const RECHECK_DELAY: Duration = Duration::from_hours(1);
 
 /// Well within the day for which expiry pauses after a long recovery.
-const RECHECK_DEADLINE: Duration = Duration::from_secs(12 * 3600);
+const RECHECK_DEADLINE: Duration = Duration::from_hours(12);
 
 /// The time of the latest recovery, or hand-over after a loss, on any node.
 pub(crate) const LAST_RECOVERY_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::LastRecovery);

@@ -342,7 +342,7 @@ impl DataRef<'_> {
 /// the data, and cannot be disturbed. See [`Guard::Before`](mews_store::Guard::Before). An hour is for clocks that
 /// differ.
 pub(crate) fn peer_intent_min_age(view: &View) -> Duration {
-    view.config.tombstone_delay + Duration::from_secs(3600)
+    view.config.tombstone_delay + Duration::from_hours(1)
 }
 
 /// The kind of an id, which determines what shows that it is in use.

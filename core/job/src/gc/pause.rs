@@ -33,22 +33,22 @@ use crate::rows::commit_if;
 const PAUSE_ROW: MetaRow<PauseRow> = MetaRow::new(MetaKey::ExpiryPause);
 
 /// A warning that nobody answers must not keep deleted data for ever.
-const PAUSE_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
+const PAUSE_MAX: Duration = Duration::from_hours(14 * 24);
 
 /// The pause outlasts the last problem by this time.
-const AFTER_DOUBT: Duration = Duration::from_secs(24 * 3600);
+const AFTER_DOUBT: Duration = Duration::from_hours(24);
 
 /// A peer reports a loss up to one run of its job `watch` after the end of its recovery.
 const AFTER_RECOVERY: Duration = Duration::from_secs(15);
 
 /// A wrong drop in a longer recovery may be overdue before the check that follows the recovery.
-const SHORT_RECOVERY_MAX: Duration = Duration::from_secs(24 * 3600);
+const SHORT_RECOVERY_MAX: Duration = Duration::from_hours(24);
 
 /// The interval between writes of the row while data expires. Each wakes the disk.
-const SAVE_INTERVAL: Duration = Duration::from_secs(3600);
+const SAVE_INTERVAL: Duration = Duration::from_hours(1);
 
 /// A shortening of the undo that arrives later than this was not meant for an undated pause.
-const SHORTENING_AGE_MAX: Duration = Duration::from_secs(3600);
+const SHORTENING_AGE_MAX: Duration = Duration::from_hours(1);
 
 /// The local row with the dates of the pause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -400,7 +400,7 @@ pub async fn is_working(cx: &Cx, node: NodeId, version: u64) -> Result<bool, Pee
 /// The encryption keys that the kept objects of this node need.
 pub(super) async fn list_encryption_keys(cx: &Cx) -> Result<Vec<KeyId>, PeerError> {
     let state = STATE_ROW.read_sound(cx).await?;
-    Ok(state.map(|state| state.encryption_keys).unwrap_or_default())
+    Ok(state.map_or_default(|state| state.encryption_keys))
 }
 
 /// Whether the node has caught up. With `needs_all`, no block may have failed either.

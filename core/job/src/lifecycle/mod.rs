@@ -146,7 +146,7 @@ pub(super) async fn confirm_rules(
     bucket: BucketId,
 ) -> Result<Vec<LifecycleRule>, PeerError> {
     let row = quorum::get_confirmed_row::<BucketRow>(cx, &bucket.0).await?;
-    Ok(row.map(|row| row.lifecycle.value).unwrap_or_default())
+    Ok(row.map_or_default(|row| row.lifecycle.value))
 }
 
 struct LifecyclePass<'a> {

@@ -90,7 +90,7 @@ impl Remover<'_> {
                 kind: EntryKind::Deletion,
                 operation: "Expiration",
                 key: &String::from_utf8_lossy(target.key()),
-                detail: &version.map(|version| format!("version {version}")).unwrap_or_default(),
+                detail: &version.map_or_default(|version| format!("version {version}")),
                 failure: if removed.is_ok() { "" } else { "ServiceUnavailable" },
             };
             record_change(cx, action);

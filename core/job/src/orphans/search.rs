@@ -32,7 +32,7 @@ const SUSPECT_ORPHANS_MAX: u64 = 1000;
 
 /// After a longer interruption, another search follows at once, because the files that a crash has left in the earlier folders
 /// are old enough to be orphans by then.
-const INTERRUPTION_MAX: Duration = Duration::from_secs(3600);
+const INTERRUPTION_MAX: Duration = Duration::from_hours(1);
 
 const PROGRESS_ROW: MetaRow<OrphanSearch> = MetaRow::new(MetaKey::OrphanSearch);
 

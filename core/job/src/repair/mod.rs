@@ -58,11 +58,11 @@ const PERIODIC_REPAIRS: [(Repair, Duration); 4] = [
     (Repair::Rebalance, MONTH),
 ];
 
-const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
+const MONTH: Duration = Duration::from_hours(30 * 24);
 
 /// Younger data is skipped, because its writer may still be active. Final commits are refused a day after the data was
 /// begun. The second day is for clocks that differ.
-const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
+const ORPHAN_AGE_MIN: Duration = Duration::from_hours(2 * 24);
 
 /// The longest time between two saves of a mere position. A save after each page would write about 25 kB, because the next
 /// page pushes the changed ones out of the database's cache.

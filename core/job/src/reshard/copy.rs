@@ -367,7 +367,7 @@ impl ShardCopier {
         let deadline = cx.own_time().after(cx.view().config.tombstone_delay / 2);
         // If another node has finished the slice, this one may have read the tombstones of its cleanup.
         let row = index::read_row_at_shard(cx, (id, &mover.current_row()), self.shard).await?;
-        let copied = row.reshard.map(|reshard| reshard.copied).unwrap_or_default();
+        let copied = row.reshard.map_or_default(|reshard| reshard.copied);
         copies.retain(|copy| !copied.covers(copy.target.key()));
         let before = Guard::Before { deadline };
         let writes = copies.into_iter().map(|copy| copy.write(mover, before.clone())).collect();

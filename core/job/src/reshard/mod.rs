@@ -61,7 +61,7 @@ const OLD_ROW_DELAY_FACTOR: u32 = 6;
 const PREPARE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// A move is stalled once it has frozen no slice for this long. By then, anti-entropy has repaired what it can.
-const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+const STALL_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Continues the unfinished moves, or begins one.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {

@@ -27,7 +27,7 @@ use super::own::{edit_own, to_id};
 use crate::gc::blocks::hold;
 
 /// After a longer gap, the snapshot's name may be from a clock that was behind. Exports choose by that name.
-const GAP_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+const GAP_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// How long the host rests during a copy or a verification, in multiples of the time that it works.
 pub(super) fn choose_rest(cx: &Cx) -> u32 {

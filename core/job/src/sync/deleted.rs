@@ -24,7 +24,7 @@
 //! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
 //! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
 
-use std::{collections::BTreeMap, convert::Infallible};
+use std::collections::BTreeMap;
 
 use mews_base::{
     id::{NodeId, Position},
@@ -382,7 +382,7 @@ impl SyncRun<'_> {
                         "sync: keeping a reference whose data may still be in use: {error}"
                     );
                 });
-                Ok::<_, Infallible>((is_gone == Ok(true)).then_some(row))
+                Ok::<_, !>((is_gone == Ok(true)).then_some(row))
             });
         }
         let Ok(unlisted) = run_concurrently(CONCURRENT_CHECKS, checks).await;

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use super::*;
 
 const DOMAIN: &str = "s3.example.org";
-const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const DAY: Duration = Duration::from_hours(24);
 
 fn test_authority() -> Option<Authority> {
     Some(Authority {

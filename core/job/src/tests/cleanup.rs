@@ -225,7 +225,7 @@ fn only_orphaned_blocks_are_quarantined() {
     host.assert_blocks_sound();
     assert_eq!(host.blocks().len(), 601);
     assert_eq!(host.disk.list_files().len(), 1002, "they are kept, and the marker is there");
-    host.elapse(Duration::from_secs(7 * 24 * 3600));
+    host.elapse(Duration::from_hours(7 * 24));
     assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
     assert_eq!(host.blocks().len(), 600, "the young one is set aside now");
 }
@@ -239,7 +239,7 @@ fn wrong_database_does_not_delete_blocks() {
         host.put_data(POSITION, test_id(1), &(0..blocks).map(test_block).collect::<Vec<_>>());
         let right = std::mem::take(&mut host.store);
         for _ in 0..10 {
-            host.elapse(Duration::from_secs(24 * 3600));
+            host.elapse(Duration::from_hours(24));
             assert_eq!(host.run(Job::Orphans), verdict);
         }
         let unclaimed = host.run_flow(|cx| async move { read_quarantined_bytes(&cx).await });
@@ -257,10 +257,10 @@ fn undone_snapshot_restore_loses_no_blocks() {
     let older = host.store.clone();
     host.put_data(POSITION, test_id(2), &(200..300).map(test_block).collect::<Vec<_>>());
     let latest = std::mem::replace(&mut host.store, older);
-    host.elapse(Duration::from_secs(24 * 3600));
+    host.elapse(Duration::from_hours(24));
     assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
     assert_eq!(host.blocks().len(), 200);
-    host.elapse(Duration::from_secs(6 * 24 * 3600));
+    host.elapse(Duration::from_hours(6 * 24));
     assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
     host.store = latest;
     host.assert_blocks_sound();
@@ -283,7 +283,7 @@ fn node_without_role_quarantines_its_orphans() {
     assert!(
         host.files.store(&(0..5).map(test_block).collect::<Vec<_>>()).iter().all(Result::is_ok)
     );
-    host.elapse(Duration::from_secs(24 * 3600));
+    host.elapse(Duration::from_hours(24));
     let without = |view: &mut View| {
         let other = View::single(NodeId([9; 32]), 1, Config::default());
         view.ring = other.ring;
@@ -298,7 +298,7 @@ fn orphan_scan_is_skipped_while_rows_may_be_missing() {
     assert!(
         host.files.store(&(0..5).map(test_block).collect::<Vec<_>>()).iter().all(Result::is_ok)
     );
-    host.elapse(Duration::from_secs(24 * 3600));
+    host.elapse(Duration::from_hours(24));
     let lacks: [fn(&mut View); 3] = [
         |view| view.recovering = true,
         |view| view.complete_version = 0,

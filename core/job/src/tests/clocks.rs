@@ -1,11 +1,13 @@
 //! Jobs that delete by age go by the clocks of a majority.
 
+use std::assert_matches;
+
 use mews_cluster::problem::code;
 use mews_core::testing::{Req, START, YEAR};
 
 use super::*;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 const STALLED: JobOutcome = JobOutcome::Stalled(NO_AGREED_TIME);
 
 /// A cluster with an object that expires after 30 days, and an open upload.
@@ -232,7 +234,7 @@ fn start_in_1970_keeps_the_due_times_in_the_queue() {
     let files = host.disk.list_files();
     let queued = host.count(Table::Queue);
     assert!(queued > 0);
-    for date in [Timestamp(0), START.after(Duration::from_secs(60))] {
+    for date in [Timestamp(0), START.after(Duration::from_mins(1))] {
         host.set_date(date);
         assert_eq!(host.run(Job::Queue), JobOutcome::Done);
     }
@@ -249,5 +251,5 @@ fn other_nodes_confirm_a_later_time_but_not_an_earlier_one() {
     cluster.run_flow(0, |cx| async move { mews_domain::clock::confirm_clock(&cx).await }).unwrap();
     cluster.skew.fill(0);
     cluster.gossip_clocks();
-    assert!(matches!(cluster.run(0, Job::Scrub), JobOutcome::Stalled(_)));
+    assert_matches!(cluster.run(0, Job::Scrub), JobOutcome::Stalled(_));
 }

@@ -8,9 +8,9 @@ use super::{
     *,
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// A host with a daily snapshot for each of these days. The block with the number of a day was deleted after its snapshot.
 pub(super) fn host_after_days(days: u8) -> Host {

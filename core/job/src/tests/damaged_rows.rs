@@ -1,5 +1,7 @@
 //! The repair of tables replaces damaged rows, and reports those that it cannot replace.
 
+use std::assert_matches;
+
 use mews_base::id::BucketId;
 use mews_store::{
     DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, RECOUNT_DUE_KEY, Writer as _, map::DAMAGED_PAYLOAD,
@@ -195,10 +197,10 @@ fn without_replicas_a_damaged_object_is_an_error_until_it_is_written_again() {
     for damaged in [Table::Object, Table::Inline] {
         damage_table(&mut cluster.hosts[0], damaged);
         run_repair(&mut cluster, 0, Repair::Tables);
-        assert!(matches!(
+        assert_matches!(
             answer_read(&plan, &cluster.hosts[0].store),
             Err(StoreError::Damaged { .. })
-        ));
+        );
         cluster.hosts[0].apply_ops(vec![inline_object_op(bucket)]);
         assert!(answer_read(&plan, &cluster.hosts[0].store).is_ok(), "{damaged:?}");
     }

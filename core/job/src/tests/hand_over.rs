@@ -1,6 +1,8 @@
 //! `skip-dead-nodes` leaves out nodes that were only cut off: two of three holders go on by the old layout and acknowledge writes,
 //! while the third hands everything to others. What the two have written must not be lost when they are back.
 
+use std::assert_matches;
+
 use mews_base::id::BucketId;
 use mews_cluster::placement::layout::Layout;
 use mews_store::table::{
@@ -17,7 +19,7 @@ use crate::repair::Repair;
 
 pub(super) const BUCKET: BucketId = BucketId([5; 16]);
 
-pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const DAY: Duration = Duration::from_hours(24);
 
 /// The version that a write makes now.
 pub(super) fn version_now(cluster: &Cluster, number: u8) -> VersionId {
@@ -80,7 +82,7 @@ impl HandingOver for Cluster {
                     while self.run(index, job) == JobOutcome::Paused {}
                 }
             }
-            self.elapse(Duration::from_secs(3600));
+            self.elapse(Duration::from_hours(1));
         }
     }
 
@@ -230,7 +232,7 @@ fn an_old_object_without_its_data_does_not_replace_an_earlier_one() {
 #[test]
 #[ignore = "left to .ci/run"]
 fn an_unacknowledged_completion_does_not_replace_an_acknowledged_one() {
-    for age in [Duration::from_secs(60), 2 * DAY] {
+    for age in [Duration::from_mins(1), 2 * DAY] {
         let mut cluster = Cluster::with_old_layout();
         let completed = |cluster: &mut Cluster, number| {
             cluster.elapse(Duration::from_secs(1));
@@ -261,7 +263,7 @@ fn only_copy_is_kept_after_holders_lose_their_databases() {
     cluster.set_recovering(&[2, 3, 4]);
     for index in [2, 3, 4] {
         cluster.hosts[index].store = MapStore::default();
-        assert!(matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. });
     }
     cluster.set_recovering(&[]);
     cluster.elapse(7 * DAY);
@@ -277,13 +279,13 @@ fn loss_before_last_full_sync_does_not_block_offload() {
     cluster.set_recovering(&[2, 3, 4]);
     for index in [2, 3, 4] {
         cluster.hosts[index].store = MapStore::default();
-        assert!(matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. });
     }
     cluster.set_recovering(&[]);
     for _ in 0..3 {
         for index in 0..5 {
             assert_eq!(cluster.run(index, Job::Offload), JobOutcome::Done);
-            assert!(matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. }));
+            assert_matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. });
         }
         cluster.elapse(DAY);
     }
@@ -339,7 +341,7 @@ fn hand_over_holds_an_only_copy_back_in_dangerous_mode() {
 fn hand_over_does_not_revive_deleted_object() {
     let mut cluster = Cluster::with_old_layout();
     cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
-    cluster.elapse(Duration::from_secs(60));
+    cluster.elapse(Duration::from_mins(1));
     let deleted = object_op(b"key", version_now(&cluster, 2), Content::Deleted);
     for index in [2, 3] {
         cluster.hosts[index].apply_ops(vec![deleted.clone()]);

@@ -179,7 +179,7 @@ fn return_with_a_released_file(absence: Duration) -> (Cluster, Hash) {
     cluster.hosts[0].apply_ops(vec![Op::Forget { table: Table::BlockRef, key }]);
     cluster.elapse(absence);
     cluster.apply_forced_layout();
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     cluster.sync_all();
     for index in 0..5 {
         cluster.run_to_end(index, Job::Repair);
@@ -193,7 +193,7 @@ fn released_file_stays_until_the_references_of_a_hand_over_are_restored() {
     for job in [Job::Queue, Job::Offload, Job::Queue] {
         cluster.run(0, job);
         assert_eq!(cluster.list_sound_copies(block), [0], "{job:?}");
-        cluster.elapse(Duration::from_secs(3600));
+        cluster.elapse(Duration::from_hours(1));
     }
     cluster.run_jobs_for_hours(6);
     assert_eq!(cluster.list_sound_copies(block), [2, 3, 4]);

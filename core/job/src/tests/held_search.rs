@@ -102,7 +102,7 @@ fn assert_earlier_rows_are_sent_again(outage: impl FnOnce(&mut Cluster)) {
 
 #[test]
 fn search_begins_again_after_a_long_wait() {
-    assert_earlier_rows_are_sent_again(|cluster| cluster.elapse(Duration::from_secs(3600)));
+    assert_earlier_rows_are_sent_again(|cluster| cluster.elapse(Duration::from_hours(1)));
 }
 
 #[test]

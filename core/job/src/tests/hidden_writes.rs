@@ -20,7 +20,7 @@ use crate::{
 
 pub(super) const SURVIVOR: usize = 1;
 pub(super) const LOST: [usize; 2] = [0, 2];
-const TEN_MINUTES: Duration = Duration::from_secs(600);
+const TEN_MINUTES: Duration = Duration::from_mins(10);
 
 /// Three nodes, of which the survivor continues alone. Requests go to node 0 until then.
 pub(super) struct Disaster {

@@ -68,7 +68,7 @@ fn store_objects(cluster: &mut Cluster) {
     }
     let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
     send_expecting_success(cluster, Req::new("POST", &upload).body(document));
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     set_keys(cluster, &[NEW_KEY, OLD_KEY]);
 }
 

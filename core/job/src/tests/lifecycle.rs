@@ -6,7 +6,7 @@ use mews_core::testing::{Reply, Req};
 use super::*;
 use crate::lifecycle::encode_nearly_finished_pass;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 fn rule_xml(filter: &str, actions: &str) -> String {
     format!("<Rule><Filter>{filter}</Filter><Status>Enabled</Status>{actions}</Rule>")

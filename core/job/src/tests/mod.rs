@@ -64,6 +64,7 @@ mod void_rows;
 mod wrong_counts;
 
 use std::{
+    assert_matches,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
@@ -109,10 +110,10 @@ use crate::{
 };
 
 const DELAYS: DeletionDelays =
-    DeletionDelays { block: Duration::from_secs(600), tombstone: Duration::from_secs(24 * 3600) };
+    DeletionDelays { block: Duration::from_mins(10), tombstone: Duration::from_hours(24) };
 
 /// More than an hour longer than the tombstone delay.
-const PAST_ALL_DELAYS: Duration = Duration::from_secs(26 * 3600);
+const PAST_ALL_DELAYS: Duration = Duration::from_hours(26);
 
 /// Keys and values.
 type RawRows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -207,7 +208,7 @@ impl ClusterJobs for Cluster {
     fn sync_all(&mut self) {
         for at in self.list_up_nodes() {
             let verdict = self.run(at, Job::Sync);
-            assert!(matches!(verdict, JobOutcome::Synced { .. }), "{at}: {verdict:?}");
+            assert_matches!(verdict, JobOutcome::Synced { .. }, "{at}: {verdict:?}");
         }
     }
 
@@ -219,7 +220,7 @@ impl ClusterJobs for Cluster {
                     assert!(verdict != JobOutcome::Failed, "{job:?} on {at}");
                 }
             }
-            self.elapse(Duration::from_secs(13 * 3600));
+            self.elapse(Duration::from_hours(13));
         }
     }
 

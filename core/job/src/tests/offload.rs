@@ -270,7 +270,7 @@ fn rows_arriving_after_offload_are_offloaded_too() {
     // From a request that began by the older layout.
     cluster.hosts[0].apply_ops(vec![block_list_op(POSITION, data, 0, &test_block(1))]);
     for completed in [0, 2] {
-        cluster.elapse(Duration::from_secs(60));
+        cluster.elapse(Duration::from_mins(1));
         let offloaded = cluster.run_to_end(0, Job::Offload).offloaded;
         assert_eq!(offloaded, Some(OffloadProgress { handed_over: 2, completed }));
         assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);

@@ -10,7 +10,7 @@ use super::{
     *,
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The node finds out that it has lost rows.
 fn begin_recovery(cluster: &mut Cluster, at: usize) {

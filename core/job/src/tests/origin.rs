@@ -1,5 +1,7 @@
 //! A snapshot is restored into a cluster that was founded after it. The founders' lack of its rows proves nothing.
 
+use std::assert_matches;
+
 use mews_base::id::ClusterId;
 use mews_cluster::{placement::lineage::Lineage, testing::create_single_node};
 use mews_domain::bucket::delete::{DeleteOutcome, delete_bucket};
@@ -32,7 +34,7 @@ fn found_cluster() -> Cluster {
 
 fn found_cluster_with(layout: Layout) -> Cluster {
     let mut cluster = Cluster::without_rows(6, &layout);
-    cluster.elapse(Duration::from_secs(3 * 24 * 3600));
+    cluster.elapse(Duration::from_hours(3 * 24));
     for host in &mut cluster.hosts {
         let view = host.view_mut();
         view.cluster = Some(ClusterId([9; 16]));
@@ -48,7 +50,7 @@ fn recover(cluster: &mut Cluster) {
     let view = cluster.hosts[2].view_mut();
     view.recovering = true;
     view.complete_version = 0;
-    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
     let view = cluster.hosts[2].view_mut();
     view.recovering = false;
     view.complete_version = 1;
@@ -109,7 +111,7 @@ fn published_objects_stay_in_doubt_until_the_other_nodes_have_fetched_them() {
     let mut cluster = restore_into_new_cluster(true);
     cluster.run_jobs_for_days();
     cluster.publish_held(2);
-    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
     recover(&mut cluster);
     assert_eq!(cluster.count_held(2), 2);
 }
@@ -191,7 +193,7 @@ fn build_lineage(first: &Layout, next: &Layout, now: Timestamp) -> Lineage {
 fn write_that_a_restored_image_has_acknowledged_alone_is_kept() {
     let single = layout_held_by(1, &[0]);
     let grown = layout_held_by(2, &[0, 1, 2]);
-    for (time_alone, held) in [(Duration::from_secs(60), 0), (PAST_ALL_DELAYS, 1)] {
+    for (time_alone, held) in [(Duration::from_mins(1), 0), (PAST_ALL_DELAYS, 1)] {
         let mut cluster = cluster_with_layouts(std::slice::from_ref(&single));
         let image = cluster.hosts[0].store.clone();
         cluster.activate_layouts(&[single.clone(), grown.clone()]);
@@ -207,7 +209,7 @@ fn write_that_a_restored_image_has_acknowledged_alone_is_kept() {
         status.lineage = build_lineage(&single, &grown, cluster.now.wall).into();
         cluster.hosts[0].status = Some(status);
         cluster.set_recovering(&[0]);
-        assert!(matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. });
         cluster.set_recovering(&[]);
         assert_eq!(cluster.count_held(0), held);
         if held > 0 {
@@ -234,13 +236,13 @@ fn rows_fetched_from_a_recovering_node_keep_their_data_for_its_verdict() {
             cluster.down.insert(1);
             cluster.run(2, Job::Sync);
             cluster.down.clear();
-            assert!(matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. }));
+            assert_matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. });
             cluster.set_recovering(&[2]);
         }
-        assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
         if !has_source_ended {
             cluster.set_recovering(&[0]);
-            assert!(matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. }));
+            assert_matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. });
         }
         cluster.set_recovering(&[]);
         cluster.sync_all();

@@ -19,7 +19,7 @@ use crate::{
     repair::{Repair, RepairRow, cancel, launch, list_running},
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Runs a job on a machine so slow that a slice ends after its first step.
 pub(super) fn run_slowly(host: &mut Host, job: Job) -> JobOutcome {

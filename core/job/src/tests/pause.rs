@@ -12,9 +12,9 @@ use super::{
 };
 use crate::variables::{Variable, adopt_shared_values, set, share_value};
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Two blocks under daily holds, and one in the trash.
 const ALL_BLOCKS: [u64; 3] = [1, 2, 99];

@@ -1,5 +1,7 @@
 //! A node is complete only after a check that fits the way in which its data directory can be wrong.
 
+use std::assert_matches;
+
 use mews_cluster::job::BlockCheck;
 use mews_store::block::{disk::Disk, presence::NEWEST_PREFIX};
 
@@ -108,7 +110,7 @@ fn copied_directory_is_checked_in_full_despite_a_restart() {
     host.crash();
     assert!(host.interrupt_job(Job::Fetch, 16));
     host.crash();
-    assert!(matches!(read_check(&mut host), BlockCheck::Full { percent: 1..100 }));
+    assert_matches!(read_check(&mut host), BlockCheck::Full { percent: 1..100 });
     assert_eq!(list_found_losses(&mut host), [lost]);
 }
 
@@ -118,7 +120,7 @@ fn file_that_a_copy_has_truncated_is_found() {
     let torn = find_skipped_block(&host);
     let path = host.block_path(torn).unwrap();
     host.disk.replace_with_copy("data", |_| true);
-    host.elapse(Duration::from_secs(60));
+    host.elapse(Duration::from_mins(1));
     host.disk.set_clock(host.now.wall.0);
     host.disk.touch(&path).unwrap();
     host.disk.damage_file(&path, |bytes| bytes.truncate(3));

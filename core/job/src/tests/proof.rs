@@ -1,5 +1,7 @@
 //! Data is deleted on proof that nothing refers to it, not because its intent is missing.
 
+use std::assert_matches;
+
 use mews_base::id::BucketId;
 use mews_cluster::view::Consistency;
 use mews_store::table::{
@@ -84,7 +86,7 @@ fn restored_snapshot_drops_no_live_data() {
             cluster.hosts[2].store = snapshot;
             // The restored node itself judges the old intent, or a peer that syncs from it.
             cluster.hosts[2].view_mut().recovering = true;
-            assert!(matches!(cluster.run(judge, Job::Sync), JobOutcome::Synced { .. }));
+            assert_matches!(cluster.run(judge, Job::Sync), JobOutcome::Synced { .. });
             cluster.run(judge, Job::Intents);
             cluster.set_recovering(&[]);
             cluster.run_jobs_for_days();
@@ -126,7 +128,7 @@ fn stale_intent_does_not_block_completion_of_its_part() {
     let batch = Batch::new(Timestamp(0), completed_upload_ops()).with_guard(wanted);
     for at in [0, 1] {
         let outcome = cluster.hosts[at].apply(&batch);
-        assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
+        assert_matches!(outcome, Ok(Outcome::Applied(_)));
     }
 }
 
@@ -158,7 +160,7 @@ fn abandoned_intent_keeps_its_referrer() {
         cluster.hosts[1].store.get(Table::Intent, &key::intent(shard_position(), test_id(5)));
     let row: IntentRow = table::decode(Table::Intent, value.unwrap().unwrap()).unwrap();
     assert!(row.is_abandoned_or_dropped());
-    assert!(matches!(row, IntentRow::Writing { referrer, .. } if referrer == object_referrer()));
+    assert_matches!(row, IntentRow::Writing { referrer, .. } if referrer == object_referrer());
     cluster.set_down(&[]);
     cluster.run_jobs_for_days();
     cluster.assert_empty();
@@ -172,7 +174,7 @@ fn abandoned_data_waits_for_the_end_of_a_salvage() {
     cluster.apply_on_replicas([vec![writing_intent(None)], data_ops(5)].concat());
     cluster.restart();
     cluster.hosts[2].apply_ops(vec![meta::SALVAGED.set_op(&SalvageRow::default())]);
-    assert!(matches!(cluster.run(0, Job::Intents), JobOutcome::Stalled(_)));
+    assert_matches!(cluster.run(0, Job::Intents), JobOutcome::Stalled(_));
     cluster.assert_rows(Table::BlockList, 2);
     cluster.hosts[2].apply_ops(vec![crate::rows::remove_op(Table::Meta, SALVAGED_KEY.to_vec())]);
     assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Done);
@@ -265,7 +267,7 @@ fn reference_repair_asks_all_holders_in_every_consistency_mode() {
             assert_eq!(there, [2, 0]);
             while cluster.run(0, Job::Repair) == JobOutcome::Paused {}
         }));
-        assert!(matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(0, Job::Sync), JobOutcome::Synced { .. });
         assert!(cluster.before_merge.is_none());
         cluster.sync_all();
         for replica in [0, 1, 2] {

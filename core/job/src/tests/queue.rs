@@ -86,13 +86,13 @@ fn tombstone_is_collected_after_delay_unless_key_was_rewritten() {
     host.apply_ops(vec![op(b"a", row(1, Content::Deleted)), op(b"b", row(1, Content::Deleted))]);
     host.run(Job::Queue);
     assert_eq!(host.count(Table::Object), 2, "not before its time");
-    host.elapse(Duration::from_secs(3600));
+    host.elapse(Duration::from_hours(1));
     host.apply_ops(vec![again]);
-    host.elapse(DELAYS.tombstone - Duration::from_secs(3600));
+    host.elapse(DELAYS.tombstone - Duration::from_hours(1));
     assert_eq!(host.run(Job::Queue), JobOutcome::Done);
     assert_eq!(host.count(Table::Object), 1);
     assert_eq!(host.count(Table::Queue), 1, "the later tombstone waits for its own time");
-    host.elapse(Duration::from_secs(3600));
+    host.elapse(Duration::from_hours(1));
     host.run(Job::Queue);
     assert_eq!((host.count(Table::Object), host.count(Table::Queue)), (0, 0));
 }
@@ -223,7 +223,7 @@ fn queue_processes_several_pages_in_one_run() {
     }
     host.run(Job::Queue);
     assert_eq!(host.count(Table::BlockRef), 0);
-    host.elapse(DELAYS.block + Duration::from_secs(60));
+    host.elapse(DELAYS.block + Duration::from_mins(1));
     host.run(Job::Queue);
     assert_eq!((host.count(Table::Queue), host.blocks().len()), (0, 0));
 }

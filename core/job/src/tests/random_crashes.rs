@@ -1,5 +1,7 @@
 //! Writers, drops, jobs and crashes in random order lose no acknowledged data, and leak no block.
 
+use std::assert_matches;
+
 use mews_golden::search;
 use proptest::prelude::*;
 
@@ -163,7 +165,7 @@ impl RandomRun {
         // An interrupted pass may end with a pause, so that a whole pass follows. `Orphans` has two passes: unlinks and search.
         for job in [Job::Intents, Job::Orphans, Job::Orphans] {
             let outcome = self.host.run(job);
-            assert!(matches!(outcome, JobOutcome::Done | JobOutcome::Paused), "{outcome:?}");
+            assert_matches!(outcome, JobOutcome::Done | JobOutcome::Paused);
         }
         self.host.run_jobs_for_days();
         self.host.assert_blocks_sound();

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{facts::recheck::LAST_RECOVERY_ROW, repair::Repair};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The object has three blocks. The checks after the first start have ended.
 fn cluster_with_object() -> Cluster {

@@ -144,7 +144,7 @@ fn cleanup_after_a_drop_on_a_lost_node_keeps_the_references_of_the_present_holde
         cluster.hosts[1].apply_ops(vec![ref_row(data, &block)]);
         cluster.hosts[0].apply_ops(vec![block_list_op(position, data, 0, &block)]);
         cluster.hosts[0].apply_ops(vec![intent_op(position, data, IntentRow::Dropped)]);
-        cluster.elapse(Duration::from_secs(3600));
+        cluster.elapse(Duration::from_hours(1));
         cluster.run(0, Job::Queue);
         assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
         let is_live = |row| table::decode(Table::BlockRef, row).is_ok_and(BlockRefRow::is_live);

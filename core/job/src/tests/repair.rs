@@ -22,7 +22,7 @@ use crate::repair::{
 const DAMAGED_ROWS: &str = gc::veto::Doubt::Damage.describe_wait();
 const HELD_ROWS: &str = gc::veto::Doubt::HeldRows.describe_wait();
 
-const THREE_DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
+const THREE_DAYS: Duration = Duration::from_hours(3 * 24);
 
 /// `mews repair`, with `--yes` where that applies. Returns false if the repair is running already.
 pub(super) fn order_repair(cluster: &mut Cluster, index: usize, which: Repair) -> bool {
@@ -394,7 +394,7 @@ fn periodic_repairs_run_after_a_month() {
     let performed = host.trace.len();
     assert_eq!(host.run(Job::Repair), JobOutcome::Done);
     let idle = host.trace.len() - performed;
-    host.elapse(Duration::from_secs(31 * 24 * 3600));
+    host.elapse(Duration::from_hours(31 * 24));
     let performed = host.trace.len();
     while host.run(Job::Repair) != JobOutcome::Done {}
     assert!(host.trace.len() - performed > idle + 4, "references and files were gone through");

@@ -105,7 +105,7 @@ fn crash_at_every_effect(prepare: impl Fn(&mut Host) -> Req, kept: &[(&str, u8, 
         drop(running);
         host.crash();
         // Longer than any write can be in flight.
-        host.elapse(Duration::from_secs(2 * 3600));
+        host.elapse(Duration::from_hours(2));
         host.run_jobs_for_days();
         host.assert_blocks_sound();
         assert_no_garbage(&host);
@@ -275,7 +275,7 @@ fn deleted_versions_leave_no_garbage() {
         expect_status(host.send(Req::new("DELETE", &format!("/bucket/key?versionId={id}"))), 204);
     }
     for _ in 0..3 {
-        host.elapse(Duration::from_secs(86_400));
+        host.elapse(Duration::from_hours(24));
         host.run_jobs_for_days();
     }
     assert_no_garbage(&host);

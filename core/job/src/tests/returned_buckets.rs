@@ -99,7 +99,7 @@ fn the_deletion_of_a_bucket_spares_only_the_objects_that_its_node_never_saw() {
         LOST.into_iter()
             .take(1 + usize::from(has_tombstones))
             .for_each(|at| disaster.hand_over(at));
-        disaster.cluster.elapse(Duration::from_secs(120));
+        disaster.cluster.elapse(Duration::from_mins(2));
         disaster.cluster.run(SURVIVOR, Job::Queue);
         assert_eq!(disaster.get("/bucket/new").unwrap(), "new");
         assert_eq!(disaster.get("/bucket/old"), None, "{is_versioned}, {has_tombstones}");

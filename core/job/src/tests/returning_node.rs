@@ -1,6 +1,8 @@
 //! A node returns with old rows: it had no role for a while, or its database was restored from a copy.
 //! Deleted rows stay deleted, and rows that may be the only copy are held back for the operator.
 
+use std::assert_matches;
+
 use mews_cluster::view::Consistency;
 use mews_core::testing::cluster::PeerCall;
 use mews_store::table::{
@@ -14,7 +16,7 @@ use super::{
 };
 use crate::repair::Repair;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Three nodes with an object that has been there for long, and that have compared their rows since.
 pub(super) fn cluster_with_old_object() -> Cluster {
@@ -41,7 +43,7 @@ fn replace_and_readd_node(cluster: &mut Cluster) {
 }
 
 fn finish_recovery(cluster: &mut Cluster) {
-    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
     cluster.set_recovering(&[]);
     cluster.run_jobs_for_days();
 }
@@ -142,7 +144,7 @@ fn recovery_keeps_single_copy_in_dangerous_mode() {
         cluster.down.clear();
         cluster.set_recovering(&[2]);
         cluster.hosts[2].view_mut().config.consistency = mode;
-        assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
         assert_eq!(cluster.hosts[2].count(Table::Object), left, "{mode:?}");
     }
 }
@@ -165,7 +167,7 @@ fn deleted_object_stays_deleted_when_returned_node_gains_partitions() {
     cluster.activate_layouts(&[build_layout(3, 4, others)]);
     cluster.down.clear();
     cluster.hosts[2].view_mut().recovering = true;
-    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
     cluster.set_recovering(&[]);
     cluster.activate_layouts(&[layout_held_by(4, &[0, 1, 2])]);
     cluster.sync_all();
@@ -304,7 +306,7 @@ fn writes_of_skipped_quorum_are_held_back_when_it_rejoins() {
     cluster.activate_layouts(&[layout_held_by(2, &[0]), layout_held_by(3, &[0, 1, 2])]);
     cluster.set_recovering(&[1, 2]);
     for at in [1, 2] {
-        assert!(matches!(cluster.run(at, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(at, Job::Sync), JobOutcome::Synced { .. });
         cluster.hosts[at].view_mut().recovering = false;
     }
     publish_held_row(&mut cluster, 1);
@@ -357,7 +359,7 @@ fn the_only_copy_stays_if_its_node_is_replaced_again() {
             cluster.hosts[at].store = MapStore::default();
         }
         replace_and_readd_node(&mut cluster);
-        assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
         cluster.set_recovering(&[]);
         publish_held_row(&mut cluster, 2);
         for _ in 0..2 {
@@ -366,7 +368,7 @@ fn the_only_copy_stays_if_its_node_is_replaced_again() {
                 cluster.sync_all();
             }
             assert_eq!(cluster.run(2, Job::Offload), JobOutcome::Done);
-            assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+            assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
         }
         cluster.down.insert(2);
         cluster.activate_layouts(&[layout_held_by(3, &[0, 1, 2]), layout_held_by(4, &[0, 1, 3])]);
@@ -400,7 +402,7 @@ fn object_from_before_forced_layout_is_held_back() {
             let key = key::object(BUCKET, 0, b"key");
             cluster.hosts[at].apply_ops(vec![Op::Forget { table, key }]);
         }
-        assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
         let held = cluster.count_held(2);
         assert_eq!((cluster.hosts[2].count(Table::Object), held), (0, u64::from(split)));
     }
@@ -441,7 +443,7 @@ fn sync_does_not_pull_from_recovering_node() {
     }
     replace_and_readd_node(&mut cluster);
     for at in [0, 1] {
-        assert!(matches!(cluster.run(at, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(at, Job::Sync), JobOutcome::Synced { .. });
     }
     assert_eq!([0, 1, 2].map(|at| cluster.hosts[at].count(Table::Object)), [0, 0, 1]);
 }
@@ -468,7 +470,7 @@ pub(super) fn inline_object_op(name: &[u8], made: Timestamp) -> Op {
     Op::Merge { table, key, value, inline: Some(b"x".to_vec().into()) }
 }
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// Node 0 was away for two hours. It is back, and the others have compared their rows with it, but it has not fetched yet what was
 /// written meanwhile.
@@ -481,7 +483,7 @@ fn rejoin_without_sync(cluster: &mut Cluster) {
     cluster.elapse(MINUTE * 120);
     cluster.down.clear();
     for at in [1, 2] {
-        assert!(matches!(cluster.run(at, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(at, Job::Sync), JobOutcome::Synced { .. });
     }
 }
 
@@ -491,7 +493,7 @@ fn a_replica_that_has_not_fetched_an_object_yet_does_not_prove_its_deletion() {
     let mut cluster = cluster_with_old_object();
     rejoin_without_sync(&mut cluster);
     cluster.hosts[2].view_mut().recovering = true;
-    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
     assert_eq!([0, 1, 2].map(|at| cluster.hosts[at].count(Table::Object)), [1, 2, 2]);
 }
 
@@ -546,7 +548,7 @@ fn a_replica_that_has_offloaded_an_object_does_not_prove_its_deletion() {
         cluster.hosts[at].apply_ops(vec![Op::Forget { table, key }]);
     }
     cluster.hosts[2].view_mut().recovering = true;
-    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
     assert_eq!(cluster.hosts[2].count(Table::Object), 1);
 }
 
@@ -584,6 +586,6 @@ fn a_damaged_row_of_a_replica_does_not_stop_a_recovery() {
     let key = key::object(BUCKET, 0, b"key");
     mews_store::Writer::put(&mut cluster.hosts[0].store, Table::Object, &key, b"").unwrap();
     cluster.hosts[2].view_mut().recovering = true;
-    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
     assert_eq!(cluster.hosts[2].count(Table::Object), 2);
 }

@@ -1,5 +1,7 @@
 //! The scrub: its schedule, its saved progress, and the damage that it finds.
 
+use std::assert_matches;
+
 use mews_cluster::node::pace::{Operation, Waits};
 use mews_store::block::disk::Disk;
 
@@ -137,7 +139,7 @@ fn scrub_can_be_started_paused_resumed_and_cancelled() {
     host.elapse(DEFAULT_INTERVAL);
     host.run(Job::Scrub);
     assert!(!read_scrub_row(&host).ended, "the next one begins in its time");
-    let day = Duration::from_secs(25 * 3600);
+    let day = Duration::from_hours(25);
     send_command(&mut host, Pause(scrub::DEFAULT_PAUSE));
     host.elapse(day);
     let before = read_scrub_row(&host).checked;
@@ -176,7 +178,7 @@ fn list_busy_hours(scrub_hours: &str) -> Vec<u64> {
         for job in [Job::Fetch, Job::Scrub, Job::Queue, Job::Repair, Job::Offload, Job::Watch] {
             host.run(job);
         }
-        host.elapse(Duration::from_secs(3600));
+        host.elapse(Duration::from_hours(1));
         host.trace.iter().any(|line| line.contains("Holds") || line.contains("Chore"))
     };
     (0..60).filter(is_busy).collect()
@@ -209,7 +211,7 @@ fn scrub_keeps_its_position_and_pace_after_a_wrong_clock() {
         assert!((1..30).contains(&before.checked), "{before:?}");
         let right = host.now.wall;
         host.set_date(wrong);
-        assert!(matches!(host.run(Job::Scrub), JobOutcome::Stalled(_)), "{wrong:?}");
+        assert_matches!(host.run(Job::Scrub), JobOutcome::Stalled(_), "{wrong:?}");
         host.set_date(right);
         assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
         assert_eq!(read_scrub_row(&host), before, "{wrong:?}");

@@ -1,11 +1,13 @@
 //! The problem `slow-scrub`.
 
+use std::assert_matches;
+
 use mews_cluster::problem::code;
 
 use super::{passes::run_slowly, *};
 use crate::block::scrub::{DEFAULT_INTERVAL, ScrubRequest, store_command};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A node that has begun a pass at midnight, and scrubs only from two to three o'clock.
 fn begin_nightly_pass() -> Host {
@@ -40,7 +42,7 @@ fn scrub_without_time_is_reported_despite_daily_restarts() {
         host.crash();
         run_day(&mut host, 4..24)
     });
-    assert!(matches!(first_day, Some(4 | 5)), "{first_day:?}");
+    assert_matches!(first_day, Some(4 | 5));
     host.view_mut().config.tuning.scrub_hours = None;
     assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
     assert_eq!(host.find_problem(code::SLOW_SCRUB), None);

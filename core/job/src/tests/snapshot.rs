@@ -14,8 +14,8 @@ use crate::{
     watch::holds::review_holds,
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 fn snapshotting_host(seed: u8) -> Host {
     let mut host = super::bare_host(seed);

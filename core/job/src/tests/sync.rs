@@ -1,5 +1,7 @@
 //! Anti-entropy makes replicas equal, at a cost proportional to their difference.
 
+use std::assert_matches;
+
 use mews_base::id::BucketId;
 use mews_cluster::{
     node::status::NodeStatus,
@@ -395,7 +397,7 @@ fn small_positions_are_synced_concurrently() {
             inline: None,
         }]);
     }
-    assert!(matches!(cluster.run(1, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(1, Job::Sync), JobOutcome::Synced { .. });
     assert_eq!(cluster.hosts[1].count(Table::Object), 100);
     assert_eq!(cluster.traffic.max_in_flight, 16);
 }

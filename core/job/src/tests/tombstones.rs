@@ -1,5 +1,7 @@
 //! Deleted rows stay deleted on all replicas. Their tombstones are collected once every replica has them.
 
+use std::assert_matches;
+
 use mews_base::id::BucketId;
 use mews_store::table::{
     block::BlockListRow,
@@ -108,11 +110,11 @@ fn row_in_flight_does_not_revive_after_tombstone_collection() {
     }
     cluster.elapse(PAST_ALL_DELAYS);
     cluster.before_merge = Some(Box::new(|cluster| {
-        assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+        assert_matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. });
         assert_eq!(cluster.run(0, Job::Queue), JobOutcome::Done);
         cluster.assert_rows(Table::Object, 0);
     }));
-    assert!(matches!(cluster.run(1, Job::Sync), JobOutcome::Synced { .. }));
+    assert_matches!(cluster.run(1, Job::Sync), JobOutcome::Synced { .. });
     assert!(cluster.before_merge.is_none(), "the old row was on its way");
     cluster.assert_rows(Table::Object, 0);
     cluster.run_jobs_for_days();
@@ -150,7 +152,7 @@ fn one_wrong_clock_collects_no_tombstone_early() {
     let written = cluster.now.wall.0;
     cluster.apply_on_replicas(vec![object_op(written, Content::Deleted)]);
     cluster.skew[1] = PAST_ALL_DELAYS.as_millis() as u64;
-    cluster.elapse(Duration::from_secs(60));
+    cluster.elapse(Duration::from_mins(1));
     assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
     assert_eq!([0, 2].map(|at| cluster.hosts[at].count(Table::Object)), [1, 1]);
     cluster.skew[1] = 0;
@@ -164,13 +166,13 @@ fn fast_clock_collects_no_tombstone_in_the_last_hours_of_its_day() {
     let written = cluster.now.wall.0;
     cluster.apply_on_replicas(vec![object_op(written, Content::Deleted)]);
     cluster.skew[1] = PAST_ALL_DELAYS.as_millis() as u64;
-    cluster.elapse(Duration::from_secs(22 * 3600));
+    cluster.elapse(Duration::from_hours(22));
     assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
     cluster.assert_rows(Table::Object, 1);
 
     // The postponed job now looks misdated, and runs at once.
     cluster.skew[1] = 0;
-    cluster.elapse(Duration::from_secs(60));
+    cluster.elapse(Duration::from_mins(1));
     assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
     cluster.assert_rows(Table::Object, 1);
 }
@@ -179,7 +181,7 @@ fn fast_clock_collects_no_tombstone_in_the_last_hours_of_its_day() {
 #[test]
 fn future_dated_tombstone_is_collected_eventually() {
     let mut cluster = three_replicas();
-    let late = cluster.now.wall.after(Duration::from_secs(8 * 3600));
+    let late = cluster.now.wall.after(Duration::from_hours(8));
     cluster.apply_on_replicas(vec![object_op(late.0, Content::Deleted)]);
     cluster.run_jobs_for_days();
     cluster.assert_empty();
@@ -217,7 +219,7 @@ fn tombstone_collection_backs_off_while_replica_is_down() {
             let mut looks = 0;
             for _ in 0..minutes {
                 let before = queued(cluster);
-                cluster.elapse(Duration::from_secs(60));
+                cluster.elapse(Duration::from_mins(1));
                 cluster.run(0, Job::Queue);
                 looks += u64::from(queued(cluster) != before);
             }
@@ -266,7 +268,7 @@ fn replacing_row_reaches_quorum_before_data_is_dropped() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([data_ops(5), vec![object_op(1, blocks_content(5))]].concat());
     cluster.hosts[1].apply_ops(vec![object_op(2, Content::Deleted)]);
-    cluster.elapse(Duration::from_secs(3600));
+    cluster.elapse(Duration::from_hours(1));
     assert_eq!(cluster.run(1, Job::Queue), JobOutcome::Done);
     let row = |at: usize| {
         let stored = cluster.hosts[at].store.get(Table::Object, &key::object(BUCKET, 0, b"key"));
@@ -437,5 +439,5 @@ fn commit_of_abandoned_data_is_refused() {
     let mut outcome = |at: usize| cluster.hosts[at].apply(&batch);
     assert_eq!(outcome(0), Ok(Outcome::Refused { guard: 0 }));
     assert_eq!(outcome(1), Ok(Outcome::Refused { guard: 0 }));
-    assert!(matches!(outcome(2), Ok(Outcome::Applied(_))), "it has not heard");
+    assert_matches!(outcome(2), Ok(Outcome::Applied(_)), "it has not heard");
 }

@@ -15,7 +15,7 @@ use super::{
 use crate::{facts::damage::read_damage_count, repair::Repair};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 const QUIET: BucketId = BucketId([1; 16]);
 const BUSY: BucketId = BucketId([2; 16]);
 const BUDGET: u64 = 32 << 10;

@@ -17,9 +17,9 @@ use crate::{
     snapshot::offer::read_removed_until,
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 fn write_and_delete(host: &mut Host, data: VersionId, blocks: &[Payload]) {
     host.run(Job::Trash);

@@ -79,7 +79,7 @@ impl TwoSites for Cluster {
     fn work_for(&mut self, nodes: &[usize], steps: usize) {
         for _ in 0..steps {
             self.run_each(nodes, &[Job::Keep, Job::Sync, Job::Fetch, Job::Keep, Job::Queue]);
-            self.elapse(Duration::from_secs(300));
+            self.elapse(Duration::from_mins(5));
         }
     }
 

@@ -1,5 +1,7 @@
 //! Data that merely lacks a row stays until the operator frees it.
 
+use std::assert_matches;
+
 use mews_cluster::node::status::NodeStatus;
 
 use super::{
@@ -20,7 +22,7 @@ use crate::{
     },
 };
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// For each repair, a cluster with two references that only this repair frees.
 fn list_clusters_with_unclaimed_data() -> [(Repair, Cluster); 3] {
@@ -238,7 +240,7 @@ fn too_many_quarantined_files_stay_and_fail_the_repair() {
     free_quarantined_files(&mut cluster);
     assert_eq!(count_quarantined(&cluster.hosts[0]), 1);
     let failures = cluster.run_flow(0, |cx| async move { list_failures(&cx).await }).unwrap();
-    assert!(matches!(&failures[..], [(Repair::BlockRefs, left)] if left.count == 1));
+    assert_matches!(&failures[..], [(Repair::BlockRefs, left)] if left.count == 1);
 }
 
 #[test]

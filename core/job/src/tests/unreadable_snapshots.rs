@@ -9,7 +9,7 @@ use super::{
 };
 use crate::snapshot::offer::{read_removed_until, request};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// It has the snapshots of two days, and a trash.
 fn create_host() -> Host {

@@ -164,7 +164,7 @@ fn is_dropped_beside_sick_holder(
         _ => Delivery::Answered,
     });
     for _ in 0..6 {
-        cluster.elapse(Duration::from_secs(600));
+        cluster.elapse(Duration::from_mins(10));
         cluster.run(0, Job::Queue);
     }
     cluster.hosts[0].count(Table::BlockList) == 0

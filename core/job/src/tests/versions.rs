@@ -180,7 +180,7 @@ fn a_purge_deletes_an_object_from_before_versioning() {
     let mut host = Host::new();
     host.send(Req::put("/bucket/k", vec![7; 9000]));
     host.send(enable_versioning());
-    host.elapse(Duration::from_secs(60));
+    host.elapse(Duration::from_mins(1));
     let block = host.blocks().pop_first().expect("a block");
     host.run_flow(move |cx| async move { crate::block::purge::purge_blocks(&cx, &[block]).await })
         .unwrap();

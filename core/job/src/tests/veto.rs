@@ -1,5 +1,7 @@
 //! Each doubt keeps the data of the deletions that wait for it, and only for as long as the doubt lasts.
 
+use std::assert_matches;
+
 use mews_base::id::ClusterId;
 use mews_cluster::{
     node::status::{NodeStatus, Status},
@@ -22,7 +24,7 @@ use super::{
 };
 use crate::{gc::veto::Doubt, repair::Repair};
 
-const EIGHT_DAYS: Duration = Duration::from_secs(8 * 24 * 3600);
+const EIGHT_DAYS: Duration = Duration::from_hours(8 * 24);
 
 /// The node without a role that has rows to hand over.
 const LEAVING: usize = 3;
@@ -86,7 +88,7 @@ pub(super) fn clean_up(cluster: &mut Cluster, job: Job) {
     for _ in 0..5 {
         cluster.run(0, job);
         cluster.run(0, Job::Queue);
-        cluster.elapse(Duration::from_secs(2 * 3600));
+        cluster.elapse(Duration::from_hours(2));
     }
 }
 
@@ -290,7 +292,7 @@ fn abandoned_write_and_hand_over_do_not_wait_for_each_other() {
     let wanted = mews_store::Guard::Wanted { position: shard_position(), data: test_id(5) };
     let batch = Batch::new(cluster.now.wall, vec![object_op(1, blocks_content(5))]);
     let outcome = cluster.hosts[0].apply(&batch.with_guard(wanted));
-    assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
+    assert_matches!(outcome, Ok(Outcome::Applied(_)));
 }
 
 /// The node that stores another partition, and has restored a database from an earlier cluster.

@@ -48,7 +48,7 @@ const STATE_ROW: MetaRow<TrashState> = MetaRow::new(MetaKey::TrashState);
 const ADDED_ROW: MetaRow<u64> = MetaRow::new(MetaKey::TrashAdded);
 
 /// A row may reach a node this much later than its stamp says.
-const ARRIVAL_DELAY_MAX: Duration = Duration::from_secs(3600);
+const ARRIVAL_DELAY_MAX: Duration = Duration::from_hours(1);
 
 /// Entries may outlast their lifetime by this part of it, three hours by default. So expiry needs few sweeps.
 const GRACE_DIVISOR: u32 = 32;

@@ -7,7 +7,7 @@ use mews_cluster::{node::control, task::Cx};
 use mews_domain::{expiry, policy::denials};
 
 /// A check reads all buckets, keys and tokens, which is too costly for each run of the job.
-const CHECK_INTERVAL: Duration = Duration::from_secs(55 * 60);
+const CHECK_INTERVAL: Duration = Duration::from_mins(55);
 
 #[derive(Clone, Debug, Default)]
 struct NextCheck(Instant);

@@ -118,7 +118,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let findings = OwnFindings { problems: &problems, held_rows, has_open_finding, is_check_late };
     // A failure must not hide the other findings.
     let holds = review_holds(cx, findings).await;
-    notices.holds = holds.as_ref().map(|holds| holds.summary.clone()).unwrap_or_default();
+    notices.holds = holds.as_ref().map_or_default(|holds| holds.summary.clone());
     cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
     // A failure must not keep the other steps from running.
     let marked = store_ban_mark(cx).await;

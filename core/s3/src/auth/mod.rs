@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// The maximum clock skew of a client.
-pub const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
+pub const SKEW_MAX: Duration = Duration::from_mins(15);
 
 /// How the signature covers the body: the value of `x-amz-content-sha256`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -129,9 +129,8 @@ fn denied_error(message: &str) -> S3Error {
 }
 
 fn string_to_sign(request: &Request, time: &str, adds_slash: bool) -> String {
-    let field = |name: &str| {
-        request.header(name).map(String::from_utf8_lossy).unwrap_or_default().into_owned()
-    };
+    let field =
+        |name: &str| request.header(name).map_or_default(String::from_utf8_lossy).into_owned();
     let mut text = format!(
         "{}\n{}\n{}\n{time}\n",
         request.head.method,

@@ -294,7 +294,7 @@ fn requests_from_our_signer_verify() {
 
 #[test]
 fn presigned_urls_verify_until_they_expire() {
-    let hour = Duration::from_secs(3600);
+    let hour = Duration::from_hours(1);
     let target = test_signer()
         .presign("GET", "127.0.0.1:3900", "/b/a%20b?response-content-type=text%2Fplain", hour, NOW)
         .unwrap();

@@ -70,6 +70,8 @@ impl FormFileDecoder {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Decodes a body that arrives in pieces of this length.
@@ -104,9 +106,6 @@ mod tests {
     fn a_file_that_is_too_long_or_has_no_end_is_refused() {
         assert_eq!(decode_in_pieces("12345\r\n--X--", 3, 5).as_deref(), Ok("12345"));
         assert_eq!(decode_in_pieces("123456\r\n--X--", 3, 5), Err(BodyError::OverLimit));
-        assert!(matches!(
-            decode_in_pieces("12345\r\n--", 3, u64::MAX),
-            Err(BodyError::Malformed(_))
-        ));
+        assert_matches!(decode_in_pieces("12345\r\n--", 3, u64::MAX), Err(BodyError::Malformed(_)));
     }
 }

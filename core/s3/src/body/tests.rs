@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use bytes::Bytes;
 use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
@@ -216,8 +218,8 @@ fn announced_http_trailer_checksum_is_verified() {
         |value: &str| vec![("x-amz-checksum-crc32".to_owned(), value.as_bytes().to_vec())];
     start().finish(&trailer(&checksum)).unwrap();
     assert_eq!(start().finish(&trailer("AAAAAA==")), Err(BodyError::BadChecksum));
-    assert!(matches!(start().finish(&trailer("AAA")), Err(BodyError::Malformed(_))));
-    assert!(matches!(start().finish(&[]), Err(BodyError::Trailer(_))));
+    assert_matches!(start().finish(&trailer("AAA")), Err(BodyError::Malformed(_)));
+    assert_matches!(start().finish(&[]), Err(BodyError::Trailer(_)));
 }
 
 /// Decodes an unsigned chunked body.
@@ -268,18 +270,19 @@ fn broken_chunk_framing_is_refused_but_client_quirks_pass() {
         format!("3\r\nabc\r\n0\r\n{sum}\r\n{}", "\r\n".repeat(100)),
         format!("3{}\r\nabc\r\n0\r\n{sum}\r\n\r\n", " ".repeat(2000)),
     ] {
-        assert!(
-            matches!(decode_unsigned(&raw, 3), Err(BodyError::Malformed(_))),
+        assert_matches!(
+            decode_unsigned(&raw, 3),
+            Err(BodyError::Malformed(_)),
             "{raw:?}: {:?}",
             decode_unsigned(&raw, 3)
         );
     }
     for raw in ["3\r\nabc\r\n0\r\n\r\n", "3\r\nabc\r\n0\r\nx-amz-checksum-crc32c:NSRBwg==\r\n\r\n"]
     {
-        assert!(matches!(decode_unsigned(raw, 3), Err(BodyError::Trailer(_))), "{raw:?}");
+        assert_matches!(decode_unsigned(raw, 3), Err(BodyError::Trailer(_)), "{raw:?}");
     }
     let short = "3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRB\r\n\r\n";
-    assert!(matches!(decode_unsigned(short, 3), Err(BodyError::Malformed(_))));
+    assert_matches!(decode_unsigned(short, 3), Err(BodyError::Malformed(_)));
 }
 
 #[test]
@@ -288,7 +291,7 @@ fn missing_trailer_signature_or_trailing_bytes_are_refused() {
     let text = String::from_utf8(raw).unwrap();
     let at = text.find("x-amz-trailer-signature").unwrap();
     let cut = decode_body(decoder.unwrap(), &text.as_bytes()[..at], &[]);
-    assert!(matches!(cut, Err(BodyError::Malformed(_))), "{cut:?}");
+    assert_matches!(cut, Err(BodyError::Malformed(_)));
     let (decoder, _) = sign_put(&[], PayloadSigning::Chunked(Some(Algorithm::Crc32)), b"abc", 64);
     let more = format!("{text}x-amz-checksum-crc32:AAAAAA==\r\n");
     assert!(decode_body(decoder.unwrap(), more.as_bytes(), &[]).is_err());

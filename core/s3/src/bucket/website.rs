@@ -88,7 +88,7 @@ impl Setting for BucketWebsite {
 
 impl WebsiteXml {
     fn parse(self) -> Result<Website, S3Error> {
-        let rules = self.routing_rules.map(|rules| rules.routing_rule).unwrap_or_default();
+        let rules = self.routing_rules.map_or_default(|rules| rules.routing_rule);
         let rules = rules.into_iter().map(WebsiteRule::parse).collect::<Result<_, _>>();
         let redirect_all = self.redirect_all_requests_to.map(RedirectTarget::parse).transpose();
         if self.index_document.is_none() && !matches!(redirect_all, Ok(Some(_))) {
@@ -99,7 +99,7 @@ impl WebsiteXml {
             return Err(S3Error::invalid_argument("IndexDocument", "null", message));
         }
         let site = Website {
-            index: self.index_document.map(|index| index.suffix).unwrap_or_default(),
+            index: self.index_document.map_or_default(|index| index.suffix),
             error: self.error_document.map(|error| error.key),
             redirect_all: redirect_all.map_err(to_s3_error)?,
             rules: rules.map_err(to_s3_error)?,

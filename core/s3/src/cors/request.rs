@@ -105,7 +105,7 @@ pub fn check_preflight(request: &Request, bucket: Option<&ResolvedBucket>) -> Re
         (Some(_), None) => "BUCKET",
         (None, None) => "SERVICE",
     };
-    let rules = bucket.map(|bucket| &bucket.row.cors.value[..]).unwrap_or_default();
+    let rules = bucket.map_or_default(|bucket| &bucket.row.cors.value[..]);
     match find_rule(rules, &cors) {
         Some(_) => Ok(()),
         None => Err(forbidden_error(&cors, resource, bucket)),

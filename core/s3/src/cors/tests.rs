@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use mews_domain::{
     cors as config,
     cors::{CorsRuleError, CorsRuleSpec},
@@ -167,7 +169,7 @@ fn invalid_cors_rules_are_refused() {
     assert_eq!(parse_json(json!(vec![rule.clone(); 101])), Err(CorsRuleError::TooManyRules(101)));
     assert_eq!(parse_json(json!(vec![rule; 100])).map(|rules| rules.len()), Ok(100));
     let many = json!([{ "AllowedOrigin": vec!["https://www.example.org"; 3000], "AllowedMethod": ["GET"] }]);
-    assert!(matches!(parse_json(many), Err(CorsRuleError::TooMuchText(_))));
+    assert_matches!(parse_json(many), Err(CorsRuleError::TooMuchText(_)));
 }
 
 proptest! {

@@ -503,7 +503,7 @@ impl ExpectedObject {
 fn checksum_matches(text: &str, checksum: &Checksum, parts: usize) -> bool {
     let end = format!("-{parts}");
     let value = match checksum.scope {
-        Scope::Composite => text.strip_suffix(&end).unwrap_or(text),
+        Scope::Composite => text.trim_suffix(&end),
         Scope::FullObject => text,
     };
     checksum.algorithm.decode(value.as_bytes()).is_some_and(|value| value == checksum.value)
@@ -527,7 +527,7 @@ struct CompletedXml<'a> {
 }
 
 fn result_xml(call: &S3Call, meta: &Meta, parts: usize) -> Result<Bytes, S3Error> {
-    let host = call.request.header("host").map(String::from_utf8_lossy).unwrap_or_default();
+    let host = call.request.header("host").map_or_default(String::from_utf8_lossy);
     let scheme = call.request.head.client_scheme();
     let parts = u16::try_from(parts).ok();
     let document = CompletedXml {

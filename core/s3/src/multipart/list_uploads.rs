@@ -113,9 +113,7 @@ fn parse_markers(key: &str, upload: &str) -> Result<ListStart, S3Error> {
 fn next_marker(entry: &ListEntry) -> (&[u8], String) {
     match entry {
         ListEntry::CommonPrefix { prefix, .. } => (prefix, String::new()),
-        ListEntry::Row { key, upload, .. } => {
-            (key, upload.map(|id| id.to_string()).unwrap_or_default())
-        }
+        ListEntry::Row { key, upload, .. } => (key, upload.map_or_default(|id| id.to_string())),
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) async fn put_object_retention(cx: &Cx, call: &S3Call) -> Result<Respo
         }
     };
     let mode = retention.map_or("", |retention| mode_name(retention.mode));
-    let until = retention.map(|retention| date::to_iso8601(retention.until)).unwrap_or_default();
+    let until = retention.map_or_default(|retention| date::to_iso8601(retention.until));
     let call = &call.authorize_as_headers(cx, &[(MODE_HEADER, mode), (UNTIL_HEADER, &until)])?;
     check_lock_enabled(cx, call).await?;
     retention.map_or(Ok(()), |retention| check_retention(cx, call, retention))?;
@@ -103,7 +103,7 @@ pub(crate) async fn put_object_legal_hold(cx: &Cx, call: &S3Call) -> Result<Resp
 
 fn check_retention(cx: &Cx, call: &S3Call, retention: Retention) -> Result<(), S3Error> {
     // The client has computed the date by its own clock, which a signature allows to be this far ahead.
-    let now = cx.now().wall.after(Duration::from_secs(15 * 60));
+    let now = cx.now().wall.after(Duration::from_mins(15));
     check_days(
         cx,
         call,

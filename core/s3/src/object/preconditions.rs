@@ -141,8 +141,8 @@ fn has_etag(value: &[u8], etag: &str, comparison: Comparison) -> bool {
             None => (tag, false),
         };
         // S3 also accepts tags without quotes, or with one of them.
-        let inner = tag.strip_prefix(b"\"").unwrap_or(tag);
-        let inner = inner.strip_suffix(b"\"").unwrap_or(inner);
+        let inner = tag.trim_prefix(b"\"");
+        let inner = inner.trim_suffix(b"\"");
         tag == b"*" || (inner == etag.as_bytes() && !(weak && comparison == Comparison::Strong))
     })
 }

@@ -117,8 +117,8 @@ pub(super) async fn post_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Er
     let bucket = &call.bucket().name;
     let key = String::from_utf8_lossy(call.request.key.as_deref().unwrap_or_default());
     let etag = stored.head.headers.iter().find(|(name, _)| name == "etag");
-    let etag = etag.map(|(_, value)| String::from_utf8_lossy(value)).unwrap_or_default();
-    let host = call.request.header("host").map(String::from_utf8_lossy).unwrap_or_default();
+    let etag = etag.map_or_default(|(_, value)| String::from_utf8_lossy(value));
+    let host = call.request.header("host").map_or_default(String::from_utf8_lossy);
     let path = call.request.resource();
     let scheme = call.request.head.client_scheme();
     let mut location = format!(

@@ -44,7 +44,7 @@ pub(super) fn check(
     }
     let value = |name: &str| {
         let found = fields.iter().find(|(each, _)| each == name);
-        found.map(|(_, value)| value.as_str()).unwrap_or_default()
+        found.map_or_default(|(_, value)| value.as_str())
     };
     let mut lengths: Option<RangeInclusive<u64>> = None;
     // Errors name no value, because it may be a secret and errors are logged.

@@ -149,7 +149,7 @@ pub(crate) fn describe_failure(error: &S3Error) -> RequestFailure {
         code,
         cause: refusal.map_or(code, Refusal::name),
         reason: redact::clean_reason(&reason),
-        advice: refusal.map(explain::give_advice).unwrap_or_default(),
+        advice: refusal.map_or_default(explain::give_advice),
         unknown_key,
     }
 }

@@ -40,7 +40,7 @@ pub fn parse(header: &[u8], config: &Config) -> Result<CopySource, S3Error> {
     let path: Vec<u8> = path.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
     let path: Vec<u8> = percent_decode(&path).collect();
     let path = strip_origin(&path, config).unwrap_or(path);
-    let path = path.strip_prefix(b"/").unwrap_or(&path);
+    let path = path.trim_prefix(b"/");
     let slash = path.iter().position(|byte| *byte == b'/').ok_or_else(malformed)?;
     let bucket = &path[..slash];
     let key = &path[slash + 1..];

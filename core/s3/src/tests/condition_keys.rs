@@ -102,8 +102,7 @@ fn signature_age_limits_presigned_urls() {
     let is_old = json!({ "NumericGreaterThan": { "s3:signatureAge": 600_000 } });
     deny_action_if(&mut host, "s3:GetObject", &is_old);
     let mut signer = RequestSigner::new(KEY_ID, SECRET, "mews");
-    let url =
-        signer.presign("GET", "s3.test", "/bucket/k", Duration::from_secs(3600), host.now.wall);
+    let url = signer.presign("GET", "s3.test", "/bucket/k", Duration::from_hours(1), host.now.wall);
     let link = Req::get(&url.expect("a URL")).host("s3.test").anonymous();
     host.elapse(Duration::from_secs(590));
     assert_eq!(host.send(link.clone()).outcome(), "200");

@@ -158,7 +158,7 @@ fn refused_preflight_does_not_reveal_bucket_existence() {
         headers.sort_unstable();
         seen.push((message, headers));
     }
-    assert!(seen.windows(2).all(|two| two[0] == two[1]), "{seen:?}");
+    assert!(seen.array_windows().all(|[one, next]| one == next), "{seen:?}");
     let header =
         preflight_req("/bucket/k", ORIGIN, "PUT").header("access-control-request-headers", "x-a");
     assert_eq!(host.send(header).outcome(), "403 AccessForbidden");

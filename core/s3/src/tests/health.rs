@@ -38,7 +38,7 @@ fn signed_requests_reach_the_bucket_named_minio() {
     host.send(Req::put("/minio", ""));
     put_ok(&mut host, path, "object");
     let mut signer = RequestSigner::new(KEY_ID, SECRET, "mews");
-    let url = signer.presign("GET", HOST, path, Duration::from_secs(60), host.now.wall).unwrap();
+    let url = signer.presign("GET", HOST, path, Duration::from_mins(1), host.now.wall).unwrap();
     assert_eq!(host.send(Req::get(path)).text(), "object");
     assert_eq!(host.send(Req::get(&url).anonymous()).text(), "object");
     assert_eq!(host.send(Req::get(path).anonymous()).text(), "");

@@ -8,7 +8,7 @@ use mews_store::table::access::Permissions;
 
 use super::{delete::delete_many, get_ok, put_ok, test_data};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 pub(super) fn host_with_lock() -> Host {
     let mut host = Host::new();

@@ -35,6 +35,8 @@ mod unset;
 mod versions;
 mod website;
 
+use std::assert_matches;
+
 use mews_core::testing::{Host, Req};
 use mews_domain::bucket::find::ResolvedBucket;
 use mews_http::RequestHead;
@@ -83,7 +85,7 @@ fn assert_no_open_intent(host: &Host) {
     use mews_store::table::{self, upload::IntentRow};
     for (_, value) in host.store.rows(Table::Intent) {
         let row: IntentRow = table::decode(Table::Intent, value).expect("an intent");
-        assert!(matches!(row, IntentRow::Done | IntentRow::Dropped), "{row:?}");
+        assert_matches!(row, IntentRow::Done | IntentRow::Dropped);
     }
 }
 
@@ -103,7 +105,7 @@ fn build_call(host: &Host, req: Req) -> S3Call {
         table::decode(Table::Alias, row(Table::Alias, name.as_bytes())).expect("an alias");
     let id = alias.bucket.value.expect("a bucket of that name");
     let bucket = row(Table::Bucket, &id.0);
-    let permissions = key.buckets.get(&id).map(|each| each.value).unwrap_or_default();
+    let permissions = key.buckets.get(&id).map_or_default(|each| each.value);
     let bucket: BucketRow = table::decode(Table::Bucket, &bucket).expect("a bucket");
     S3Call {
         request,

@@ -1,6 +1,6 @@
 //! Multipart uploads, from creation to completion or abort.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
 use mews_base::{
     checksum::Algorithm,
@@ -108,7 +108,7 @@ fn parts_become_an_object_in_one_commit() {
     let range = host.send(Req::get("/bucket/k").header("range", across));
     assert_eq!((range.status, &range.body[..]), (206, &whole[PART_LEN..PART_LEN + 6]));
     assert_no_open_intent(&host);
-    assert!(matches!(queued_jobs(&host)[0], QueueItem::TidyUpload { .. }));
+    assert_matches!(queued_jobs(&host)[0], QueueItem::TidyUpload { .. });
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn reuploaded_part_wins_even_if_the_clock_went_back() {
     let mut host = setup_host();
     let upload = create_upload(&mut host, "/bucket/k");
     put_part(&mut host, "/bucket/k", &upload, 1, b"the first try");
-    host.now.wall = host.now.wall.before(std::time::Duration::from_secs(60));
+    host.now.wall = host.now.wall.before(std::time::Duration::from_mins(1));
     let etag = put_part(&mut host, "/bucket/k", &upload, 1, b"the second");
     let reply = complete_upload(&mut host, "/bucket/k", &upload, &[(1, &etag)]);
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
@@ -275,7 +275,7 @@ fn unknown_or_aborted_upload_returns_no_such_upload() {
     }
     let abort = Req::new("DELETE", &format!("/bucket/k?uploadId={upload}"));
     assert_eq!(host.send(abort).outcome(), "204");
-    assert!(matches!(queued_jobs(&host)[0], QueueItem::DropUpload { .. }));
+    assert_matches!(queued_jobs(&host)[0], QueueItem::DropUpload { .. });
     for req in reqs(&upload, "/bucket/k") {
         assert_eq!(host.send(req).outcome(), "404 NoSuchUpload");
     }

@@ -213,7 +213,7 @@ fn lifecycle_expiration_emits_an_event() {
     assert_eq!(put_rules(&mut host, &rule_xml(ARN, &ALL_EVENTS, "")), "200");
     put_ok(&mut host, "/bucket/k", "x");
     deliver_events(&mut host);
-    host.elapse(std::time::Duration::from_secs(3 * 24 * 3600));
+    host.elapse(std::time::Duration::from_hours(3 * 24));
     host.run(Job::Lifecycle);
     assert_eq!(deliver_event_names(&mut host), ["LifecycleExpiration:Delete k"]);
 }
@@ -257,7 +257,7 @@ fn unreachable_webhook_does_not_block_writes() {
     put_ok(&mut host, "/bucket/old", "x");
     host.run(Job::Events);
     assert_eq!((host.count(Table::Event), count_dropped(&mut host)), (1, 0));
-    host.elapse(std::time::Duration::from_secs(4 * 24 * 3600));
+    host.elapse(std::time::Duration::from_hours(4 * 24));
     // The first round begins behind the event that has failed.
     host.run(Job::Events);
     host.run(Job::Events);

@@ -162,7 +162,7 @@ fn form_upload_follows_success_action_redirect() {
     let mut target = |url: &str| {
         let fields = [("key", "in/a b"), ("success_action_redirect", url)];
         let reply = host.send(signed_form(&policy, &fields, b"x"));
-        (reply.status, reply.header("location").map(str::to_owned).unwrap_or_default())
+        (reply.status, reply.header("location").map_or_default(str::to_owned))
     };
     let (status, url) = target("https://example.org/done?a=b");
     assert_eq!(status, 303);

@@ -328,7 +328,7 @@ fn turnover_is_bounded() {
     }
     assert_eq!(host.send(Req::put("/bucket/k", "2")).outcome(), "503 SlowDown");
     assert_eq!(host.send(Req::new("DELETE", "/bucket/k")).status, 204);
-    host.elapse(Duration::from_secs(600));
+    host.elapse(Duration::from_mins(10));
     put_ok(&mut host, "/bucket/k", "2");
 }
 

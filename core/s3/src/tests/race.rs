@@ -1,5 +1,7 @@
 //! Concurrent writers of one key, with their effects in random order.
 
+use std::assert_matches;
+
 use mews_base::seed::Seed;
 use mews_core::testing::{Host, Req};
 use mews_golden::search;
@@ -61,7 +63,7 @@ fn concurrent_writers_leave_one_complete_object() {
             }
         }
         for writer in &running {
-            assert!(matches!(writer.reply.status, 200 | 204), "seed {n}");
+            assert_matches!(writer.reply.status, 200 | 204, "seed {n}");
         }
         assert_no_open_intent(&host);
         drop_queued_data(&mut host);

@@ -12,7 +12,7 @@ use crate::sign::{PayloadSigning, RequestSigner};
 
 const APP: &str = "MKapp";
 const APP_SECRET: &str = "correct-horse";
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Clients use the first node, and the operator uses the second.
 struct Store {

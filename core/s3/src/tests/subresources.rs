@@ -9,7 +9,7 @@ use crate::sign::RequestSigner;
 
 fn presign_request(host: &Host, method: &str, target: &str) -> Req {
     let mut signer = RequestSigner::new(KEY_ID, SECRET, "mews");
-    let url = signer.presign(method, HOST, target, Duration::from_secs(60), host.now.wall);
+    let url = signer.presign(method, HOST, target, Duration::from_mins(1), host.now.wall);
     Req::new(method, &url.expect("a valid target")).anonymous()
 }
 

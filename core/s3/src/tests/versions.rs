@@ -81,14 +81,14 @@ fn every_version_stays_readable_until_it_is_deleted() {
         assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(second));
         assert_eq!(get_ok(&mut host, &format!("/bucket/k?versionId={a}")), test_data(first));
         assert_eq!(list_entries(&mut host, "", &[&a, &b]), "k 1 latest, k 0");
-        host.elapse(Duration::from_secs(2 * 86_400));
+        host.elapse(Duration::from_hours(2 * 24));
         assert_eq!(get_ok(&mut host, &format!("/bucket/k?versionId={a}")), test_data(first));
         let reply = delete_ok(&mut host, &format!("k?versionId={a}"));
         assert_eq!(reply.header("x-amz-version-id"), Some(&a[..]));
         let gone = host.send(Req::get(&format!("/bucket/k?versionId={a}")));
         assert_eq!(gone.outcome(), "404 NoSuchVersion");
         assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(second));
-        host.elapse(Duration::from_secs(2 * 86_400));
+        host.elapse(Duration::from_hours(2 * 24));
         assert_eq!(host.count(Table::Inline), usize::from(second < 8192));
         delete_ok(&mut host, &format!("k?versionId={b}"));
         assert_eq!(host.send(Req::get("/bucket/k")).outcome(), "404 NoSuchKey");
@@ -105,7 +105,7 @@ fn removing_a_delete_marker_restores_the_object() {
         let reply = delete_ok(&mut host, "k");
         assert_eq!(reply.header("x-amz-delete-marker"), Some("true"));
         let marker = reply.header("x-amz-version-id").expect("an id").to_owned();
-        host.elapse(Duration::from_secs(days * 86_400));
+        host.elapse(Duration::from_hours(days * 24));
         let missing = host.send(Req::get("/bucket/k"));
         assert_eq!(missing.outcome(), "404 NoSuchKey");
         assert_eq!(missing.header("x-amz-delete-marker"), Some("true"));
@@ -200,7 +200,7 @@ fn copy_can_restore_an_older_version() {
         assert_eq!(reply.header("x-amz-copy-source-version-id"), Some(&a[..]));
         let copy = reply.header("x-amz-version-id").expect("an id").to_owned();
         delete_ok(&mut host, &format!("k?versionId={a}"));
-        host.elapse(Duration::from_secs(2 * 86_400));
+        host.elapse(Duration::from_hours(2 * 24));
         assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(len));
         assert_eq!(get_ok(&mut host, &format!("/bucket/k?versionId={copy}")), test_data(len));
     }
@@ -272,7 +272,7 @@ fn tagging_a_version_does_not_affect_other_versions() {
     let a = put_version(&mut host, "k", "a");
     let b = put_version(&mut host, "k", "b");
     let marker = delete_ok(&mut host, "k").header("x-amz-version-id").expect("an id").to_owned();
-    host.elapse(Duration::from_secs(3 * 86_400));
+    host.elapse(Duration::from_hours(3 * 24));
     let at_a = format!("/bucket/k?versionId={a}");
     let at_b = format!("/bucket/k?versionId={b}");
     assert_eq!(host.send(tag(&at_a, &[("t", "1")])).outcome(), "200");

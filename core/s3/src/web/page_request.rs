@@ -160,7 +160,7 @@ impl PageRequest {
         let (path, query) = self.call.request.head.path_and_query();
         // Browsers would read a path with two leading slashes as a host (RFC 3986, section 4.2).
         let same_host: &[u8] = if path.starts_with(b"//") { b"/." } else { b"" };
-        let query = query.map(|query| [&b"?"[..], query].concat()).unwrap_or_default();
+        let query = query.map_or_default(|query| [&b"?"[..], query].concat());
         redirect_to(FOLDER_REDIRECT_STATUS, [same_host, path, b"/", &query].concat())
     }
 

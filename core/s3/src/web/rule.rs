@@ -85,7 +85,7 @@ pub fn is_https_upgrade(rule: &RoutingRule, host: &str) -> bool {
 pub fn build_https_origin(host: &str, ports: Ports) -> String {
     let is_direct = ports.http.is_some_and(|port| host.ends_with(&format!(":{port}")));
     let port = ports.tls.filter(|port| is_direct && *port != 443);
-    let host = normalize_name(host) + &port.map(|port| format!(":{port}")).unwrap_or_default();
+    let host = normalize_name(host) + &port.map_or_default(|port| format!(":{port}"));
     format!("https://{}", percent_encode(host.as_bytes(), HOST_ESCAPES))
 }
 

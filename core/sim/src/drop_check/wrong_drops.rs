@@ -19,7 +19,7 @@ use super::{DataKey, DropCheck, find_quorum_referrer};
 use crate::{host::Host, rng::Rng};
 
 /// The longest pause of expiry that the manual promises.
-pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_hours(14 * 24);
 
 impl DropCheck {
     /// Drops the data of one or two listed objects, on its running holders in the layout of host

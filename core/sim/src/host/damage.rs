@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Shorter than the usual month, whose repairs would cost more than the rest of a run.
-pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_hours(24);
 
 /// The faults that a host's disks have had.
 #[derive(Default)]

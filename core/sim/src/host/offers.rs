@@ -28,7 +28,7 @@ const EXPORTED_TABLES: [Table; 5] =
 
 /// A disk excuses losses while its host runs for this long after the disk was tight. A node acts on
 /// the last measurement of its monitor, which stands still while the host is suspended.
-const EXCUSE_TIME: Duration = Duration::from_secs(60);
+const EXCUSE_TIME: Duration = Duration::from_mins(1);
 
 /// A running host must admit a yield within this time. The job `watch` reports every five seconds.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -338,7 +338,7 @@ mod tests {
             since_tight: Some(RunningTime::begin(Instant(0))),
             unreported_yield: None,
         };
-        let woken_at = Instant(0).after(Duration::from_secs(3600));
+        let woken_at = Instant(0).after(Duration::from_hours(1));
         for second in 0..120 {
             let now = woken_at.after(Duration::from_secs(second));
             assert_eq!(offer.excuse_loss(now), second < 60, "after {second} s");

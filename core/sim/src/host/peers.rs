@@ -101,7 +101,7 @@ impl Host {
 
     pub fn find_rate_limits(&self, world: &World, peer: NodeId) -> mews_core::wire::RateLimits {
         let node = self.process.as_ref().map(|process| &process.node);
-        node.map(|node| node.find_rate_limits(self.now(world), Some(peer))).unwrap_or_default()
+        node.map_or_default(|node| node.find_rate_limits(self.now(world), Some(peer)))
     }
 
     pub fn record_reached_address(&mut self, link: LinkId, reached: std::net::SocketAddr) {

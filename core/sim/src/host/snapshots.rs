@@ -29,7 +29,7 @@ impl HostOptions {
         self.engine = Engine::Redb;
         self.config.tuning.daily_snapshot = true;
         // Short, so that holds end during a run. That of the newest daily snapshot ends only with the setting.
-        self.config.tuning.snapshot_hold = Duration::from_secs(120);
+        self.config.tuning.snapshot_hold = Duration::from_mins(2);
     }
 }
 

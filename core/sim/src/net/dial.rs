@@ -217,7 +217,7 @@ impl Net {
         self.ends.extend([(ends[0], (number, 0)), (ends[1], (number, 1))]);
         let [(from, _), (to, _)] = ends;
         world.trace.record_lazily(world.now, &[2, from as u64, to as u64], || {
-            let through = relay.map(|relay| format!(" through {relay}")).unwrap_or_default();
+            let through = relay.map_or_default(|relay| format!(" through {relay}"));
             format!("host {from} is connected to {to}{through} by connection {number}")
         });
         let ends = ends.map(|(host, link)| ConnectionEnd {

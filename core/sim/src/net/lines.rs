@@ -3,6 +3,7 @@
 //! All connections of a zone share its uplink and its downlink. Each keeps the queue filled, as TCP does.
 
 use std::{
+    assert_matches,
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
@@ -165,7 +166,7 @@ impl Net {
         let Some(wire) = self.find_wire(conn, end) else { return };
         wire.connection.set_limits(limits);
         if let Err(error) = wire.connection.handle_timeout(read_clock(world)) {
-            assert!(matches!(error, WireError::Silent | WireError::HandshakeTimedOut), "{error}");
+            assert_matches!(error, WireError::Silent | WireError::HandshakeTimedOut, "{error}");
             return self.report_broken(world, hosts, conn, end);
         }
         self.send_output(world, conn, end);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{DAY, MINUTE, Operator, SECOND};
 
 /// How long the machines run after each jump.
-const AWAKE_TIME: Duration = Duration::from_secs(2 * 60);
+const AWAKE_TIME: Duration = Duration::from_mins(2);
 
 /// The jumps that add up to this time, together with the waits after them. The first one reaches
 /// the check that follows an hour after a recovery, and the second one the next daily snapshot.

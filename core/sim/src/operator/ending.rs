@@ -12,11 +12,11 @@ use crate::{
 };
 
 /// Some rounds of anti-entropy, and an hourly retry.
-const CONVERGE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+const CONVERGE_TIME_MAX: Duration = Duration::from_hours(2);
 
 /// After this much of that time, connections no longer break at random. A break can fail any
 /// attempt of a job, so one hourly retry must be free of breaks.
-const CONVERGE_TIME_WITH_RESETS: Duration = Duration::from_secs(30 * 60);
+const CONVERGE_TIME_WITH_RESETS: Duration = Duration::from_mins(30);
 
 /// Whether the hosts must also finish their queued work. That takes the life of a tombstone after
 /// the last deletion.

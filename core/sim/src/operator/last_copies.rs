@@ -148,7 +148,7 @@ impl Operator<'_> {
         is_exempt: impl Fn(&Debt) -> bool,
     ) -> Result<(), String> {
         let remains = self.inspect_disks()?;
-        let mut debts = self.fire.as_ref().map(Fire::list_debts).unwrap_or_default();
+        let mut debts = self.fire.as_ref().map_or_default(Fire::list_debts);
         debts.extend(self.ledger.list_debts().into_iter().filter(|debt| !is_exempt(debt)));
         let victims = &self.last_copies().exempt_keys;
         debts.retain(|debt| !victims.contains(&debt.key) && debt.has_copy(&remains));

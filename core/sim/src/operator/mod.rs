@@ -48,12 +48,12 @@ use crate::{
 };
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// After this time, each periodic job has run, and each hold has ended.
-const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
+const MONTH: Duration = Duration::from_hours(32 * 24);
 
 /// The size of each data disk, and the capacity of its node.
 const DISK_SIZE: u64 = 1 << 40;

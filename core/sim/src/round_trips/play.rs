@@ -262,7 +262,7 @@ impl Player {
                 stress.run_until(until)?;
             }
             ("await", _) if object == "connections" => {
-                let wait = Duration::from_secs(60);
+                let wait = Duration::from_mins(1);
                 stress.wait_until(
                     "the mesh was not complete",
                     wait,
@@ -272,7 +272,7 @@ impl Player {
             }
             ("await", _) if object == "layout" => {
                 let version = cluster.hosts[0].view().ok_or("host 0 is down")?.ring.version();
-                stress.wait_for_layout(version, Duration::from_secs(900), ROUND_TRIP)?;
+                stress.wait_for_layout(version, Duration::from_mins(15), ROUND_TRIP)?;
             }
             ("damage", _) => {
                 let damaged = self.variables.expand(object, 0)?;

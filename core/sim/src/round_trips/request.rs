@@ -159,7 +159,7 @@ pub(crate) fn select_values(response: &HttpResponse, selector: &str) -> Vec<Stri
     if let Some(tag) = selector.strip_prefix('<') {
         xml_texts(&text, tag.trim_end_matches('>')).into_iter().map(str::to_owned).collect()
     } else if let Some(field) = selector.strip_prefix('.') {
-        serde_json::from_str(&text).map(|json| find_fields(&json, field)).unwrap_or_default()
+        serde_json::from_str(&text).map_or_default(|json| find_fields(&json, field))
     } else {
         Vec::from_iter(response.header(selector))
     }

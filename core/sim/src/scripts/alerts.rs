@@ -17,7 +17,7 @@ use crate::{
     stress::Stress,
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {
@@ -59,9 +59,7 @@ fn expect_alerts(stress: &mut Stress, expected: &[&str]) -> Result<(), String> {
     alerts.sort();
     let is_equal = alerts.len() == expected.len()
         && alerts.iter().zip(expected).all(|((summary, _), start)| summary.starts_with(start));
-    is_equal
-        .then_some(())
-        .ok_or_else(|| format!("expected the alerts {expected:?}, not {alerts:#?}"))
+    is_equal.ok_or_else(|| format!("expected the alerts {expected:?}, not {alerts:#?}"))
 }
 
 /// Writes an object of one block after each pause.

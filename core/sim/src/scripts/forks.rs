@@ -33,7 +33,7 @@ use crate::{
     stress::{Stress, holds::DAY},
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The hosts that keep a quorum, and the one that recovers.
 const SIDES: [&[usize]; 2] = [&[0, 1], &[2]];

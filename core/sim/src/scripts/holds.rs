@@ -16,7 +16,7 @@ use crate::{
 
 const KEYS: u64 = 12;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A write may be refused for this long until held blocks have yielded. The scenarios delay deletions for longer.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(150);

@@ -20,7 +20,7 @@ use crate::{
 
 const MB: usize = 1_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {

@@ -23,7 +23,7 @@ use crate::{
     stress::{SYNC_TIME, Stress},
 };
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 const SMALL: TestContent = TestContent { number: 1_001, len: 21 };
 
 const SET_DEFAULT_RETENTION: ClientRequest = ClientRequest::Configure(

@@ -24,7 +24,7 @@ const SITE: [usize; 2] = [1, 3];
 const KEYS: u64 = 6;
 
 /// Longer than both delays of a deletion, and than the rounds after which a site releases its old data.
-const PAST_DELETION: Duration = Duration::from_secs(420);
+const PAST_DELETION: Duration = Duration::from_mins(7);
 
 pub(crate) const LOST_PRIMARY_ZONE: Script = Script {
     lines: &[

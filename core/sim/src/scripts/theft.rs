@@ -110,7 +110,7 @@ fn ban_while_one_is_off(stress: &mut Stress) -> Result<(), String> {
         // It must remember that, also if it only reaches the thief.
         restart_beside_thief(stress, ABSENT)?;
         let status = stress.cluster.hosts[ABSENT].status(&stress.cluster.world);
-        let problems = status.map(|status| status.list_problems()).unwrap_or_default();
+        let problems = status.map_or_default(|status| status.list_problems());
         if !problems.iter().any(|problem| problem.is(code::RIVAL_BAN)) {
             return Err("a node between rival bans does not report them".to_owned());
         }
@@ -178,7 +178,7 @@ fn wait_for_ban(stress: &mut Stress, member: usize) -> Result<(), String> {
         let find_secret = |host: usize| hosts[host].keyring().and_then(Keyring::secret);
         let is_up = hosts[member].view().is_some_and(|view| view.is_up(hosts[HOME].node));
         let is_back = is_up && find_secret(member) == find_secret(HOME);
-        is_back.then_some(()).ok_or_else(|| format!("host {member}"))
+        is_back.ok_or_else(|| format!("host {member}"))
     })?;
     // Longer than it takes to mark all disks.
     run_for(stress, 6 * SECOND)

@@ -9,9 +9,9 @@ use crate::client::{ClientRequest, TestContent, xml_texts};
 const UPLOADS: u64 = 5;
 
 /// The job runs each hour, and its first run may precede the agreement on the time.
-const ABORT_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
+const ABORT_TIMEOUT: Duration = Duration::from_hours(2);
 
-const POLL_INTERVAL: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_mins(5);
 
 impl Stress {
     fn aborts_idle_uploads(&self) -> bool {

@@ -12,7 +12,7 @@ use crate::{
     reference_check,
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The search for orphaned files begins five minutes after a start.
 const ORPHAN_SEARCH_TIME: Duration = Duration::from_secs(400);

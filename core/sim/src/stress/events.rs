@@ -8,7 +8,7 @@ use super::Stress;
 use crate::host::Host;
 
 /// The time in which all events are delivered: a few turns of the replicas, and the pauses after failures.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3600);
+const DELIVERY_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl Stress {
     /// Waits until no event is queued, and compares those that were delivered with the acknowledged requests. Later ones

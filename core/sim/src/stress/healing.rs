@@ -26,7 +26,7 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The operator reacts to a problem when its alert arrives.
-const ALERT_DELAY: Duration = Duration::from_secs(180);
+const ALERT_DELAY: Duration = Duration::from_mins(3);
 
 impl Stress {
     /// Call when the other faults have ended. Afterwards, no disk has any damage.

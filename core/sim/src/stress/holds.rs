@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{SYNC_TIME, Stress};
 use crate::{host::Host, planted::FREES_HELD_BLOCKS, rng::Rng, swarm::RunPlan};
 
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 
 /// The average number of snapshots that each host makes while the clients work.
 const SNAPSHOTS_PER_HOST: u64 = 3;

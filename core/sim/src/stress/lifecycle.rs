@@ -23,7 +23,7 @@ const LIFECYCLE_RULES: &str = "<LifecycleConfiguration><Rule><ID>all</ID><Status
      </Rule></LifecycleConfiguration>";
 
 /// The time in which due objects are removed: the job begins ten minutes after a start.
-const EXPIRY_TIMEOUT: Duration = Duration::from_secs(3600);
+const EXPIRY_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl Stress {
     /// Sets the rules, and writes the objects that will expire.
@@ -89,7 +89,7 @@ impl Stress {
             if self.cluster.world.now >= end {
                 return Err(format!("{first} has not expired"));
             }
-            self.run_until(self.cluster.world.now.after(Duration::from_secs(120)))?;
+            self.run_until(self.cluster.world.now.after(Duration::from_mins(2)))?;
         }
     }
 }

@@ -11,7 +11,7 @@ use super::Stress;
 use crate::planted::BOUNDS_TRASH;
 
 /// A full disk has room again after this time.
-const EMPTYING_TIME_MAX: Duration = Duration::from_secs(20 * 60);
+const EMPTYING_TIME_MAX: Duration = Duration::from_mins(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 impl Stress {

@@ -48,7 +48,7 @@ const OUTAGE_REQUESTS_MAX: u64 = 12;
 const DISK_CHECK_TIME: Duration = Duration::from_secs(3);
 
 /// The time that the node takes to report the damage that it has met.
-const REPORT_TIME: Duration = Duration::from_secs(60);
+const REPORT_TIME: Duration = Duration::from_mins(1);
 
 /// How often the operator looks at the status, a minute apart, before the node must be healthy.
 const ROUNDS_MAX: usize = 60;

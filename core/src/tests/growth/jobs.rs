@@ -278,7 +278,7 @@ fn keep_old_data(store: &mut Store) {
             for job in [Job::Keep, Job::Sync, Job::Fetch, Job::Keep, Job::Queue] {
                 store.cluster.run(site, job);
             }
-            store.cluster.elapse(Duration::from_secs(600));
+            store.cluster.elapse(Duration::from_mins(10));
         }
     };
     store.put_blocks(&Item::new("/bucket/unsent"), 1);

@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-pub(super) const HOUR: Duration = Duration::from_secs(3600);
-pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const HOUR: Duration = Duration::from_hours(1);
+pub(super) const DAY: Duration = Duration::from_hours(24);
 
 /// The key that has the versions.
 pub(super) const VERSIONED: &str = "/versioned/key";

@@ -257,7 +257,7 @@ pub(super) fn leaf_number(hash: Hash) -> u16 {
 /// The block that a file belongs to, set aside or not; `None` for a foreign file.
 pub(super) fn parse_file_name(name: &str) -> Option<Hash> {
     let (hex, rest) = name.split_at_checked(64)?;
-    let rest = rest.strip_suffix(ORPHAN_SUFFIX).unwrap_or(rest);
+    let rest = rest.trim_suffix(ORPHAN_SUFFIX);
     let known = ["", ".zst", ".corrupted", ".zst.corrupted"].contains(&rest);
     known.then(|| Hash::from_hex(hex)).flatten()
 }

@@ -149,6 +149,8 @@ fn decompress_block(frame: &[u8], max: u32) -> Result<Vec<u8>, DecodeBlockError>
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -207,7 +209,7 @@ mod tests {
         let twice = payload.stored_bytes().1.repeat(2);
         let error =
             decode_block(payload.hash(), BlockEncoding::Zstd, twice.into(), BLOCK_MAX).unwrap_err();
-        assert!(matches!(error, DecodeBlockError::Frame(_)), "{error}");
+        assert_matches!(error, DecodeBlockError::Frame(_), "{error}");
     }
 
     proptest! {

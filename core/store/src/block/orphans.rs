@@ -16,10 +16,10 @@ use super::{
 
 /// Younger files are no orphans. Pins should protect files that this process is writing. This limit covers cases in
 /// which they do not. It is longer than any write takes from its file to its row.
-const ORPHAN_AGE_MIN: Duration = Duration::from_secs(3600);
+const ORPHAN_AGE_MIN: Duration = Duration::from_hours(1);
 
 /// A file dated further into the future than this was written under a wrong clock.
-const FUTURE_MTIME_MAX: Duration = Duration::from_secs(24 * 3600);
+const FUTURE_MTIME_MAX: Duration = Duration::from_hours(24);
 
 impl BlockStore {
     /// Finds out whether a block's files are orphans. With `act`, also quarantines them, or unlinks them after

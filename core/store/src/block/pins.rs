@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    mem::DropGuard,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -53,13 +54,6 @@ impl PinCounts {
         own_pins: usize,
         f: impl FnOnce() -> R,
     ) -> Option<R> {
-        struct EndOnDrop<'a>(&'a PinCounts, Hash);
-        impl Drop for EndOnDrop<'_> {
-            fn drop(&mut self) {
-                let change = self.0.lock().changing.remove(&self.1);
-                debug_assert!(change.is_some(), "a block has one change at a time");
-            }
-        }
         let change = Arc::new(Mutex::new(()));
         let _held = change.lock();
         let mut pins = self.lock();
@@ -70,7 +64,10 @@ impl PinCounts {
         }
         pins.changing.insert(hash, Arc::clone(&change));
         drop(pins);
-        let _end = EndOnDrop(self, hash);
+        let _end = DropGuard::new(hash, |hash| {
+            let change = self.lock().changing.remove(&hash);
+            debug_assert!(change.is_some(), "a block has one change at a time");
+        });
         Some(f())
     }
 }

@@ -29,13 +29,13 @@ pub const TRIAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Trials must fail for this long before the disk counts as full. Another program may fill a disk
 /// for a moment, and that must not cost the data of the undo.
-pub const CONFIRMATION_TIME: Duration = Duration::from_secs(60);
+pub const CONFIRMATION_TIME: Duration = Duration::from_mins(1);
 
 /// A disk may stay full for good, and each trial wears it. So from this age of a refusal on, the
 /// trials are [`LATE_TRIAL_INTERVAL`] apart.
-const LATE_AGE: Duration = Duration::from_secs(600);
+const LATE_AGE: Duration = Duration::from_mins(10);
 
-const LATE_TRIAL_INTERVAL: Duration = Duration::from_secs(60);
+const LATE_TRIAL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A write that finds out whether a directory has room again.
 #[derive(Clone, Debug)]

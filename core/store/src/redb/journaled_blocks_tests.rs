@@ -1,5 +1,7 @@
 //! Blocks in the journal, with power failures and failing, full and missing data disks.
 
+use std::assert_matches;
+
 use mews_base::{
     error::PeerError,
     id::{Hash, VersionId},
@@ -298,10 +300,7 @@ fn checkpoint_that_does_not_wait_for_the_data_disk_loses_no_block() {
         assert_eq!(node.files.store_or_defer(&[test_block(12)], u32::MAX), [Ok(None)]);
         node.reap(0);
         let node = node.cut_power(1).start().unwrap();
-        assert!(matches!(
-            node.files.store_or_defer(&[test_block(13)], u32::MAX)[..],
-            [Ok(Some(_))]
-        ));
+        assert_matches!(node.files.store_or_defer(&[test_block(13)], u32::MAX)[..], [Ok(Some(_))]);
         let steps = node.disks.data.steps();
         node.db.write_stashed_blocks().unwrap();
         assert_eq!(node.disks.data.steps(), steps, "they are written once");

@@ -1,6 +1,7 @@
 //! Salvages of damaged files, and bad sectors.
 
 use std::{
+    assert_matches,
     collections::BTreeSet,
     sync::atomic::{AtomicU32, Ordering::Relaxed},
 };
@@ -422,8 +423,8 @@ fn the_commit_before_makes_up_for_an_unreadable_list_of_tables() {
 fn a_file_without_a_header_is_not_replaced_by_an_empty_one() {
     let disk = fill_disk();
     disk.lock_state().0[..PAGE_BYTES].fill(0);
-    assert!(matches!(Db::open(disk.clone(), CACHE_BYTES, DELAYS), Err(OpenError::Damaged(_))));
-    assert!(matches!(salvage(&disk, true), Err(OpenError::Damaged(_))));
+    assert_matches!(Db::open(disk.clone(), CACHE_BYTES, DELAYS), Err(OpenError::Damaged(_)));
+    assert_matches!(salvage(&disk, true), Err(OpenError::Damaged(_)));
 }
 
 #[test]
@@ -442,10 +443,10 @@ fn a_disk_that_fails_for_a_while_costs_a_salvage_no_row() {
     for page in find_leaves(&disk, b"object 077 1") {
         let (report, _) = salvage(&BadSector::new(&disk, page, 1), true).unwrap();
         assert_eq!(report.damaged_tables, BTreeSet::new());
-        assert!(matches!(salvage(&BadSector::new(&disk, page, 2), true), Err(OpenError::Disk(_))));
+        assert_matches!(salvage(&BadSector::new(&disk, page, 2), true), Err(OpenError::Disk(_)));
     }
     disk.lock_state().1 = true;
-    assert!(matches!(salvage(&disk, true), Err(OpenError::Disk(_))));
+    assert_matches!(salvage(&disk, true), Err(OpenError::Disk(_)));
 }
 
 #[test]

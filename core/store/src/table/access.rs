@@ -452,11 +452,11 @@ impl AccessKeyRow {
     }
 
     pub fn prefix_permissions(&self, bucket: BucketId) -> PrefixPermissions {
-        self.prefixes.get(&bucket).map(|granted| granted.value.clone()).unwrap_or_default()
+        self.prefixes.get(&bucket).map_or_default(|granted| granted.value.clone())
     }
 
     pub fn permissions(&self, bucket: BucketId) -> Permissions {
-        self.buckets.get(&bucket).map(|granted| granted.value).unwrap_or_default()
+        self.buckets.get(&bucket).map_or_default(|granted| granted.value)
     }
 
     /// The bucket with this local alias. It may be deleted.

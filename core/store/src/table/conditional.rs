@@ -135,7 +135,7 @@ fn digest_etag(content: &Content) -> u64 {
 /// Includes the place, because a version becomes current a second time if the next one is deleted by its ID.
 fn digest_base(base: Option<&ObjectRow>) -> u64 {
     let identify = |row: &ObjectRow| [&row.version.0[..], &row.write_order().to_bytes()].concat();
-    digest_bytes(&base.map(identify).unwrap_or_default())
+    digest_bytes(&base.map_or_default(identify))
 }
 
 impl ObjectRow {

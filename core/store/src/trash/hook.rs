@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// A block list has only the time at which its upload began. No batch may name data that is older than this.
-const WRITING_TIME_MAX: Duration = Duration::from_secs(2 * 24 * 3600);
+const WRITING_TIME_MAX: Duration = Duration::from_hours(2 * 24);
 
 /// This part of the budget is closed to buckets with a gap, so that a flood leaves room for the other buckets.
 const RESERVED_DIVISOR: u64 = 8;
@@ -129,7 +129,7 @@ impl<'a> Trash<'a> {
                 let position = parse_position(Table::Object, row_key)?;
                 stored = self.writer.get(Table::Inline, &key::inline(position, row.version))?;
                 // The row is worth keeping without its payload, which another replica may have.
-                stored.as_ref().map(Stored::as_wire).unwrap_or_default()
+                stored.as_ref().map_or_default(Stored::as_wire)
             }
             Payload::Dropped(None) | Payload::Live => &[],
         };

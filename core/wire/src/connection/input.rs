@@ -135,7 +135,7 @@ impl Connection {
             Frame::Cancel { stream } => return self.handle_cancel(stream),
             Frame::Credit { kind, priority, bytes } => {
                 let is_valid = self.outbox.add_credit(kind, priority, bytes);
-                return is_valid.then_some(()).ok_or(WireError::Protocol("credit for nothing"));
+                return is_valid.ok_or(WireError::Protocol("credit for nothing"));
             }
             Frame::Ping { token } => {
                 session.keepalive.handle_ping(now, token);

@@ -1,5 +1,7 @@
 //! Tests of the memory that a peer can make this end use.
 
+use std::assert_matches;
+
 use super::*;
 use crate::{
     cipher::{RecordCipher, TAG_LEN},
@@ -65,10 +67,7 @@ fn block_is_sent_in_bounded_chunks_without_waiting_for_the_peer() {
         chunks += 1;
     }
     assert!(chunks > 100);
-    assert!(
-        matches!(pair.acceptor.poll_event(), Some(Event::Request { .. })),
-        "all of it is there"
-    );
+    assert_matches!(pair.acceptor.poll_event(), Some(Event::Request { .. }), "all of it is there");
 }
 
 /// A malicious peer that knows the secret: it encrypts arbitrary frames.
@@ -146,7 +145,7 @@ fn every_protocol_violation_ends_the_connection() {
             assert_eq!(peer.send(record), Ok(()), "{what}");
         }
         let ended = peer.send(last);
-        assert!(matches!(ended, Err(WireError::Protocol(_))), "{what}: {ended:?}");
+        assert_matches!(ended, Err(WireError::Protocol(_)), "{what}: {ended:?}");
         assert_eq!(peer.victim.poll_event(), None, "{what}");
         assert_eq!(peer.send(&one), ended, "{what}: it stays ended");
     }
@@ -161,7 +160,7 @@ fn exceeding_the_stream_limit_is_a_protocol_error() {
             assert_eq!(peer.send(&begin_frame(2 * stream + 1, priority, 1, b"")), Ok(()));
         }
         let ended = peer.send(&begin_frame(2 * most + 1, priority, 1, b""));
-        assert!(matches!(ended, Err(WireError::Protocol(_))), "{priority:?}");
+        assert_matches!(ended, Err(WireError::Protocol(_)), "{priority:?}");
     }
 }
 
@@ -171,7 +170,7 @@ fn records_with_an_invalid_length_are_rejected() {
     let len = u16::try_from(RECORD_MAX - 1).expect("small");
     let mut record = BytesMut::from(&len.to_be_bytes()[..]);
     let ended = peer.victim.handle_input(peer.now, &mut record);
-    assert!(matches!(ended, Err(WireError::Protocol(_))), "{ended:?}");
+    assert_matches!(ended, Err(WireError::Protocol(_)));
     let mut peer = MaliciousPeer::new();
     let mut short = BytesMut::from(&(TAG_LEN as u16).to_be_bytes()[..]);
     assert!(peer.victim.handle_input(peer.now, &mut short).is_err());

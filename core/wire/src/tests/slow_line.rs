@@ -1,6 +1,6 @@
 //! A line of 1 Mbit/s in each direction, in virtual time.
 
-use std::collections::BTreeMap;
+use std::{assert_matches, collections::BTreeMap};
 
 use super::*;
 use crate::{RequestTimeout, limits::QUEUE_WAIT_MAX};
@@ -10,7 +10,7 @@ const BYTES_PER_STEP: usize = 1250;
 const BLOCK_BYTES: usize = 1 << 20;
 
 /// The timeouts that nodes use.
-const BLOCK_TIMEOUT: RequestTimeout = RequestTimeout::Idle(Duration::from_secs(60));
+const BLOCK_TIMEOUT: RequestTimeout = RequestTimeout::Idle(Duration::from_mins(1));
 const ROW_TIMEOUT: RequestTimeout = RequestTimeout::Total(Duration::from_secs(10));
 
 /// The acceptor answers `load` with a block, `hang` never, and all else with nothing.
@@ -114,7 +114,7 @@ fn short_blocks_and_background_rows_do_not_wait_for_uploads() {
         line.pass_seconds(1);
         let short = line.send_request(priority, &head, len, timeout);
         line.pass_seconds(3);
-        assert!(matches!(line.results.get(&short), Some((Ok(()), _))), "{priority:?}, {len}");
+        assert_matches!(line.results.get(&short), Some((Ok(()), _)), "{priority:?}, {len}");
     }
 }
 
@@ -134,7 +134,7 @@ fn unanswered_block_upload_times_out_despite_other_traffic() {
     let hanging = line.send_request(Priority::Bulk, b"hang", BLOCK_BYTES, BLOCK_TIMEOUT);
     line.store_blocks(15);
     line.pass_seconds(70);
-    assert!(matches!(line.results[&hanging], (Err(PeerError::TimedOut), 67..=69)));
+    assert_matches!(line.results[&hanging], (Err(PeerError::TimedOut), 67..=69));
 }
 
 #[test]

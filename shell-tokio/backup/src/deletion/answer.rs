@@ -108,5 +108,5 @@ fn find_bucket_folder(
 /// The start time of a run; empty if the run's file is damaged. Two disks both have a run 7, but
 /// not with the same start. So questions and answers identify a run by its number and its start.
 pub fn read_run_start(folder: &Folder, run: u64) -> String {
-    folder.read_run(run).map(|run| run.started).unwrap_or_default()
+    folder.read_run(run).map_or_default(|run| run.started)
 }

@@ -204,9 +204,7 @@ impl Survey {
         let mut affected: Vec<(u64, i64)> = Vec::new();
         let counts_by_run = self.list_counts();
         let (_, present) = counts_by_run.last()?;
-        for pair in counts_by_run.windows(2) {
-            let (_, counts) = pair[0];
-            let (next_run, next_counts) = pair[1];
+        for &[(_, counts), (next_run, next_counts)] in counts_by_run.array_windows() {
             // These counts hold for each run from the previous change up to `next_run`,
             // exclusively. The last of those runs stands for all of them.
             let run = next_run - 1;

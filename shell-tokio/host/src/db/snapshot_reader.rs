@@ -33,7 +33,7 @@ const OPEN_MAX: usize = 8;
 const CACHE_BYTES: usize = 2 << 20;
 
 /// An open file keeps its space after its removal, and its disk busy for `umount`.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_mins(1);
 
 /// Opens a database without writing to its file.
 pub(crate) fn open_unchanged(file: File, path: &Path, cache_bytes: usize) -> Result<Db, String> {
@@ -145,7 +145,7 @@ fn classify_open_error(path: &Path, error: &io::Error) -> PeerError {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{assert_matches, fs};
 
     use mews_core::{store::Table, time::Timestamp};
     use redb::backends::FileBackend;
@@ -202,7 +202,7 @@ mod tests {
         for contents in [Vec::new(), vec![7; 8192]] {
             fs::write(&path, contents).unwrap();
             let failure = read_row(&SnapshotReader::default(), 1, &path);
-            assert!(matches!(failure, Err(PeerError::Disk(_))), "{failure:?}");
+            assert_matches!(failure, Err(PeerError::Disk(_)));
         }
     }
 }

@@ -129,7 +129,7 @@ impl Writer {
         let deferred = block.as_ref().and_then(|block| block.deferred.as_ref());
         let block_bytes = deferred.map_or(0, DeferredBlock::stored_len);
         let interest = is_background.then(|| Arc::new(()));
-        let weak = interest.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let weak = interest.as_ref().map_or_default(Arc::downgrade);
         let waiter = CommitWaiter { done, block, interest: weak };
         place.send(QueuedBatch { batch, waiter, is_background, block_bytes });
         let lose_interest = async {

@@ -106,7 +106,7 @@ pub async fn fetch_response<R: Runtime>(
     request: Request<String>,
 ) -> Result<Response<Bytes>, String> {
     // A path or a query may contain secrets, so errors name only the authority.
-    let at = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+    let at = request.uri().authority().map_or_default(ToString::to_string);
     // The future is large: it contains the buffers of TLS.
     let exchange = Box::pin(connect_and_send(runtime, tls, &at, request));
     let response = timeout::<R, _>(REQUEST_TIMEOUT, exchange).await;

@@ -1,6 +1,6 @@
 //! The client of a request, as its task sees it.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mews_core::{
@@ -61,7 +61,7 @@ pub struct ConnectionSlot {
     /// Counts towards the limit of connections.
     pub _permit: OwnedSemaphorePermit,
     /// The receiver learns when all connections have ended.
-    pub _open: mpsc::Sender<Infallible>,
+    pub _open: mpsc::Sender<!>,
 }
 
 pub struct RequestClient<R: Runtime> {

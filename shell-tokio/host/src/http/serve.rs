@@ -1,7 +1,6 @@
 //! Listeners and connections of the APIs.
 
 use std::{
-    convert::Infallible,
     future::poll_fn,
     net::SocketAddr,
     pin::Pin,
@@ -139,7 +138,7 @@ impl<R: Runtime> Server<R> {
         self: &Arc<Self>,
         listener: &R::Listener,
         limits: &ConnectionLimits,
-        open: mpsc::Sender<Infallible>,
+        open: mpsc::Sender<!>,
         stop: &watch::Receiver<bool>,
     ) {
         loop {

@@ -4,9 +4,9 @@ mod dial;
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     future::{Future, poll_fn},
     io::ErrorKind,
+    mem::DropGuard,
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
@@ -121,14 +121,6 @@ impl<R: Runtime> Links<R> {
         timeout: RequestTimeout,
         abandoned: impl Future<Output = ()>,
     ) -> Result<Message, PeerError> {
-        struct CancelOnDrop<'a, R: Runtime>(Clock, &'a Link<R>, StreamId);
-        impl<R: Runtime> Drop for CancelOnDrop<'_, R> {
-            fn drop(&mut self) {
-                if self.1.connection.cancel_request(self.0.now(), self.2) {
-                    self.1.wake.notify_one();
-                }
-            }
-        }
         let link = self.0.lock().get(&link).cloned().ok_or(PeerError::Unreachable)?;
         let began = clock.now().mono;
         let abandoned = async {
@@ -151,7 +143,11 @@ impl<R: Runtime> Links<R> {
         let stream =
             link.connection.send_request(clock.now(), priority, message, timeout, waiter)?;
         link.wake.notify_one();
-        let _asked = CancelOnDrop(clock, &link, stream);
+        let _asked = DropGuard::new(stream, |stream| {
+            if link.connection.cancel_request(clock.now(), stream) {
+                link.wake.notify_one();
+            }
+        });
         answer.await.unwrap_or(Err(PeerError::Unreachable))
     }
 }
@@ -318,7 +314,7 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
         self.close_reason = close_reason;
     }
 
-    async fn run(&mut self, stream: &mut R::Stream) -> Result<Infallible, CloseReason> {
+    async fn run(&mut self, stream: &mut R::Stream) -> Result<!, CloseReason> {
         let mut configured = 0;
         loop {
             for _ in 0..STEPS_PER_YIELD {

@@ -123,5 +123,5 @@ fn read_dirs(config: &str) -> Vec<String> {
     if fs::metadata(config).is_ok_and(|found| !found.is_file()) {
         return Vec::new();
     }
-    read_text(config).map(|text| list_dirs(&text)).unwrap_or_default()
+    read_text(config).map_or_default(|text| list_dirs(&text))
 }

@@ -94,7 +94,7 @@ pub fn preallocate_file(file: &File, len: u64) -> io::Result<()> {
 /// Identifies the current boot of the machine; empty if it is unknown.
 pub fn read_boot_id() -> String {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id");
-    id.map(|id| id.trim().to_owned()).unwrap_or_default()
+    id.map_or_default(|id| id.trim().to_owned())
 }
 
 /// An IPv6 socket also serves IPv4 here, unless the operator has set `net.ipv6.bindv6only`.
@@ -137,7 +137,7 @@ fn read_memory_limit(root: &Path) -> Option<u64> {
     let read = |file| fs::read_to_string(root.join(file)).unwrap_or_default();
     // LXC sets its limit on a cgroup that the container cannot see, and shows it only in this file.
     let total = read("proc/meminfo").lines().find_map(|line| {
-        let kib = line.strip_prefix("MemTotal:")?.strip_suffix("kB")?;
+        let kib = line.strip_circumfix("MemTotal:", "kB")?;
         kib.trim().parse::<u64>().ok()?.checked_mul(1024)
     });
     let group = read_cgroup_limit(&root.join("sys/fs/cgroup"), &read("proc/self/cgroup"));

@@ -260,7 +260,7 @@ impl<R: Runtime> AcmeSession<R> {
             head["kid"] = json!(self.account_url);
         }
         let head = URL_SAFE_NO_PAD.encode(head.to_string());
-        let payload = payload.map(ToString::to_string).unwrap_or_default();
+        let payload = payload.map_or_default(ToString::to_string);
         let payload = URL_SAFE_NO_PAD.encode(payload);
         let signature = self.key.sign(&self.random, format!("{head}.{payload}").as_bytes());
         let signature = signature.map_err(|_| unavailable_error("cannot sign a request"))?;
@@ -388,7 +388,7 @@ impl<R: Runtime> AcmeSession<R> {
         if found["status"] == "valid" {
             return Ok((order, None));
         }
-        let offered = found["challenges"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let offered = found["challenges"].as_array().map_or_default(Vec::as_slice);
         let challenge = offered.iter().find(|offered| offered["type"] == method.name());
         let challenge = challenge.ok_or_else(|| {
             refused_error(format!("the authority does not offer the challenge {}", method.name()))
@@ -421,7 +421,7 @@ impl<R: Runtime> AcmeSession<R> {
             let checked =
                 self.poll_while_status(&order.authorization, &["pending", "processing"]).await?;
             if checked["status"] != "valid" {
-                let all = checked["challenges"].as_array().map(Vec::as_slice).unwrap_or_default();
+                let all = checked["challenges"].as_array().map_or_default(Vec::as_slice);
                 let detail = all.iter().find_map(|challenge| challenge["error"]["detail"].as_str());
                 return Err(refused_error(
                     detail.unwrap_or("the authority could not check the domain"),

@@ -44,7 +44,7 @@ use crate::{
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval between warnings about the same problem.
-const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// The certificate for new connections. Open connections keep the one that they began with.
 pub struct FileCertificate {

@@ -19,7 +19,7 @@ use crate::{
 
 /// The requirements of the Python programs.
 const REQUIREMENTS: &str = include_str!("../../../admin/requirements.txt");
-const PROGRAM_TIMEOUT: Duration = Duration::from_secs(480);
+const PROGRAM_TIMEOUT: Duration = Duration::from_mins(8);
 
 test_both_daemons! {
     #[ignore = "left to .ci/run"]

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::{daemon::Daemon, wire::RawConnection};
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The token created by quickstart.
 pub fn root_token(daemon: &Daemon) -> String {
@@ -43,7 +43,7 @@ fn send_request(
     target: &str,
     body: Option<Value>,
 ) -> (u16, Value) {
-    let body = body.map(|body| body.to_string()).unwrap_or_default();
+    let body = body.map_or_default(|body| body.to_string());
     let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
     let request = format!(
         "{method} {target} HTTP/1.1\r\n\

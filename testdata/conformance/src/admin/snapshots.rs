@@ -1,7 +1,7 @@
 //! Snapshots of the metadata: made under load, and restored after the loss of the database.
 
 use std::{
-    fs,
+    assert_matches, fs,
     os::unix::fs::MetadataExt,
     path::Path,
     process::Command,
@@ -58,7 +58,7 @@ fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
             1 => signed::put(&daemon, &key, b"replaced").status,
             _ => 200,
         };
-        assert!(matches!(status, 200 | 204), "{key}: {status}");
+        assert_matches!(status, 200 | 204, "{key}: {status}");
     }
     let dir = daemon.dir().display().to_string();
     let restore = documented_restore_args(&dir, &name);
@@ -152,7 +152,7 @@ fn a_snapshot_restores_a_single_node_without_its_metadata_directory(binary: &Pat
         // The sync after a start is the job that could hold back or remove rows.
         let began = Instant::now();
         while call_ok(&daemon, "GET GetClusterStatus", None)["copying"]["complete"] != true {
-            assert!(began.elapsed() < Duration::from_secs(120), "{}", daemon.output());
+            assert!(began.elapsed() < Duration::from_mins(2), "{}", daemon.output());
             thread::sleep(Duration::from_millis(100));
         }
         for n in 0..4 {
@@ -209,7 +209,7 @@ fn wait_for_single_snapshot(dir: &Path, other: Option<&str>) -> String {
         {
             return name.clone();
         }
-        assert!(began.elapsed() < Duration::from_secs(60), "{:?}", list_snapshots(dir));
+        assert!(began.elapsed() < Duration::from_mins(1), "{:?}", list_snapshots(dir));
         thread::sleep(Duration::from_millis(100));
     }
 }

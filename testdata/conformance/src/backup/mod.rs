@@ -439,7 +439,7 @@ fn repeated_backup_is_shown_and_missed_once_it_has_ended() {
     let wait_until = |is_done: &dyn Fn() -> bool| {
         let began = Instant::now();
         while !is_done() {
-            assert!(began.elapsed() < Duration::from_secs(120), "it did not happen");
+            assert!(began.elapsed() < Duration::from_mins(2), "it did not happen");
             thread::sleep(Duration::from_millis(200));
         }
     };

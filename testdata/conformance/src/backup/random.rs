@@ -16,6 +16,7 @@ mod story;
 mod world;
 
 use std::{
+    assert_matches,
     ops::Range,
     process::{Command, Stdio},
     sync::atomic::{AtomicBool, Ordering},
@@ -201,7 +202,7 @@ fn change_version(bucket: Bucket<'_>, dice: &mut Dice, headers: &[(&str, &str)])
         }
         // A lock may refuse it.
         _ => {
-            assert!(matches!(bucket.send("DELETE", (key, &select("")), &[], b"").status, 204 | 403))
+            assert_matches!(bucket.send("DELETE", (key, &select("")), &[], b"").status, 204 | 403)
         }
     }
 }

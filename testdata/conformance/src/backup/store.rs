@@ -78,7 +78,7 @@ impl Bucket<'_> {
         head.extend(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")));
         let mut connection = RawConnection::connect(host);
         connection.send(&[head.as_bytes(), b"\r\n", body].concat());
-        connection.response(false, Duration::from_secs(60)).expect("a response")
+        connection.response(false, Duration::from_mins(1)).expect("a response")
     }
 
     pub fn send_ok(

@@ -30,7 +30,7 @@ use crate::{
 const CUSTOMER_KEY: &str = "the key of one client, 32 bytes.";
 
 /// The timeout of a client. The slowest is the browser, which takes over five minutes on a busy machine.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(900);
+const CLIENT_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The length of the file for multipart uploads.
 const BIG_FILE_SIZE: usize = 100 << 20;

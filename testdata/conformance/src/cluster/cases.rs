@@ -83,7 +83,7 @@ fn lose_two_nodes(cluster: &mut Cluster) {
         let status = cluster.call_admin(0, "GetClusterStatus");
         let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
         let up = nodes.iter().filter(|node| node["isUp"] == true).count();
-        (up == 1).then_some(()).ok_or_else(|| status.to_string())
+        (up == 1).ok_or_else(|| status.to_string())
     });
     cluster.run_cli(0, &["layout", "recover", &cluster.id(1), &cluster.id(2), "--yes"]);
     cluster.wait_for_layout(3);
@@ -110,7 +110,7 @@ fn a_fork_is_reported_and_ends_with_the_writes_of_both_sides() {
     let wait_for_status = |cluster: &Cluster, node: usize, text: &str| {
         cluster.wait_until(|| {
             let status = cluster.call_admin(node, "GetClusterStatus").to_string();
-            status.contains(text).then_some(()).ok_or(status)
+            status.contains(text).ok_or(status)
         });
     };
     lose_two_nodes(&mut cluster);
@@ -141,7 +141,7 @@ fn all_nodes_log_the_same_request_id() {
             let lines = cluster.nodes[node].find_log_lines(request);
             let found = lines.iter().any(|line| line["target"] == target);
             let text = || format!("{request} is not in the log of node {node}: {lines:?}");
-            found.then_some(()).ok_or_else(text)
+            found.ok_or_else(text)
         });
     }
     assert_eq!(signed::send(&cluster.nodes[0], "DELETE", "traced", b"").status, 204);
@@ -160,7 +160,7 @@ fn a_node_with_another_rpc_secret_is_refused() {
     ] {
         cluster.wait_until(|| {
             let output = cluster.nodes[node].output();
-            output.contains(text).then_some(()).ok_or(output)
+            output.contains(text).ok_or(output)
         });
     }
     let refused = "mews_connections_refused_total{api=\"rpc\",reason=\"handshake\"}";

@@ -22,7 +22,7 @@ pub(super) const DOMAIN: &str = "s3.example.org";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Enough for three attempts. The layout change of a new cluster may cancel the first, and the second needs port 80.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
+const ORDER_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// The authority, and a name server for it that gives all domains the address of the third node.
 struct Pebble {

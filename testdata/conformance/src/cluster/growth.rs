@@ -65,7 +65,7 @@ fn node_serves_without_its_data_disk_and_takes_a_new_one() {
     expect_exit(&programs::mewsd(), &["init-disk", "--force", &data.display().to_string()], 0);
     cluster.wait_until(|| {
         let has_blocks = std::fs::read_dir(data.join("blocks")).is_ok_and(|it| it.count() > 0);
-        has_blocks.then_some(()).ok_or_else(|| cluster.nodes[1].output())
+        has_blocks.ok_or_else(|| cluster.nodes[1].output())
     });
 }
 
@@ -82,7 +82,7 @@ fn running_node_fills_a_wiped_data_disk_again() {
     expect_exit(&programs::mewsd(), &["init-disk", "--force", &data.display().to_string()], 0);
     cluster.wait_until(|| {
         let has_blocks = std::fs::read_dir(data.join("blocks")).is_ok_and(|it| it.count() > 0);
-        has_blocks.then_some(()).ok_or_else(|| cluster.nodes[1].output())
+        has_blocks.ok_or_else(|| cluster.nodes[1].output())
     });
     let output = cluster.nodes[1].output();
     assert!(!output.contains("tmp is gone") && !output.contains("may be damaged"), "{output}");

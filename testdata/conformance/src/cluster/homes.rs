@@ -31,7 +31,7 @@ fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
         let status = cluster.run_cli(2, &["status", "--verbose"]);
         let relay = format!("({:.16}) as their relay", cluster.id(gateway));
         let is_whole = status.contains(&relay) && status.contains("Each object has 3 copies, in");
-        is_whole.then_some(()).ok_or(status)
+        is_whole.ok_or(status)
     });
     let body: Vec<u8> =
         (0..OBJECT_SIZE / 1000).flat_map(|_| super::random_bytes::<1000>()).collect();
@@ -44,7 +44,7 @@ fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
         for (first, last) in [(1_500_000, 1_504_095), (100_000, 400_000), (900_000, 900_009)] {
             let range = format!("bytes={first}-{last}");
             let headers = [("range", range.as_str())];
-            let answer = connection.send("GET", "photo", &headers, b"", Duration::from_secs(60));
+            let answer = connection.send("GET", "photo", &headers, b"", Duration::from_mins(1));
             assert!(answer.is_some_and(|it| it.body == body[first..=last]), "{range}");
         }
     };
@@ -85,7 +85,7 @@ fn botocore_gets_heartbeats_behind_a_slow_uplink() {
         let target = signed::presign_target(node, "PUT", "part", &[]);
         let host = node.s3();
         let mut stream = TcpStream::connect(host).expect("it listens");
-        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        stream.set_read_timeout(Some(Duration::from_mins(1))).expect("a timeout");
         let head = format!(
             "PUT {target} HTTP/1.1\r\nHost: {host}\r\n\
              Content-Length: {OBJECT_SIZE}\r\n\

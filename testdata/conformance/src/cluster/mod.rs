@@ -37,7 +37,7 @@ use crate::{daemon::Daemon, programs};
 
 /// The maximum time until a cluster has settled. A sync begins within seconds, and there is hardly any data.
 /// A hand-over after a loss takes two runs of the job `offload`, which are a minute apart.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// The maximum number of nodes in a cluster, including removed ones.
 const NODES_MAX: usize = 8;
@@ -216,7 +216,7 @@ impl Cluster {
                 let id = self.id(*node);
                 known.iter().any(|known| known["id"] == id && known["isUp"] == true)
             };
-            nodes.iter().all(is_up).then_some(()).ok_or_else(|| status.to_string())
+            nodes.iter().all(is_up).ok_or_else(|| status.to_string())
         });
     }
 
@@ -227,7 +227,7 @@ impl Cluster {
                 let history = self.call_admin(node, "GetClusterLayoutHistory");
                 let waits = history["waitingFor"].as_array().is_none_or(|list| !list.is_empty());
                 let here = history["readVersion"] == version && !waits;
-                here.then_some(()).ok_or_else(|| history.to_string())
+                here.ok_or_else(|| history.to_string())
             });
         }
     }
@@ -247,7 +247,7 @@ impl Cluster {
             });
             let fetched = worker("fetch").is_some_and(|fetch| fetch["queueLength"] == 0);
             let healed = fetched && due.is_some_and(|secs| secs > 60);
-            healed.then_some(()).ok_or(workers)
+            healed.ok_or(workers)
         });
     }
 
@@ -257,7 +257,7 @@ impl Cluster {
             self.wait_until(|| {
                 let health = self.call_admin(node, "GetClusterHealth");
                 let is_whole = health["partitionsAllOk"] == health["partitions"];
-                is_whole.then_some(()).ok_or_else(|| health.to_string())
+                is_whole.ok_or_else(|| health.to_string())
             });
         }
     }

@@ -51,7 +51,7 @@ fn a_node_restarts_to_salvage_its_damaged_database() {
         let restart = output.split_once("restarting to salvage the metadata database");
         let is_back =
             restart.is_some_and(|(_, rest)| rest.contains(crate::daemon::LAST_ADDRESS_LABEL));
-        is_back.then_some(()).ok_or(output)
+        is_back.ok_or(output)
     });
     // Reads of the damaged page have panicked, and the Admin API has another port now.
     cluster.nodes[2].forget_output_until("restarting to salvage the metadata database");

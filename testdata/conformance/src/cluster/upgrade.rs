@@ -77,7 +77,7 @@ impl Cluster {
         for node in 0..3 {
             self.wait_until(|| {
                 let level = self.read_level(node);
-                (level["current"] == expected.0).then_some(()).ok_or_else(|| level.to_string())
+                (level["current"] == expected.0).ok_or_else(|| level.to_string())
             });
         }
     }
@@ -92,7 +92,7 @@ impl Cluster {
         };
         self.wait_until(|| {
             let status = self.run_cli(0, &["status", "--verbose"]);
-            status.lines().any(is_refusal).then_some(()).ok_or(status)
+            status.lines().any(is_refusal).ok_or(status)
         });
     }
 

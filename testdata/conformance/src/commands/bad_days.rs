@@ -155,7 +155,7 @@ fn lost_node_makes_repairs_ask_and_keeps_its_data_after_its_return() {
 
     office.daemon.start_again();
     // The first hand-over begins a minute after the start.
-    std::thread::sleep(std::time::Duration::from_secs(60));
+    std::thread::sleep(std::time::Duration::from_mins(1));
     let read_text = || String::from_utf8_lossy(&home.output(&["status"]).stdout).into_owned();
     wait_until("the advice", || read_text().contains("wipe its disks"));
     let answer = office.json(&["json-api", "GetNodeStatistics", r#"{"node": "self"}"#]);

@@ -32,10 +32,7 @@ fn the_log_and_the_history_name_who_did_what(binary: &Path) {
     );
     let mut connection = RawConnection::connect(host);
     connection.send(format!("POST {target} HTTP/1.1\r\n{fields}\r\n\r\n{body}").as_bytes());
-    assert_eq!(
-        connection.response(false, Duration::from_secs(60)).expect("a response").status,
-        200
-    );
+    assert_eq!(connection.response(false, Duration::from_mins(1)).expect("a response").status, 200);
     cli.run_ok(&["bucket", "public", "taxes", "--read"]);
 
     cli.expect(

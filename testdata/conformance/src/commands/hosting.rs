@@ -174,7 +174,7 @@ fn put_lifecycle(cli: &CliRunner, rules: &str) {
         "?lifecycle=",
         &[("content-md5", &digest)],
         document.as_bytes(),
-        Duration::from_secs(120),
+        Duration::from_mins(2),
     );
     assert_eq!(response.expect("a response").status, 200);
 }

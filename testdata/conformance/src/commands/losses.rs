@@ -31,7 +31,7 @@ const ADMIN_SECTION: &str = "[admin]\napi_bind_addr = \"127.0.0.1:0\"";
 impl CliRunner {
     /// Waits until the output of a command is as expected. A job collects what it shows every few seconds.
     fn wait_for_output(&self, args: &[&str], is_expected: impl Fn(&str) -> bool) {
-        let end = Instant::now() + Duration::from_secs(120);
+        let end = Instant::now() + Duration::from_mins(2);
         loop {
             let text = self.run_ok(args);
             if is_expected(&text) {

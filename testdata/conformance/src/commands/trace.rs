@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::CliRunner;
 use crate::{daemon::ACCESS_KEY, signed, wire::RawConnection};
 
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 test_both_daemons! {
     the_trace_follows_transfers_and_refusals,

@@ -98,7 +98,7 @@ fn parse_step(line: &str) -> Option<CaseStep> {
         return Some(CaseStep::Send(bytes.strip_prefix(' ')?.to_owned()));
     }
     if let Some(line) = line.strip_prefix('>') {
-        return Some(CaseStep::Send(format!("{}\\r\\n", line.strip_prefix(' ').unwrap_or(line))));
+        return Some(CaseStep::Send(format!("{}\\r\\n", line.trim_prefix(' '))));
     }
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     let key_and_text = || {

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Longer than any answer takes, even on a busy machine.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Writes until the daemon no longer answers.
 pub(super) fn write_until_killed(

@@ -56,7 +56,7 @@ fn one_tenant_cannot_take_all_admin_connections(binary: &Path) {
     let daemon = &Daemon::start(binary);
     let now = Timestamp(UNIX_EPOCH.elapsed().expect("a clock").as_secs() * 1000);
     let mut signer = RequestSigner::new(ACCESS_KEY, SECRET_KEY, "mews");
-    let target = signer.presign("GET", "console", "/", Duration::from_secs(600), now);
+    let target = signer.presign("GET", "console", "/", Duration::from_mins(10), now);
     let signed = format!("GET /s3{} HTTP/1.1\r\nHost: admin\r\n\r\n", target.expect("a link"));
     let fill_port = || -> Vec<_> {
         (0..ADMIN_CONNECTIONS_MAX).map(|_| hold_connection(daemon, &signed)).collect()

@@ -138,7 +138,7 @@ impl BucketClient<'_> {
         );
         let mut conn = RawConnection::connect(self.daemon.s3());
         conn.send(&[head.as_bytes(), body].concat());
-        let response = conn.response(false, Duration::from_secs(120));
+        let response = conn.response(false, Duration::from_mins(2));
         response.unwrap_or_else(|error| panic!("{method} {target}: {error:?}"))
     }
 

@@ -15,7 +15,7 @@ const LEASE: Duration = Duration::from_millis(1500);
 
 /// If a holder sends nothing to a client for this long, even the thinnest line is worth a try.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
-const SILENT_ESTIMATE: Duration = Duration::from_secs(120);
+const SILENT_ESTIMATE: Duration = Duration::from_mins(2);
 
 /// An older rate is measured again as soon as there are enough blocks for that.
 const RATE_AGE_MAX: Duration = Duration::from_secs(10);
@@ -98,7 +98,7 @@ impl LoadScheduler {
             let is_trial = lane == Lane::Long && !asked.is_empty() && queue(node).is_empty();
             let guess = view.slow_rates(*node).guess_incoming().unwrap_or(ASSUMED_FAST_RATE);
             let rate = rate.unwrap_or(if is_trial { guess.max(TRIAL_RATE_MIN) } else { guess });
-            let heard_at = measured(*node).map(|rate| rate.at).unwrap_or_default();
+            let heard_at = measured(*node).map_or_default(|rate| rate.at);
             let is_silent =
                 |first: &QueuedLoad| now.since(first.begins.max(heard_at)) > SILENCE_MAX;
             if lane != Lane::Background && queue(node).first().is_some_and(is_silent) {

@@ -34,7 +34,7 @@ impl TurnoverLimiter {
     pub fn charge(&mut self, now: Instant, charges: Vec<(Allowance, u64)>) -> Option<Allowance> {
         if self.next_sweep <= now {
             self.restored_at.retain(|_, at| *at > now);
-            self.next_sweep = now.after(Duration::from_secs(3600));
+            self.next_sweep = now.after(Duration::from_hours(1));
         }
         let is_used_up =
             |it: &Allowance| self.restored_at.get(it).is_some_and(|at| at.since(now) > it.period);

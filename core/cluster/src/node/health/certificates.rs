@@ -18,10 +18,10 @@ const WANTED_MAX: usize = 64;
 /// The maximum number of new names in a minute. For each, nodes look for a bucket.
 const NEW_NAMES_PER_MINUTE: u32 = 60;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The interval between warnings in the log.
-const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Certificates {

@@ -27,7 +27,7 @@ const RECOVERED_RTT: Duration = Duration::from_millis(20);
 const SAMPLE_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// How long the queues of a fast transfer show in the smoothed round trip.
-const TRANSFER_ECHO: Duration = Duration::from_secs(120);
+const TRANSFER_ECHO: Duration = Duration::from_mins(2);
 
 /// A shorter state is chance: one late ping, one small object, or a relay that is found before the direct path.
 const LOOKS_MIN: u32 = 3;

@@ -9,7 +9,7 @@ use mews_base::{
 };
 
 /// The time that a sample covers.
-pub const INTERVAL: Duration = Duration::from_secs(60);
+pub const INTERVAL: Duration = Duration::from_mins(1);
 
 /// A day. At 72 bytes each, these are 100 KiB.
 const SAMPLES_MAX: usize = 24 * 60;
@@ -160,7 +160,7 @@ mod tests {
         series.handle_timeout(at(0), &metrics);
         assert!(series.samples().is_empty());
         series.handle_timeout(at(1), &metrics);
-        metrics.s3.record_response("GetObject", 200, Duration::from_secs(300));
+        metrics.s3.record_response("GetObject", 200, Duration::from_mins(5));
         series.handle_timeout(at(2), &metrics);
         series.handle_timeout(at(3), &metrics);
         let [first, second, third] = series.samples()[..] else { panic!("three minutes") };

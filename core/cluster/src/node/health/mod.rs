@@ -55,7 +55,7 @@ pub struct WatchReport {
 }
 
 /// How long the last failed request stays visible.
-const FAILURE_RESET_DELAY: Duration = Duration::from_secs(60);
+const FAILURE_RESET_DELAY: Duration = Duration::from_mins(1);
 
 pub(super) struct Health {
     pub(super) problems: Problems,

@@ -21,10 +21,10 @@ use crate::{
 const SALVAGE_DELAY: Duration = Duration::from_secs(20);
 
 /// The longest wait for a node that recovers, or whose turn comes first.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(600);
+const TURN_WAIT_MAX: Duration = Duration::from_mins(10);
 
 /// The wait after a salvage that has failed. Each attempt interrupts the node.
-const RETRY_DELAY: Duration = Duration::from_secs(600);
+const RETRY_DELAY: Duration = Duration::from_mins(10);
 
 /// The host's findings about the database and the process.
 #[derive(Clone, Debug, Default)]

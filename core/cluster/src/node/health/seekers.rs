@@ -13,7 +13,7 @@ use crate::problem::{Problem, Subject, code};
 const ATTEMPTS_MIN: u32 = 3;
 
 /// A node tries each address of a missing peer again within four minutes.
-const MEMORY: Duration = Duration::from_secs(600);
+const MEMORY: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
 pub(super) struct Seekers {

@@ -32,7 +32,7 @@ const REFUSAL_SECONDS: u64 = 15;
 const FREED_LIFETIME: Duration = Duration::from_secs(30);
 
 /// How long an undo counts as running after one of its pages. The operator may be reading its plan.
-const UNDO_LIFETIME: Duration = Duration::from_secs(300);
+const UNDO_LIFETIME: Duration = Duration::from_mins(5);
 
 /// The lack of room of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

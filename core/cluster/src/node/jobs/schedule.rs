@@ -170,7 +170,7 @@ fn shares_slot(a: Job, b: Job) -> bool {
 mod tests {
     use super::*;
 
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
 
     #[test]
     fn slices_of_a_failing_pass_keep_its_failures_and_its_backoff() {

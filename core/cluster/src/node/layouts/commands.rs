@@ -18,7 +18,7 @@ use crate::{
 
 /// How long an unnamed node must have been disconnected to count as dead. Longer than a reboot, and longer than an
 /// unstable line takes to recover.
-pub(in crate::node) const DEAD_AFTER: Duration = Duration::from_secs(60);
+pub(in crate::node) const DEAD_AFTER: Duration = Duration::from_mins(1);
 
 /// The reason for which a command fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -196,8 +196,7 @@ impl Layouts {
         let members = lineage.members();
         let before = self.summary.layouts_hash.filter(|_| self.saved.has_layouts_of(&lineage));
         let layouts_hash = digest.map(|_| before.unwrap_or_else(|| lineage.layouts_hash()));
-        let delta =
-            layouts_hash.map(|hash| Bytes::from(lineage.encode_delta(hash))).unwrap_or_default();
+        let delta = layouts_hash.map_or_default(|hash| Bytes::from(lineage.encode_delta(hash)));
         let is_gateway =
             |id: &NodeId| lineage.role(*id).is_some_and(|role| role.capacity.is_none());
         let gateways = members.iter().copied().filter(is_gateway).collect();

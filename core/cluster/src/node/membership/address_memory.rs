@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// A guessed address that has changed within this time is expected to change again.
-const CHANGE_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
+const CHANGE_PERIOD: Duration = Duration::from_hours(30 * 24);
 
 /// Kept in the file of peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +126,7 @@ impl Membership {
 mod tests {
     use super::*;
 
-    const DAY: Duration = Duration::from_secs(24 * 3600);
+    const DAY: Duration = Duration::from_hours(24);
     const NOW: Timestamp = Timestamp(1_750_000_000_000);
 
     fn dial_in_turn(addresses: &[&str]) -> AddressMemory {

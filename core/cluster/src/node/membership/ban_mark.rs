@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The wait after a failed save.
-const SAVE_RETRY_DELAY: Duration = Duration::from_secs(60);
+const SAVE_RETRY_DELAY: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(in crate::node) struct MarkState {

@@ -24,7 +24,7 @@ pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest wait before this node retries an address at which it has met itself. A name may stand for all nodes of a
 /// cluster, so another node may answer next time. That happens soon enough, because the first waits are short.
-const SELF_DIAL_BACKOFF_MAX: Duration = Duration::from_secs(300);
+const SELF_DIAL_BACKOFF_MAX: Duration = Duration::from_mins(5);
 
 /// The longest wait between attempts at a member that lacks the ban. It may be unable to dial this node, and its
 /// [hearing](super::hearing) is short.

@@ -40,7 +40,7 @@ const CLOCK_SKEW_MAX_MILLIS: i64 = 3_000;
 const GOSSIP_PEERS_MAX: usize = 16;
 
 /// How long to avoid a node of another cluster.
-const FOREIGN_PEER_BACKOFF: Duration = Duration::from_secs(300);
+const FOREIGN_PEER_BACKOFF: Duration = Duration::from_mins(5);
 
 /// The result of a gossip message.
 pub(in crate::node) struct ReceivedGossip {

@@ -22,7 +22,7 @@ const FAST_LOCAL_RATE: u64 = 4_000_000;
 const ASSUMED_RATE: u64 = 2_500_000;
 
 /// In a local network, a slow measurement is mostly due to load, and expires. Those of distant lines are kept.
-const SLOW_RATE_TTL: Duration = Duration::from_secs(60);
+const SLOW_RATE_TTL: Duration = Duration::from_mins(1);
 
 /// How long the status says that a node yields. An ordinary upload leaves short gaps.
 const YIELDING_TTL: Duration = Duration::from_secs(10);

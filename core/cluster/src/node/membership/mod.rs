@@ -77,7 +77,7 @@ pub(super) const PEERS_MAX: usize = 512;
 const HOSTNAME_LEN_MAX: usize = 253;
 
 /// The minimum time between log lines about refused connections.
-const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The interval between rounds of gossip.
 const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
@@ -100,10 +100,10 @@ pub(super) const GOSSIP_ADDRESSES_MAX: usize = 4;
 
 /// The minimum age of two connections before a superfluous one is closed: all requests through it have been answered by
 /// then.
-const REDUNDANT_LINK_AGE: Duration = Duration::from_secs(60);
+const REDUNDANT_LINK_AGE: Duration = Duration::from_mins(1);
 
 /// A node without a role is forgotten after it has been disconnected for this long.
-const FORGET_PEER_AFTER: Duration = Duration::from_secs(3600);
+const FORGET_PEER_AFTER: Duration = Duration::from_hours(1);
 
 /// How long a node of another cluster may stay connected, so that it learns of the mistake.
 const FOREIGN_LINK_AGE: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Without news, a peer gets the exact figures this often, and its clock is compared.
-const IDLE_GOSSIP_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_GOSSIP_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The interval for peers on another side of a fork. Their lineages always differ, so each exchange carries both.
 const FORK_GOSSIP_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ const SPACE_CHANGE_DIVISOR: u64 = 8;
 const SPACE_GRANULARITY: u64 = 64 << 20;
 
 /// Unchanged lists of peers and lines are repeated this often, with the present round trips.
-const LISTS_INTERVAL: Duration = Duration::from_secs(600);
+const LISTS_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The state whose changes cause gossip, and the time of its last change.
 #[derive(Default)]

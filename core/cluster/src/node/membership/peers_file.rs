@@ -15,10 +15,10 @@ use crate::{
 const SAVE_DELAY: Duration = Duration::from_secs(5);
 
 /// The wait after a failed save.
-const SAVE_RETRY_DELAY: Duration = Duration::from_secs(60);
+const SAVE_RETRY_DELAY: Duration = Duration::from_mins(1);
 
 /// After a start, peers need a moment to connect, and a board without a battery needs one to set its clock.
-const START_GRACE: Duration = Duration::from_secs(120);
+const START_GRACE: Duration = Duration::from_mins(2);
 
 /// The first byte of the file.
 const FORMAT: u8 = 1;

@@ -37,7 +37,7 @@ const PATH_PROBE_BYTES: u32 = 2000;
 pub(super) const PROBE_BYTES_MAX: u32 = 1 << 20;
 
 /// Longer than a stalled connection lasts.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The knowledge about large packets to a peer.
 #[derive(Clone, Copy, Debug, Default)]

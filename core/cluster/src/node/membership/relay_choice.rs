@@ -38,7 +38,7 @@ const GAIN_MIN: u64 = 2;
 const MOVE_BACKOFF: Backoff = Backoff::from_secs(5, 600);
 
 /// Relays are measured again after this time, but only while blocks pass one.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(600);
+const SURVEY_INTERVAL: Duration = Duration::from_mins(10);
 
 /// While blocks pass a relay, direct attempts are made this often.
 const BUSY_DIAL_INTERVAL: Duration = Duration::from_secs(5);

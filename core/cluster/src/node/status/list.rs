@@ -40,7 +40,7 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
             absent_since: peer.absent_since,
             rtt: peer.rtt.filter(|_| up),
             clock_skew: peer.clock_skew.filter(|_| up),
-            ..info.map(NodeStatus::from_info).unwrap_or_default()
+            ..info.map_or_default(NodeStatus::from_info)
         }
     });
     let mut nodes: Vec<NodeStatus> = peers.chain([me]).collect();

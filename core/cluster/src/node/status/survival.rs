@@ -409,7 +409,7 @@ impl Status {
         let running = self.nodes.iter().filter(|node| node.up).map(|node| node.id);
         for id in layout.roles.keys().copied().chain(running).collect::<BTreeSet<_>>() {
             let known = self.find_node(id).filter(|node| node.up);
-            let network = known.map(|node| node.network.clone()).unwrap_or_default();
+            let network = known.map_or_default(|node| node.network.clone());
             after.nodes.push(NodeStatus { id, up: true, network, ..NodeStatus::default() });
         }
         for id in self.sort_by_departure(after.nodes.iter().map(|node| node.id)) {

@@ -7,7 +7,7 @@ use super::{
     net::{Net, host_id},
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn start_cluster() -> Net {
     let mut net = start_quickstart_mesh(3);

@@ -14,7 +14,7 @@ use crate::{
 };
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const GIB: u64 = 1 << 30;
 
 fn report_space(net: &mut Net, host: usize, available: u64) {

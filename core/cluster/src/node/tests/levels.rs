@@ -1,6 +1,6 @@
 //! Nodes of several releases, and the level of their cluster.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
 use mews_base::{
@@ -135,7 +135,7 @@ fn node_with_an_outdated_level_works_only_with_its_own_release() {
     }
     let skip = control::SkipDead { version: 1, nodes: vec![host_id(2)], missing_data: true };
     let skipped = net.with_node(0, |node, now| node.control(now, skip));
-    assert!(matches!(skipped, Err(CommandError::RefusedMember(_))), "{skipped:?}");
+    assert_matches!(skipped, Err(CommandError::RefusedMember(_)));
     install_release(&mut net, &[1, 2], NEW_LEVEL);
     assert_eq!(list_levels(&net, &[0, 1, 2]), [NEW_LEVEL; 3]);
 }
@@ -318,7 +318,5 @@ fn only_gossip_passes_after_a_peer_has_gone_back_to_a_refused_release() {
     assert_eq!(node.link_to(host_id(1)), None);
     let request = Request::Holds { blocks: Vec::new(), request: None };
     let served = node.serve_peer(now, link, rpc::encode_request(&request, Bytes::new()));
-    assert!(
-        matches!(served, PeerResponse::Reply(reply) if reply == rpc::encode_error(PeerError::Busy))
-    );
+    assert_matches!(served, PeerResponse::Reply(reply) if reply == rpc::encode_error(PeerError::Busy));
 }

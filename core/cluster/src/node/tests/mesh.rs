@@ -199,7 +199,7 @@ fn wall_clock_jump_does_not_expire_peers() {
 #[test]
 fn clock_skew_between_peers_is_measured() {
     let mut net = Net::new(2);
-    net.machines[1].clock_skew = Duration::from_secs(60);
+    net.machines[1].clock_skew = Duration::from_mins(1);
     (0..2).for_each(|host| net.start(host));
     net.run_for(SECOND * 5);
     let skew = |net: &Net, host: usize| {
@@ -235,7 +235,7 @@ fn a_wrong_clock_is_logged_at_both_ends_with_one_warning() {
     log::set_logger(&ClockLogger).unwrap();
     log::set_max_level(log::LevelFilter::Info);
     let mut net = Net::new(2);
-    net.machines[1].clock_skew = Duration::from_secs(60);
+    net.machines[1].clock_skew = Duration::from_mins(1);
     (0..2).for_each(|host| net.start(host));
     net.run_for(SECOND * 60);
     let mut levels = CLOCK_LOG.take();

@@ -12,7 +12,7 @@ use crate::{
     view::Config,
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn create_single_node() -> Node {
     // Resharding is due every ten seconds, which would hide the other jobs in the traces.
@@ -144,7 +144,7 @@ fn jobs_start_on_schedule_in_the_first_minutes() {
     trace.run(Duration::from_secs(57), &["queue", "sync"]);
     trace.run(Duration::from_secs(3), &[]);
     trace.text.push_str("...\n");
-    trace.run(Duration::from_secs(300), &["queue", "sync"]);
+    trace.run(Duration::from_mins(5), &["queue", "sync"]);
     assert_eq!(
         trace.text,
         "\
@@ -218,11 +218,9 @@ fn failed_job_is_retried_with_exponential_backoff() {
     );
     trace.fails = false;
     trace.text.clear();
-    trace.run(
-        Duration::from_secs(3600),
-        &["scrub", "uploads", "orphans", "intents", "queue", "sync"],
-    );
-    let counts = trace.run(Duration::from_secs(60), &["queue", "scrub", "sync"]);
+    trace
+        .run(Duration::from_hours(1), &["scrub", "uploads", "orphans", "intents", "queue", "sync"]);
+    let counts = trace.run(Duration::from_mins(1), &["queue", "scrub", "sync"]);
     assert_eq!(counts["queue"], 60, "back to its pace after the first success");
 }
 
@@ -296,7 +294,7 @@ fn status_keeps_the_last_job_error_after_a_success() {
 
 #[test]
 fn job_requested_during_its_run_runs_once_more() {
-    let hour = Some(Duration::from_secs(3600));
+    let hour = Some(Duration::from_hours(1));
     let config =
         Config { snapshot_interval: hour, webhooks: vec!["a".to_owned()], ..Config::default() };
     let mut schedule = Schedule::new(Instant(0), &config);

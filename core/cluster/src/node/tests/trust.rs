@@ -1,6 +1,6 @@
 //! Bans, invitations, and the growth to three copies.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use super::{
     forks::{heal, set_cut, start_cluster},
@@ -166,10 +166,8 @@ fn guest_gets_secrets_only_after_its_place_is_saved() {
     net.run_for(SECOND);
     net.lose_power(0);
     net.start(0);
-    assert!(
-        matches!(ask_to_join(&mut net, 8), Some(Reply::Join(Err(why))) if why.contains("used up"))
-    );
-    assert!(matches!(ask_to_join(&mut net, 7), Some(Reply::Join(Ok(_)))));
+    assert_matches!(ask_to_join(&mut net, 8), Some(Reply::Join(Err(why))) if why.contains("used up"));
+    assert_matches!(ask_to_join(&mut net, 7), Some(Reply::Join(Ok(_))));
 }
 
 #[test]
@@ -180,9 +178,7 @@ fn ban_at_another_node_revokes_invitations() {
     net.run_for(SECOND * 5);
     assert_eq!(ask_to_join(&mut net, 7), None);
     invite_one(&mut net);
-    assert!(
-        matches!(ask_to_join(&mut net, 2), Some(Reply::Join(Err(why))) if why.contains("banned"))
-    );
+    assert_matches!(ask_to_join(&mut net, 2), Some(Reply::Join(Err(why))) if why.contains("banned"));
 }
 
 #[test]

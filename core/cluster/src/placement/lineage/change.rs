@@ -62,7 +62,7 @@ impl Lineage {
 
     /// The roles of the newest layout after a change.
     pub fn list_roles_after(&self, change: &Change) -> BTreeMap<NodeId, Role> {
-        let mut roles = self.current().map(|layout| layout.roles.clone()).unwrap_or_default();
+        let mut roles = self.current().map_or_default(|layout| layout.roles.clone());
         for (node, role) in &change.roles {
             match role {
                 Some(role) => roles.insert(*node, role.clone()),

@@ -146,7 +146,7 @@ impl Lineage {
 
     /// The roles and parameters of the next version.
     pub fn proposed(&self) -> (BTreeMap<NodeId, Role>, Parameters) {
-        let mut roles = self.current().map(|layout| layout.roles.clone()).unwrap_or_default();
+        let mut roles = self.current().map_or_default(|layout| layout.roles.clone());
         for (node, role) in self.staged.roles() {
             match role {
                 Some(role) => roles.insert(node, role.clone()),

@@ -113,9 +113,7 @@ impl<'a> ExchangeGraph<'a> {
         path: &[usize],
         assigned: &[Vec<usize>],
     ) -> Vec<(usize, Option<usize>, usize)> {
-        let step = |pair: &[usize]| {
-            let from = pair[0];
-            let to = pair[1];
+        let step = |&[from, to]: &[usize; 2]| {
             let least = self.min_costs[from * self.nodes + to];
             let partition = (0..assigned.len()).find(|partition| {
                 let nodes = &assigned[*partition];
@@ -126,7 +124,7 @@ impl<'a> ExchangeGraph<'a> {
             });
             (partition.expect("what was counted is there"), Some(from), to)
         };
-        path.windows(2).map(step).collect()
+        path.array_windows().map(step).collect()
     }
 
     fn apply_moves(

@@ -25,16 +25,16 @@ use super::{ScrubRow, list_next_blocks, load_control, load_progress};
 use crate::rows::commit_local;
 
 /// A block waits up to a day for its batch, which may take another day.
-const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 24 * 3600);
+const OVERDUE_AFTER: Duration = Duration::from_hours(2 * 24);
 
 /// The uptime of one measurement. It has whole days, because the scrub may have only some hours of each.
 const MEASURED_SECONDS: u64 = 2 * 24 * 3600;
 
 /// A restart loses the uptime since the last write of the row.
-const SAVE_INTERVAL: Duration = Duration::from_secs(600);
+const SAVE_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The job runs each minute. After a longer gap than this, the machine was suspended, or the job was stalled.
-const GAP_MAX: Duration = Duration::from_secs(3600);
+const GAP_MAX: Duration = Duration::from_hours(1);
 
 /// Exists while blocks are overdue.
 const LAG_ROW: MetaRow<ScrubLag> = MetaRow::new(MetaKey::ScrubLag);

@@ -150,6 +150,6 @@ mod tests {
             })
         });
         assert!(dues[0] >= key::PARKED_FROM);
-        assert!(dues.windows(2).all(|pair| pair[0] < pair[1]), "{dues:?}");
+        assert!(dues.array_windows().all(|[one, next]| one < next), "{dues:?}");
     }
 }

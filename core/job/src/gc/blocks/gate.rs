@@ -28,10 +28,10 @@ use crate::{
 };
 
 /// The wait of a block whose hold has no known end, or has ended by this node's clock but not by the agreed time.
-const RECHECK_DELAY: Duration = Duration::from_secs(600);
+const RECHECK_DELAY: Duration = Duration::from_mins(10);
 
 /// The wait of a block for a sync, which usually follows a missed write within this time.
-const SYNC_DELAY: Duration = Duration::from_secs(60);
+const SYNC_DELAY: Duration = Duration::from_mins(1);
 
 /// The files that are measured for each page of the queue. Each costs a seek.
 const FILES_SAMPLED: usize = 16;

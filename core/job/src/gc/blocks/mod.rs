@@ -37,4 +37,4 @@ pub mod quarantine;
 pub mod trashed;
 pub(crate) mod unlink;
 
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const DAY: Duration = Duration::from_hours(24);

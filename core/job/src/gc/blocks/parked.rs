@@ -41,7 +41,7 @@ use crate::{
 const GROUP_LEN: usize = 16;
 
 /// The wait of a block whose deletion has met a damaged row. A repair may replace the row meanwhile.
-const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(3600);
+const DAMAGED_RETRY_DELAY: Duration = Duration::from_hours(1);
 
 /// The blocks that may yield, in the order in which a tight disk takes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

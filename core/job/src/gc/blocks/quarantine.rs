@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
-const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
+const QUARANTINE_MIN: Duration = Duration::from_hours(7 * 24);
 
 /// The size of the quarantined files, as of the last search or deletion.
 pub(crate) const QUARANTINED_BYTES: MetaRow<u64> = MetaRow::new(MetaKey::QuarantinedBytes);

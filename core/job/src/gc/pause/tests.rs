@@ -2,7 +2,7 @@
 
 use super::*;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 fn day(number: u32) -> Timestamp {
     Timestamp(1_700_000_000_000).after(DAY * number)

@@ -23,10 +23,10 @@ const STEPS_MAX: usize = 40;
 pub(super) const LOOKS_MAX: usize = 5;
 
 /// The longest time without a step: some rounds of anti-entropy, and an hourly retry.
-pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+pub(super) const IDLE_TIME_MAX: Duration = Duration::from_hours(2);
 
 /// The time for gossip and background work after a step, in which its problem may still be listed.
-pub(super) const GRACE_TIME: Duration = Duration::from_secs(120);
+pub(super) const GRACE_TIME: Duration = Duration::from_mins(2);
 
 /// The result of a look at the status.
 #[derive(Clone, Copy, PartialEq, Eq)]

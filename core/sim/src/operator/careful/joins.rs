@@ -73,7 +73,7 @@ impl CarefulOperator<'_> {
     fn list_banned_at(&self, node: NodeId) -> BTreeSet<NodeId> {
         let host = self.operator.stress.cluster.hosts.iter().find(|host| host.node == node);
         let ban = host.and_then(|host| host.keyring()?.ban.as_ref());
-        ban.map(|ban| ban.banned.clone()).unwrap_or_default()
+        ban.map_or_default(|ban| ban.banned.clone())
     }
 
     /// `mews node invite`.

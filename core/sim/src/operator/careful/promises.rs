@@ -211,7 +211,7 @@ impl CarefulOperator<'_> {
                 return Ok(list_weak_points(&new) == list_weak_points(old));
             }
         }
-        let problems = self.read_problems(host)?.map(|status| status.problems).unwrap_or_default();
+        let problems = self.read_problems(host)?.map_or_default(|status| status.problems);
         // A node looks for such rows up to five minutes after a change. They are from the bad day, not from the trial.
         if !problems.is_empty() && problems.iter().all(|it| it.code == code::HELD_ROWS.name) {
             self.has_late_question = true;

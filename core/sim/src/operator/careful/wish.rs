@@ -37,7 +37,7 @@ impl CarefulOperator<'_> {
 
     /// The zone of each storage node.
     pub(super) fn list_storage_zones(&self, host: usize) -> Vec<String> {
-        self.read_layout(host).map(|layout| list_zones(&layout)).unwrap_or_default()
+        self.read_layout(host).map_or_default(|layout| list_zones(&layout))
     }
 
     pub(super) fn record_first_wish(&mut self) -> Result<(), String> {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// After this time, all unclaimed data is old enough for the repairs.
-const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
+const MONTH: Duration = Duration::from_hours(32 * 24);
 
 /// The search for orphaned files begins five minutes after a start.
 const STARTUP_WORK_TIME: Duration = Duration::from_secs(400);

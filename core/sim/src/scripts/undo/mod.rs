@@ -28,8 +28,8 @@ use mews_core::view::{Config, EncryptionKey, Resharding};
 use super::ScriptFn;
 use crate::{database::Engine, host::HostOptions, net::NetConditions, rng::Rng, swarm::RunPlan};
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A stamp can be this far ahead of its clock, because it follows that of the previous write.
 const STAMP_LEAD: Duration = Duration::from_millis(5);

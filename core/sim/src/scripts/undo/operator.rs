@@ -39,10 +39,10 @@ const ATTEMPTS_MAX: u32 = 9;
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 
 /// The tombstone of a key that was deleted on purpose exists for at least this time after the accident.
-const TOMBSTONE_TIME_MIN: Duration = Duration::from_secs(19 * 3600);
+const TOMBSTONE_TIME_MIN: Duration = Duration::from_hours(19);
 
 /// For this time after the accident, a tight disk ends no hold of a snapshot.
-const HOLD_TIME_MIN: Duration = Duration::from_secs(48 * 3600);
+const HOLD_TIME_MIN: Duration = Duration::from_hours(48);
 
 /// The output of one command.
 #[derive(Debug, Default)]

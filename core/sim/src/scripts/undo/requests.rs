@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Longer than a move to more shards may wait for a clock that is off by ten minutes.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(25 * 60);
+const RETRY_TIME_MAX: Duration = Duration::from_mins(25);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]

@@ -30,7 +30,7 @@ const NEW_KEYS: usize = 2;
 pub(super) const WITNESS: usize = 0;
 
 /// The operator's `since` and `until` are this far from the accident: more than the error of any clock at that time.
-pub(super) const MARGIN: Duration = Duration::from_secs(20 * 60);
+pub(super) const MARGIN: Duration = Duration::from_mins(20);
 
 const ENABLE_ACLS: ClientRequest = ClientRequest::Configure(
     "ownershipControls",

@@ -12,7 +12,10 @@ mod rebalance;
 mod refusal;
 mod watch;
 
-use std::sync::{Arc, Mutex};
+use std::{
+    assert_matches,
+    sync::{Arc, Mutex},
+};
 
 use bytes::Bytes;
 use mews_base::{error::PeerError, id::Hash, seed::Seed, time::Timestamp};
@@ -288,7 +291,7 @@ fn open_removes_temporary_files() {
     let disk = Arc::new(MemDisk::new());
     let files = open_one_dir(&disk);
     disk.fail_at_step(disk.steps() + 1, true);
-    assert!(matches!(files.store(&[test_block(0)])[0], Err(PeerError::Disk(_))));
+    assert_matches!(files.store(&[test_block(0)])[0], Err(PeerError::Disk(_)));
     disk.kill();
     assert_eq!(disk.list_files().iter().filter(|file| file.contains("/tmp/")).count(), 1);
     open_one_dir(&disk);
@@ -463,7 +466,7 @@ fn failed_sync_fails_all_blocks_and_leaves_no_files() {
     // Each file is created, and renamed twice around the creation of its folder. Then come the syncs.
     disk.fail_at_step(disk.steps() + 9, false);
     for result in files.store(&test_blocks(0..2)) {
-        assert!(matches!(result, Err(PeerError::Disk(_))), "{result:?}");
+        assert_matches!(result, Err(PeerError::Disk(_)));
     }
     assert_eq!(disk.list_files(), ["data/mews-marker"]);
     store_all(&files, &test_blocks(0..2));

@@ -1,6 +1,6 @@
 //! Partial reads, and their proofs.
 
-use std::ops::Range;
+use std::{assert_matches, ops::Range};
 
 use proptest::{prelude::*, sample::Index};
 
@@ -92,8 +92,8 @@ fn wrong_cached_hashes_do_not_condemn_a_sound_block() {
     let range = cover_bytes(&plain, 0..1).unwrap();
     let wrong = PieceHashes::compute(&build_plain(100_000, 1)).unwrap();
     files.hash_cache().remember_hashes(range.block(), wrong);
-    assert!(matches!(files.load_pieces(range, LoadForm::Plain), Ok(LoadedRange::Block(_))));
-    assert!(matches!(files.load_pieces(range, LoadForm::Plain), Ok(LoadedRange::Pieces(_))));
+    assert_matches!(files.load_pieces(range, LoadForm::Plain), Ok(LoadedRange::Block(_)));
+    assert_matches!(files.load_pieces(range, LoadForm::Plain), Ok(LoadedRange::Pieces(_)));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of moves in groups: their syncs, and a crash or an error at each step.
 
+use std::assert_matches;
+
 use super::{
     dirs::{files_in, tiny_block},
     *,
@@ -62,7 +64,7 @@ fn second_attempt_copies_nothing_while_the_first_waits_for_a_disk() {
     let slow_unlink = files.begin_call("old", Access::Write).unwrap();
     assert!((0..5).any(|second| files.tick(Timestamp(second))), "the shell repeats the chore");
     let chore = BlockChore::Rebalance(blocks.iter().map(Payload::hash).collect());
-    assert!(matches!(files.run_chore(&chore, &no_refs), Err(PeerError::Disk(_))));
+    assert_matches!(files.run_chore(&chore, &no_refs), Err(PeerError::Disk(_)));
     assert_eq!(files_in(&disk, "new"), 0);
     drop((slow_unlink, first_attempt));
     assert_eq!(rebalance_all(&files, &blocks), 10);

@@ -1,5 +1,7 @@
 //! Directories that hang, vanish and rot.
 
+use std::assert_matches;
+
 use mews_base::time::Timestamp;
 
 use super::*;
@@ -23,8 +25,8 @@ fn assert_first_dir_is_skipped(disk: &MemDisk, files: &BlockStore) {
     for hash in test_blocks(0..20).iter().map(Payload::hash) {
         let held = files.holds_blocks(&[hash], &|_| Ok(false));
         if files.preferred_dir(hash) == 0 {
-            assert!(matches!(held, Err(PeerError::Disk(_))));
-            assert!(matches!(files.load(hash), Err(PeerError::Disk(_))));
+            assert_matches!(held, Err(PeerError::Disk(_)));
+            assert_matches!(files.load(hash), Err(PeerError::Disk(_)));
         } else {
             assert_eq!(held, Ok(vec![true]));
         }
@@ -76,7 +78,7 @@ fn only_directory_reads_while_its_writes_hang() {
     assert_eq!(pass_seconds(&files, 15), 0);
     store_all(&files, &test_blocks(0..1));
     assert_eq!(pass_seconds(&files, HUNG_SECONDS), 1);
-    assert!(matches!(files.store(&test_blocks(1..2))[0], Err(PeerError::Disk(_))));
+    assert_matches!(files.store(&test_blocks(1..2))[0], Err(PeerError::Disk(_)));
     assert_loads(&files, &test_block(0));
 }
 
@@ -107,7 +109,7 @@ fn block_on_a_disk_that_has_just_vanished_is_not_missing() {
     for file in disk.list_files().iter().filter(|file| file.starts_with("a/")) {
         disk.unlink(file).unwrap();
     }
-    assert!(matches!(files.load(hash), Err(PeerError::Disk(_))));
+    assert_matches!(files.load(hash), Err(PeerError::Disk(_)));
 }
 
 #[test]

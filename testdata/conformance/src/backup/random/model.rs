@@ -180,7 +180,7 @@ impl Files {
     /// The files in `.mews/runs` whose names are a number and this ending, the oldest first.
     pub fn list_run_files(&self, ending: &str) -> Vec<(u64, &Path)> {
         let parse = |path: &Path| -> Option<u64> {
-            path.to_str()?.strip_prefix(".mews/runs/")?.strip_suffix(ending)?.parse().ok()
+            path.to_str()?.strip_circumfix(".mews/runs/", ending)?.parse().ok()
         };
         self.0.keys().filter_map(|path| Some((parse(path)?, path.as_path()))).collect()
     }

@@ -114,7 +114,7 @@ impl Node {
         let head = format!("{method} {target} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {len}");
         let mut connection = RawConnection::connect(host);
         connection.send(&[head.as_bytes(), b"\r\n\r\n", body].concat());
-        connection.response(false, Duration::from_secs(120)).ok()
+        connection.response(false, Duration::from_mins(2)).ok()
     }
 
     fn presign_target(&self, access: BucketAccess<'_>, method: &str, key: &str) -> String {
@@ -209,7 +209,7 @@ impl Node {
 fn wait_until(event: &str, has_occurred: impl Fn() -> bool) {
     let began = Instant::now();
     while !has_occurred() {
-        assert!(began.elapsed() < Duration::from_secs(120), "waited in vain: {event}");
+        assert!(began.elapsed() < Duration::from_mins(2), "waited in vain: {event}");
         thread::sleep(Duration::from_millis(500));
     }
 }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-const IO_TIMEOUT: Duration = Duration::from_secs(120);
+const IO_TIMEOUT: Duration = Duration::from_mins(2);
 
 pub struct Proxy {
     listener: TcpListener,

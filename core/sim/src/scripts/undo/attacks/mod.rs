@@ -30,7 +30,7 @@ const FOLDER: &str = "files/";
 
 /// The last undo begins within this time after the owner's preparations, so that each time that the
 /// operator needs is less than four days old.
-const STORY_TIME_MAX: Duration = Duration::from_secs(92 * 3600);
+const STORY_TIME_MAX: Duration = Duration::from_hours(92);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Repetition {

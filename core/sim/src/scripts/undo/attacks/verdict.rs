@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// An undo works for four days after an overwrite.
-const REACH: Duration = Duration::from_secs(4 * 24 * 3600);
+const REACH: Duration = Duration::from_hours(4 * 24);
 
 /// The bytes of the objects that exist, by the index of their key.
 pub(super) type Contents = BTreeMap<usize, Vec<u8>>;

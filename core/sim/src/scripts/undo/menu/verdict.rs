@@ -47,12 +47,12 @@ struct Versions<'a> {
 impl<'a> Versions<'a> {
     fn find(changes: &'a [Change], since: Timestamp, until: Timestamp) -> Self {
         let is_within = |change: &Change| (since..=until).contains(&change.sent);
-        let removal = changes.windows(2).rfind(|pair| {
-            pair[0].bytes.is_some() && pair[1].bytes.is_none() && is_within(&pair[1])
-        });
+        let removal = changes
+            .array_windows()
+            .rfind(|[one, next]| one.bytes.is_some() && next.bytes.is_none() && is_within(next));
         Self {
             original: changes.iter().rfind(|it| it.sent < since).filter(|it| it.bytes.is_some()),
-            removed: removal.map(|pair| &pair[0]),
+            removed: removal.map(|[removed, _]| removed),
             newest: changes.iter().rfind(|it| is_within(it) && it.bytes.is_some()),
         }
     }
