@@ -165,16 +165,6 @@ impl Variable {
         Ok(())
     }
 
-    /// A valid value as earlier releases read it, too. They know no rates in bytes, and would drop the limit.
-    fn to_stored(self, value: &str) -> String {
-        match rate::parse(value) {
-            Some(rate) if matches!(self, Self::BackgroundRate | Self::TrafficRate) => {
-                rate::format_exact(rate)
-            }
-            Some(_) | None => value.to_owned(),
-        }
-    }
-
     /// Each snapshot is as large as the database.
     const SNAPSHOTS_KEPT_MAX: u32 = 1000;
 }
@@ -213,7 +203,7 @@ async fn store_value(
         let before = VARIABLES_ROW.read_encoded(cx).await?;
         let row = before.as_ref().map(|value| VARIABLES_ROW.decode(value));
         let mut row = row.transpose()?.unwrap_or_default();
-        row.insert(variable.name().to_owned(), variable.to_stored(value));
+        row.insert(variable.name().to_owned(), value.to_owned());
         let mut stamps = STAMPS_ROW.read_sound(cx).await?.unwrap_or_default();
         let stamp = stamps.entry(variable.name().to_owned()).or_default();
         let Some(chosen) = choose_stamp(*stamp) else { return Ok(None) };
@@ -277,12 +267,6 @@ mod tests {
         restore_saved(&store, &mut tuning).expect("it decodes");
         let expected = Tuning { pace: Pace::Fast, scrub_interval: 10 * DAY, ..Tuning::default() };
         assert_eq!(tuning, expected);
-    }
-
-    #[test]
-    fn rates_are_stored_in_bits() {
-        let stored = ["1 MB/s", UNLIMITED].map(|value| Variable::TrafficRate.to_stored(value));
-        assert_eq!(stored, ["8Mbit", UNLIMITED]);
     }
 
     #[test]

@@ -91,9 +91,7 @@ impl Losses {
             for (actor_kind, time) in answer.complete_since.iter().flatten() {
                 losses.add_beginning(actor_kind, parse_time(time));
             }
-            // Release 0.8.0 reports dropped entries only in a warning, so its oldest entry stands in for the time.
-            let has_undated_loss = answer.complete_since.is_none() && !answer.warnings.is_empty();
-            if has_undated_loss || answer.has_more {
+            if answer.has_more {
                 losses.begin_at_oldest(&answer.entries);
             }
             let gaps = answer.entries.iter().filter(|entry| entry.operation == GAP_OPERATION);
@@ -178,7 +176,7 @@ mod tests {
             (json!({ "entries": gap(90) }), true),
             (json!({ "entries": gap(900) }), false),
             (json!({ "entries": [burst] }), false),
-            (json!({ "entries": [burst], "warnings": ["of 0.8.0"] }), true),
+            (json!({ "entries": [burst], "hasMore": true }), true),
         ] {
             let other = json!({ "completeSince": { "client": at(1) } });
             let losses = Losses::collect(&[&answer, &other].map(|it| read_answer(it).unwrap()));

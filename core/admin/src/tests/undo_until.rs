@@ -1,6 +1,6 @@
 //! UndoDeletions for one accident among deliberate deletions.
 
-use mews_admin_api::api::{OmissionReason, UndoRequest};
+use mews_admin_api::api::OmissionReason;
 use mews_base::date;
 use mews_core::testing::Req;
 
@@ -201,12 +201,6 @@ fn until_must_be_a_time_after_since() {
     {
         assert_eq!(store.call_undo(json!({ "until": until })).status, status, "{until}");
     }
-}
-
-#[test]
-fn a_request_has_no_unset_field_that_the_previous_release_refuses() {
-    let request = json!(UndoRequest::default());
-    assert_eq!(["until", "skipShortLived", "asDeleted"].map(|it| request.get(it)), [None; 3]);
 }
 
 #[test]

@@ -18,8 +18,7 @@ pub(super) struct Cursor {
     pub overwrites_before: Option<Timestamp>,
     pub upload: Option<UnfinishedUpload>,
     /// For `until`: an earlier page has found no gap. The undo's own writes may overflow the trash, and that gap must not
-    /// revive later deletions. Without `until`, the cursor lacks this field, so that 0.7.0 can read it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// revive later deletions.
     pub had_all_writes: bool,
 }
 

@@ -400,7 +400,7 @@ impl Node {
         let version = self.view().ring.version();
         let was_recovering = self.view().recovering;
         let list_trash_inputs =
-            |view: &View| (view.ring.version(), view.ring.oldest(), view.recovering, view.level);
+            |view: &View| (view.ring.version(), view.ring.oldest(), view.recovering);
         let trash_inputs = list_trash_inputs(self.view());
         let absent: Vec<NodeId> = self.view().iter_absent_members().collect();
         self.cluster.publish_view(now);

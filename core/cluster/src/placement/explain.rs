@@ -154,11 +154,7 @@ impl std::fmt::Display for LayoutPlan {
             }
         }
         if self.has_fewer_copies {
-            writeln!(
-                f,
-                "The surplus copies are deleted once the remaining ones are verified. Releases \
-                 before 0.5.0 skip that, so with them, first run: mews repair scrub --node '*'"
-            )?;
+            writeln!(f, "The surplus copies are deleted once the remaining ones are verified.")?;
         }
         if let Some(zone) = &self.primary_zone {
             writeln!(

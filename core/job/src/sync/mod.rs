@@ -131,7 +131,7 @@ fn describe_blocked_recovery(peer: NodeId) -> Problem {
         Subject::Job(Job::Sync.name().to_owned()),
         format!(
             "Its recovery needs records that are unreadable on {peer}. It continues once {peer} \
-             has salvaged its database, which needs release 0.5.0 there."
+             has salvaged its database."
         ),
     )
 }

@@ -1,11 +1,7 @@
 //! A single node that is switched on for two hours at a time.
 
 use mews_cluster::problem::code;
-use mews_domain::{
-    clock::{assess_clock, confirm_clock},
-    meta::MetaRow,
-};
-use mews_store::table::names::MetaKey;
+use mews_domain::clock::{assess_clock, confirm_clock};
 
 use super::{
     clocks::{cluster_with_young_data, count_survivors},
@@ -119,40 +115,6 @@ fn member_of_a_cluster_does_not_trust_its_own_weekly_starts() {
         cluster.run(0, Job::Watch);
         let clock = cluster.run_flow(0, |cx| async move { assess_clock(&cx).await }).unwrap();
         assert_eq!(clock.trusted_time(), None);
-    }
-}
-
-/// The row of the clock as release 0.9.0 knows it.
-#[derive(serde::Serialize, serde::Deserialize)]
-struct OldClockRow {
-    t: Timestamp,
-    b: u64,
-    m: u64,
-    d: Option<u64>,
-}
-
-mews_store::impl_decode!(OldClockRow);
-
-/// Release 0.9.0 can replace the row only if it encodes the decoded row to the same bytes.
-fn start_previous_release(host: &mut Host) {
-    const ROW: MetaRow<OldClockRow> = MetaRow::new(MetaKey::Clock);
-    let stored = host.store.get(Table::Meta, ROW.key()).unwrap().unwrap();
-    assert_eq!(Some(table::encode(&ROW.decode(&stored).unwrap())), stored.sound());
-    host.view_mut().boot += 1;
-    let row = OldClockRow { t: host.now.wall, b: host.view_mut().boot, m: 0, d: None };
-    host.run_flow(|cx| async move { ROW.save(&cx, &row).await }).unwrap();
-}
-
-#[test]
-fn sleeping_node_is_downgraded_and_upgraded_again() {
-    let mut host = bare_host(1);
-    host.run(Job::Watch);
-    for _ in 0..2 {
-        apply_event(&mut host, WEEKLY);
-        assert!(host.find_problem(code::CLOCK_JUMP).is_some());
-        apply_event(&mut host, WEEKLY);
-        assert_eq!(host.find_problem(code::CLOCK_JUMP), None);
-        start_previous_release(&mut host);
     }
 }
 

@@ -30,7 +30,7 @@ pub async fn share_value(
     let view = cx.view();
     let mut row = SettingRow::default();
     row.document.at = Stamp::later_than(set_at, read_stamp(cx, variable).await?);
-    row.document.value = Some(variable.to_stored(&value));
+    row.document.value = Some(value);
     let ops = vec![Op::merge(SHARED_VALUES.key(variable.name()), &row)];
     // This node may be off by the time the missing one returns.
     let others =
