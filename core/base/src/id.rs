@@ -97,7 +97,7 @@ pub fn push_hex(text: &mut String, bytes: &[u8]) {
 
 impl RequestId {
     /// The last byte of the IDs of administrative requests. Calls between nodes carry the ID, so
-    /// the mark needs no field. Releases before 0.10.0 set it by chance, in one request of 256.
+    /// the mark needs no field.
     const ADMINISTRATIVE_MARK: u8 = 0xad;
 
     pub fn new(mut random: [u8; 8], is_administrative: bool) -> Self {

@@ -12,7 +12,7 @@ pub const UNOPTIMISED_SERVER: &str = "Mews (unoptimised)";
 pub const OPTIMISATION_ADVICE: &str =
     "For regular use, install the programs from `cargo build --release`.";
 
-/// Ends the form in gossip. Releases before 0.9.0 show it as a part of the commit or the version.
+/// Ends the form in gossip.
 const UNOPTIMISED_SUFFIX: &str = ".unoptimised";
 
 /// A program's release and commit. Prints as `0.3.0 (1a2b3c4)`.
@@ -36,7 +36,7 @@ impl<'a> Build<'a> {
         Self { version: VERSION, commit, is_unoptimised }
     }
 
-    /// The form in gossip, `0.3.0+1a2b3c4`. Release 0.2.0 shows it as the version.
+    /// The form in gossip, `0.3.0+1a2b3c4`.
     pub fn to_semver(self) -> String {
         let mut text = self.version.to_owned();
         if let Some(commit) = self.commit {

@@ -138,7 +138,7 @@ pub struct Certificate {
     /// As PEM.
     pub key: String,
     pub valid: Validity,
-    /// `None` while the cluster has nodes of release 0.2.0.
+    /// A stored certificate may lack it. Its authority is then unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuance: Option<Issuance>,
 }

@@ -12,7 +12,7 @@ pub struct DataDirOwner {
     pub node: NodeId,
     /// The number of that start.
     pub start_count: u64,
-    /// The database of that node. `None` in files of releases whose databases had no ID.
+    /// The database of that node. A stored file may lack it, if its database had no ID.
     pub database: Option<DatabaseId>,
 }
 

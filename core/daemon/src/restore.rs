@@ -58,7 +58,7 @@ pub enum RestoreRefusal {
     OnlyCopy,
     #[error(
         "the snapshot is from another cluster, and the state of the other nodes is unknown, \
-         because this node did not stop cleanly or last ran an earlier release. {WAIT_ADVICE}"
+         because this node did not stop cleanly or has no record of that stop. {WAIT_ADVICE}"
     )]
     UnknownStop,
     #[error(
@@ -73,7 +73,7 @@ const WAIT_ADVICE: &str = "This database may have the only copy of recent writes
     layout change has ended. Then stop the node, and repeat this command. To restore at the risk \
     of losing those writes, add --force";
 
-/// The cluster of a snapshot. Those from before 0.4.0 name none.
+/// The cluster of a snapshot, if the snapshot names one.
 pub fn read_origin(rows: &dyn Snapshot) -> Result<Option<ClusterId>, StoreError> {
     let origin = rows.get(Table::Meta, ORIGIN_KEY)?;
     Ok(table::decode_optional::<OriginRow>(Table::Meta, origin)?.and_then(|origin| origin.cluster))

@@ -9,7 +9,7 @@ use crate::plan;
 /// In a data directory: the daily snapshots. They outlive the metadata directory there.
 pub const DAILY_DIR: &str = "metadata-snapshots";
 
-/// Earlier releases do not recognise a name with this suffix, and so leave the snapshot alone.
+/// Tells a daily snapshot from an explicit one.
 const DAILY_SUFFIX: &str = "-daily";
 
 /// The name of a snapshot's folder: `2026-03-01T12-00-00.000Z`, or `2026-03-01T12-00-00.000Z-daily`.
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn names_round_trip_and_earlier_releases_ignore_daily_ones() {
+    fn names_round_trip_and_daily_ones_differ_from_explicit_ones() {
         for is_daily in [false, true] {
             let id = SnapshotId { at: Timestamp(1_772_366_400_123), is_daily };
             assert_eq!(parse_name(&format_name(id)), Some(id));

@@ -15,7 +15,8 @@ pub const REPORTS: ClusterSetting<BackupReport> =
 /// Rows per read. It is small, because the last page may have other settings.
 const PAGE_ROWS: usize = 32;
 
-/// The [`BackupReport::overdue_after_secs`] of a backup whose owner wants no warning. Earlier releases would take 0 for "at once".
+/// The [`BackupReport::overdue_after_secs`] of a backup whose owner wants no warning. It is not 0,
+/// which would mean "at once".
 pub const NEVER_OVERDUE: u64 = u64::MAX;
 
 /// The allowed time without a success, if the last run has failed and the owner has set none. A nightly run may fail once.

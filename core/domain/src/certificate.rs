@@ -82,9 +82,9 @@ mod tests {
         assert_eq!(written.document.value.as_deref(), Some(text));
     }
 
-    /// Documents of earlier releases, which are never changed.
+    /// Stored documents may lack the optional fields. Never change these samples.
     #[test]
-    fn acme_rows_of_earlier_releases_round_trip() {
+    fn stored_acme_rows_round_trip() {
         let account = r#"{"url":"https://ca.example.org/1","key":"a2V5"}"#;
         assert_round_trip(&ACCOUNTS, account);
         let certificate = r#"{"chain":"PEM","key":"PEM","valid":{"f":1,"u":2}}"#;

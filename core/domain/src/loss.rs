@@ -57,7 +57,7 @@ pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
 /// The key in [`Table::Meta`] of the last known [`Loss`]. It stays until the operator confirms it.
 pub const LOSS_KEY: &[u8] = MetaKey::Loss.bytes();
 
-/// The value of the row at [`LOSS_KEY`]. It is stored as its text alone, which all releases read.
+/// The value of the row at [`LOSS_KEY`]. It is stored as its text alone.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(from = "String")]
 pub struct Loss {
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loss_is_stored_as_the_text_of_earlier_releases() {
+    fn loss_is_stored_as_its_text() {
         let loss = Loss::new(Timestamp(1500), "a disk failed: sda");
         let stored = table::encode(&"Data loss at 1970-01-01T00:00:01.500Z: a disk failed: sda.");
         assert_eq!(table::encode(&loss), stored);

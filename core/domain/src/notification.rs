@@ -255,7 +255,7 @@ pub fn to_json(event: &EventRow, region: &str) -> Value {
     document
 }
 
-/// Only adds: receivers that were written for earlier releases rely on the values of AWS.
+/// Only adds fields, because receivers may rely on the values of AWS.
 fn add_minio_fields(record: &mut Value, event: &EventRow) {
     record["requestParameters"]["principalId"] = record["userIdentity"]["principalId"].clone();
     record["requestParameters"]["region"] = record["awsRegion"].clone();

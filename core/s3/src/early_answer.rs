@@ -218,8 +218,9 @@ pub struct LateFailure {
     pub document: Vec<u8>,
 }
 
-/// For clients: the failure in the body of a `200` to a copy or a completion. AWS and release 0.5.0 send an `<Error>`
-/// document. A body without a root element has broken off, also if a proxy has ended it properly.
+/// For clients: the failure in the body of a `200` to a copy or a completion. AWS sends an
+/// `<Error>` document. A body without a root element has broken off, also if a proxy has ended it
+/// properly.
 pub fn find_late_failure(body: &[u8]) -> Option<LateFailure> {
     let text = String::from_utf8_lossy(body);
     let text = text.trim_start();

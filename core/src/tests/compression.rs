@@ -52,7 +52,6 @@ fn range_of_compressed_blocks_from_a_peer_has_the_plain_bytes() {
     assert_eq!(reply.body, build_log()[900..2100]);
 }
 
-/// Releases up to 0.6.0 send every block uncompressed.
 #[test]
 fn heal_compresses_blocks_that_arrive_uncompressed() {
     let mut cluster = build_cluster([None, Some(1)]);

@@ -1,4 +1,4 @@
-//! Deletions of the current version by its ID, beside rivals, failures and earlier releases.
+//! Deletions of the current version by its ID, beside rivals and failures.
 
 use std::time::Duration;
 
@@ -338,7 +338,7 @@ fn queue_rescues_a_late_version_behind_the_promotion_of_a_conditional_writes_bas
 }
 
 #[test]
-fn promotion_of_a_single_replica_has_no_field_that_a_downgrade_would_ignore() {
+fn promotion_of_a_single_replica_names_no_version() {
     let mut cluster = cluster_with_replicas(1);
     enable_versioning(&mut cluster);
     put_version(&mut cluster, 0, "older");

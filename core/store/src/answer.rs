@@ -277,7 +277,7 @@ pub enum Answer {
 
 impl Answer {
     /// What replicas compare in place of an object or a page; `None` for other answers. For an object, it covers only the
-    /// row, which decides on the payload. Nodes of all releases from level 3 on must compute the same digest.
+    /// row, which decides on the payload. The previous release must compute the same digest.
     pub fn digest(&self) -> Option<Hash> {
         match self {
             Self::Object(found) => Some(digest_object(found.as_ref())),

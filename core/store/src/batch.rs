@@ -132,7 +132,7 @@ pub enum Op {
         ballot: VersionId,
         /// The object row to accept, with its payload. `None` asks for a promise.
         proposal: Option<ObjectReply>,
-        /// The process that sends this. `None` below level 3, and in a request for a promise below level 9.
+        /// The process that sends this.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         writer: Option<Box<crate::claim::ProcessId>>,
     },

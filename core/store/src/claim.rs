@@ -57,7 +57,7 @@ pub enum ClaimReply {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         writer: Option<ProcessId>,
         /// The end of this replica's last suspension. It may have forgotten proposals from before that time. Reported only
-        /// to a claim that names its writer, because earlier releases do not know the field.
+        /// to a claim that names its writer.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         suspended_until: Option<Timestamp>,
     },

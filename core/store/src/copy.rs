@@ -152,8 +152,8 @@ fn check_row_counts(transaction: &WriteTransaction, source: &DbSnapshot) -> Resu
     Ok(())
 }
 
-/// Makes a copy of format 1 older than the start that has made it, so that a start notices its restore. Release 0.1.0
-/// would never remove a [`mark_as_copy`].
+/// Makes a copy of format 1 older than the start that has made it, so that a start notices its
+/// restore. That format has no [`mark_as_copy`].
 fn rewind_boot_counter(database: &Database) -> Result<(), OpenError> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);

@@ -136,8 +136,8 @@ pub enum CompareQuery {
     Ranges {
         table: Table,
         ranges: Vec<KeyRange>,
-        /// Rows to read at most. The answer omits the ranges that are not finished by then. Earlier releases read all
-        /// rows; for them this field is left out.
+        /// Rows to read at most; `None` for all. The answer omits the ranges that are not finished
+        /// by then.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rows: Option<u64>,
     },

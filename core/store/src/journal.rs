@@ -44,7 +44,8 @@ const HEADER_V2: &str = "mews-journal 2 ";
 /// follows.
 const HEADER_V1: &str = "mews-journal 1 ";
 
-/// Begins the second line of the header, with the file's length. Releases before 0.6.0 neither write nor read that line.
+/// Begins the second line of the header, with the file's length. Journals from before 0.6.0 lack
+/// that line.
 const LENGTH_FIELD: &str = "length ";
 
 /// Stands for [`SyncPolicy::EachRecord`].
@@ -365,7 +366,7 @@ mod tests {
         assert_eq!(record.decode_blocks(|_| true).unwrap(), [plain, compressed]);
     }
 
-    /// Release 0.2.0 has written the same records, under another header.
+    /// The second format has the same records, under another header.
     #[test]
     fn journals_of_the_second_format_are_read() {
         let mut bytes = build_journal(&[5, 6]);
@@ -406,7 +407,7 @@ mod tests {
         assert!(!is_cut_short(&empty_journal(&RUN, SyncPolicy::EachRecord, 0)), "a full disk");
         let second_line = whole.iter().position(|byte| *byte == b'\n').unwrap() + 1;
         whole[second_line..].fill(0);
-        assert!(!is_cut_short(&whole[..PAGE_BYTES]), "an earlier release");
+        assert!(!is_cut_short(&whole[..PAGE_BYTES]), "no stored length");
     }
 
     #[test]
@@ -429,7 +430,7 @@ mod tests {
         assert_eq!(parse_journal(b"mews-journal 4 x\n", "x"), Err(JournalError::Newer));
     }
 
-    /// Written by the last release with this format.
+    /// The sample is a recorded journal of that format.
     #[test]
     fn journals_of_the_first_format_are_read() {
         let text = include_str!("../../../testdata/encodings/journal-1.txt");

@@ -31,7 +31,7 @@ pub struct OwnSnapshot {
     /// False while it is being made, and after a crash during that.
     #[serde(rename = "c")]
     pub is_complete: bool,
-    /// Only a daily one that may stand for later days has it. Release 0.4.0 ignores it.
+    /// Only a daily one that may stand for later days has it.
     #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
     pub state: Option<CopiedState>,
 }
@@ -62,7 +62,7 @@ pub struct HoldRow {
     /// The start of the hold. Unlike the name of the snapshot, it is corrected if the clock was wrong.
     #[serde(rename = "s")]
     pub since: Timestamp,
-    /// Release 0.4.0 ignores it, and treats the row like that of an upgrade: it holds until `since` plus the setting.
+    /// Only in the hold of a daily snapshot.
     #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
     pub daily: Option<DailyHold>,
 }

@@ -38,7 +38,7 @@ pub struct Rates {
     pub incoming: Option<Rate>,
     /// The incoming rate of background messages.
     pub background: Option<Rate>,
-    /// Peers of release 0.2.0 do not report it.
+    /// As the peer reports it.
     pub outgoing: Option<Rate>,
     /// When outgoing background blocks last yielded to other traffic on the line.
     pub yielded_at: Option<Instant>,

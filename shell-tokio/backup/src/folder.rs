@@ -195,7 +195,7 @@ impl Folder {
     }
 
     /// Reads the second copy of a run's file. Returns `None` if there is no sound one: only the
-    /// last run has a copy, and release 0.4.0 wrote none.
+    /// last run has a copy, and a backup may lack even that.
     pub fn read_spare_run(&self, number: u64) -> Option<RunRecord> {
         self.read_run_file(SPARE_RUN_FILE, number).ok()
     }
@@ -206,7 +206,7 @@ impl Folder {
     }
 
     /// Fails if the second copy of the last run is damaged. A missing or outdated copy is no
-    /// damage, because an interrupted run leaves an outdated copy, and release 0.4.0 writes none.
+    /// damage, because an interrupted run leaves an outdated copy, and backups of 0.4.0 have none.
     pub(crate) fn check_spare_run(&self) -> Result<(), BackupError> {
         let Some(line) = self.root.read_file(SPARE_RUN_FILE)? else { return Ok(()) };
         match format::parse_line::<RunRecord>(&line) {

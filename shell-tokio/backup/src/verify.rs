@@ -108,7 +108,7 @@ fn add_recorded_omissions(run: &RunRecord, omissions: &mut Findings) {
             omissions.add(text.clone());
         }
     }
-    // Release 0.4.0 has recorded the number of omissions, but no descriptions.
+    // A stored run may have the number of its omissions, but no descriptions.
     if omissions.count < run.omissions {
         let RunRecord { number, omissions: count, .. } = run;
         omissions.add(format!("run {number} has ended with omissions: {count}"));

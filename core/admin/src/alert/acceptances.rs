@@ -20,7 +20,7 @@ use crate::accepted::PROBLEMS;
 /// By the names of the problems.
 type Dates = BTreeMap<String, Timestamp>;
 
-/// A row of its own, because earlier releases could not parse [`PROBLEMS`] with dates.
+/// A row of its own, because the stored form of [`PROBLEMS`] has no place for dates.
 const LAST_SEEN: ClusterSetting<Dates> =
     ClusterSetting::new(SettingPrefix::SeenProblems, "dates of accepted problems");
 

@@ -21,7 +21,7 @@ pub struct Setup {
     pub id: NodeId,
     /// The number of this start of the process.
     pub boot: u64,
-    /// The level of this node: [`Level::CURRENT`], except where a test imitates an earlier release.
+    /// The level of this node: [`Level::CURRENT`], except where a test imitates the previous release.
     pub level: Level,
     pub config: Config,
     /// The configured secret of the cluster, which a ban replaces.

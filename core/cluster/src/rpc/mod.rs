@@ -122,7 +122,7 @@ pub enum Request {
     LoadBlock {
         #[serde(rename = "h")]
         hash: Hash,
-        /// Release 0.3.0 marks third copies with it.
+        /// Unused, but part of the recorded encoding of this request.
         #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
         is_new: bool,
         /// The client's request that caused this one, if any.

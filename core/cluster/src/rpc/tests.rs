@@ -175,7 +175,6 @@ fn message_encodings_match_the_golden_file() {
     samples.finish();
 }
 
-/// An older release ignores the id, and sends requests without one.
 #[test]
 fn request_id_adds_at_most_sixteen_bytes() {
     let id = RequestId([0xab; 8]);

@@ -184,7 +184,7 @@ pub struct Welcome {
     /// The new node inherits its name, and may use its blocks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<Predecessor>,
-    /// The inviting node's options of the store. Release 0.4.0 neither sends nor reads them.
+    /// The inviting node's options of the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<StoreOptions>,
 }

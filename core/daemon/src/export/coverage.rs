@@ -29,7 +29,7 @@ pub struct SourceFacts {
     /// `None` for a snapshot outside of its node's directories.
     pub node: Option<NodeId>,
     pub lineage: Option<Lineage>,
-    /// The cluster that the database itself records. Those of earlier releases record none.
+    /// The cluster that the database itself records, if it records one.
     pub origin: Option<ClusterId>,
     /// Set if the operator has named a snapshot: its time.
     pub snapshot_time: Option<Timestamp>,

@@ -31,8 +31,8 @@ pub struct LastStart {
     pub rpc_addr: Option<SocketAddr>,
     pub web_addr: Option<SocketAddr>,
     pub admin_addr: Option<SocketAddr>,
-    /// Whether `quickstart` and `join` keep these addresses. Up to release 0.6.0 they did not, and an upgrade must not make
-    /// the same command open a port.
+    /// Whether `quickstart` and `join` keep these addresses. A stored record may lack this mark.
+    /// They then do not, because an upgrade must not make the same command open a port.
     pub applies_to_commands: bool,
     /// The absolute path of a complete configuration, which replaces the addresses.
     pub config: Option<String>,

@@ -56,7 +56,7 @@ impl StartArgs {
 /// The files in a node's directory.
 #[derive(Clone, Debug, Default)]
 pub struct FolderFacts {
-    /// `None` up to release 0.4.0, and after a loss of the metadata.
+    /// `None` if the folder has no such record, as after a loss of the metadata.
     pub last_start: Option<LastStart>,
     /// The contents of [`plan::ADMIN_URL`].
     pub admin_url: Option<String>,
@@ -92,8 +92,8 @@ impl FolderFacts {
         if join.is_some() { Setup { quickstart: None, join, ..setup } } else { setup }
     }
 
-    /// Whether `quickstart` or `join` leaves the directory's file aside if that has a `metadata_dir`. Up to release
-    /// 0.4.0, both did, so a node that runs without the file goes on doing so.
+    /// Whether `quickstart` or `join` leaves the directory's file aside if that has a
+    /// `metadata_dir`. A node that has run without the file goes on doing so.
     pub fn ignores_complete_file(&self, is_join: bool) -> bool {
         let has_used_file = self.last_start.as_ref().is_some_and(|last| last.config.is_some());
         !is_join || (self.has_layout && self.has_admin_token && !has_used_file)
@@ -133,7 +133,7 @@ impl FolderFacts {
         setup.adopt_data && !self.has_layout && !has_common_secret
     }
 
-    /// Release 0.4.0 has recorded only how this machine reaches the Admin API.
+    /// For a folder that records no last start, but only how this machine reaches the Admin API.
     fn guess_last_start(&self, usual: &Quickstart) -> LastStart {
         let url = self.admin_url.as_deref().and_then(|url| url.trim().strip_prefix("http://"));
         let admin_addr = url.and_then(|address| address.parse::<SocketAddr>().ok());
@@ -180,8 +180,8 @@ pub fn describe_no_store(dir: &str) -> String {
     )
 }
 
-/// The refusal of a copied folder whose file `config` names `original` instead of its own `copy`. Release 0.6.0 started
-/// such a folder, so `original` may have blocks that `copy` lacks.
+/// The refusal of a copied folder whose file `config` names `original` instead of its own `copy`. A
+/// node may already have run in such a folder, so `original` may have blocks that `copy` lacks.
 pub fn describe_copied_folder(config: &str, original: &str, copy: &str) -> String {
     // Without -n or -u, which would keep the truncated file of an interrupted run.
     format!(

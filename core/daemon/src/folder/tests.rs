@@ -123,7 +123,7 @@ fn member_of_a_cluster_founds_none_without_a_command() {
 }
 
 #[test]
-fn store_of_release_0_4_starts_with_what_its_files_tell() {
+fn store_without_a_last_start_starts_with_what_its_files_tell() {
     let facts = |admin: &str| FolderFacts {
         last_start: None,
         admin_url: Some(format!("http://127.0.0.1:{admin}\n")),

@@ -75,7 +75,7 @@ impl JoinProgress {
             zone: file["zone"].as_str().map(str::to_owned),
             capacity: file["capacity"].as_u64(),
             address: file["address"].as_str().map(str::to_owned),
-            // Release 0.5.0 does not write it.
+            // A stored file may lack this field. The node is then no gateway.
             is_gateway: file["is_gateway"] == true,
             is_admitted: file["is_admitted"].as_bool()?,
             predecessor: file["predecessor"].as_str().and_then(NodeId::from_hex),

@@ -20,12 +20,11 @@ pub(super) fn has_slept(stopped_at: Timestamp, now: Timestamp) -> bool {
     stopped_at.after(CLOCK_JUMP_MAX) < now && now <= stopped_at.after(SLEEP_MAX)
 }
 
-/// This is no field of the clock's row, which release 0.9.0 could then never replace after a
-/// downgrade: its guard compares the stored bytes with the fields that it knows.
+/// The stored form of the latest wake-up, in a row beside the clock's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WakeUpRow {
-    /// The process that has written the row. If another process has written the clock's row, an
-    /// earlier release has run since, and this row is stale.
+    /// The process that has written the row. If another process has written the clock's row since,
+    /// this row is stale.
     #[serde(rename = "b")]
     pub boot: u64,
     #[serde(rename = "w")]

@@ -352,8 +352,7 @@ async fn write_unless_void(
     Ok(true)
 }
 
-/// Writes the row where one replica decides, or where earlier releases know no proposals of
-/// promotions.
+/// Writes the row where one replica decides.
 async fn write_unclaimed(
     cx: &Cx,
     target: &Target,
@@ -361,7 +360,7 @@ async fn write_unclaimed(
     plan: Plan,
 ) -> Result<(), PeerError> {
     let (row, payload) = build_row(cx, plan.current.row.as_ref(), ballot, plan.successor);
-    // An earlier release may read this row, beside this node or after its downgrade.
+    // The field marks proposals and the rows that complete them, and this row has no proposal.
     let row = ObjectRow { promoted: None, ..row };
     let mut guards = Vec::new();
     if quorum::has_single_replica(cx.view(), target.position) && !row.is_final_tombstone() {

@@ -397,7 +397,8 @@ fn dequeue_batch(cx: &Cx, block: Hash, value: Stored) -> Batch {
     Batch::new(cx.now().wall, ops).with_guard(unchanged)
 }
 
-/// Compresses the block as this node stores blocks, if it arrived uncompressed: releases up to 0.6.0 send all blocks so.
+/// Compresses the block as this node stores blocks, if it arrived uncompressed, as from a peer
+/// without compression.
 fn compress_if_configured(view: &View, payload: Payload) -> Payload {
     match (payload.plain_bytes(), view.config.compression) {
         (Some(plain), level @ Some(_)) => encoding::encode_block(plain, level),

@@ -46,7 +46,7 @@ pub struct Purge {
     pub objects: u64,
     /// Aborted uploads.
     pub uploads: u64,
-    /// References without the position of their data, from single-node releases.
+    /// Stored references that lack the position of their data.
     pub unknown: u64,
     /// Whether references are left for another purge.
     pub more: bool,

@@ -89,7 +89,8 @@ impl<'a> Inventory<'a> {
         self.authority.domains.iter().any(|domain| domain == name)
     }
 
-    /// Whether a certificate may be from another authority than this node's. One of release 0.2.0 does not name its own.
+    /// Whether a certificate may be from another authority than this node's. A stored one may not
+    /// name its own.
     pub fn is_foreign(&self, certificate: &CertificateSummary) -> bool {
         match &certificate.issuance {
             Some(issuance) => issuance.directory != self.authority.directory,

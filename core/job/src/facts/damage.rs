@@ -57,7 +57,7 @@ pub(crate) async fn record_withholding(cx: &Cx) -> Result<(), PeerError> {
 }
 
 pub(crate) async fn is_withholding(cx: &Cx) -> Result<bool, PeerError> {
-    // Both rows must exist, because the repair of an earlier release removes only the count.
+    // Both rows must exist, because a database may have a stale mark without a count.
     Ok(meta::DAMAGED_COUNT.exists(cx).await? && meta::WITHHELD.exists(cx).await?)
 }
 

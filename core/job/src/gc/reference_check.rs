@@ -42,7 +42,7 @@ impl DataRef<'_> {
     }
 
     /// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
-    /// two lookups. Without, as in intents of earlier releases, it reads all rows of the position.
+    /// two lookups. A stored intent may name no such row; then it reads all rows of the position.
     pub(crate) async fn is_referenced_at(
         self,
         holder: NodeId,

@@ -5,7 +5,8 @@ use mews_store::table::upload::{IntentRow, RowRef};
 
 use super::drop_replicated;
 
-/// An intent without a writer counts as this node's, because only releases for a single node have recorded none.
+/// An intent without a writer counts as this node's, because only a single node can have stored
+/// one.
 pub(crate) fn is_own_intent(view: &View, writer: NodeId) -> bool {
     writer == view.node || writer == NodeId::default()
 }

@@ -296,8 +296,8 @@ impl Keeper<'_> {
         }
     }
 
-    /// The other nodes of the site that keep data. Those of earlier releases keep none. A recovery may have split the
-    /// site, so after a loss, nodes outside it count too while they keep objects: they may pin blocks of this one.
+    /// The other nodes of the site that keep data. A recovery may have split the site, so after a
+    /// loss, nodes outside it count too while they keep objects: they may pin blocks of this one.
     async fn read_peers(&self) -> Result<Vec<(NodeId, KeepState)>, PeerError> {
         let site = &self.site.nodes;
         let mut peers = Vec::new();

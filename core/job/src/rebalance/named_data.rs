@@ -139,7 +139,8 @@ impl HandOver<'_> {
             let Ok(page) = table::decode::<ManifestRow>(table, &value) else { continue };
             let position = parse_position(table, page_key)?;
             lists.extend(page.parts.iter().map(|part| (position, part.part.data)));
-            // Below level 3, completions share their keys. The page of another completion must not replace the holders' page.
+            // Completions without their own pages share their keys. The page of another completion
+            // must not replace the holders' page.
             if page.completion == *completion {
                 rows.push((page_key.clone(), value));
             }

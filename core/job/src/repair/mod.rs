@@ -363,7 +363,7 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
                     launch(cx, repair).await?;
                 }
             }
-            // An earlier release may have stored the rows.
+            // The stored objects have never been checked.
             (None, _) if repair == Repair::Objects => drop(launch(cx, repair).await?),
             // The node is new, and its first interval begins now. Or a clock was wrong.
             (Some(_), Some(_)) | (None, _) => {

@@ -1,6 +1,7 @@
 //! Checks the rows of objects, versions and uploads: what is listed must be readable, and its encryption key recorded.
 //!
-//! It also runs after an upgrade, because earlier releases have left unreadable versions and unfinished undeletes.
+//! It also runs once on a database that it has never checked, which may have unreadable versions
+//! and unfinished undeletes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

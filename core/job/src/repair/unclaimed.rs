@@ -60,7 +60,7 @@ impl Consent {
 
 /// The order and the findings of the last search of one repair.
 ///
-/// It is no part of the [`RepairRow`], because it outlasts the repair, and because 0.7.0 compares the bytes of that row.
+/// It is no part of the [`RepairRow`], because it outlasts the repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchRow {
     /// That of its [`RepairRow`].
@@ -177,8 +177,8 @@ impl From<CleanupError> for StepError {
 }
 
 impl RepairRun<'_> {
-    /// Loads the state of a running search, with the operator's consent to free data. A repair that an earlier release has
-    /// launched has no such state, so it begins again, and only counts.
+    /// Loads the state of a running search, with the operator's consent to free data. A stored
+    /// repair may have no such state. It then begins again, and only counts.
     pub(super) async fn load_search(&mut self, repair: Repair) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
         let started = self.row.started;

@@ -122,7 +122,8 @@ async fn search_snapshots(cx: &Cx, cluster: ClusterId) -> Result<EarlierSnapshot
     Ok(found)
 }
 
-/// `None` for a snapshot from before 0.4.0, or from before the first sync of its database.
+/// `None` for a snapshot that names no cluster, such as one from before the first sync of its
+/// database.
 async fn read_cluster(cx: &Cx, id: SnapshotId) -> Result<Option<ClusterId>, PeerError> {
     let read = Read::Get(vec![(Table::Meta, ORIGIN_KEY.to_vec())]);
     let value = cx.read_snapshot(cx.view().node, id, read).await?.into_values().pop().flatten();

@@ -23,7 +23,7 @@ pub(super) async fn load_own(cx: &Cx) -> Result<(Vec<OwnSnapshot>, Option<Stored
     let own = match &value {
         // A damaged list counts as empty, so no snapshot is removed.
         Some(value) => meta::OWN_SNAPSHOTS.decode(value).unwrap_or_default(),
-        // Releases before 0.4.0 have recorded only the holds.
+        // A database may lack the list. Its holds then name the snapshots.
         None => {
             let times = hold::list_explicit_times(cx).await?.into_iter();
             times

@@ -44,7 +44,7 @@ const PUBLISH_ROW: MetaRow<Publication> = MetaRow::new(MetaKey::Publish);
 /// node's other old rows, which clients may have deleted, until the next hand-over has ended.
 const PUBLISHED_MARKS: MetaRows<()> = MetaRows::new(MetaPrefix::Published);
 
-/// The progress of a publication. Release 0.9.0 stores no value.
+/// The progress of a publication. The stored row may have an empty value.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Publication {
     /// The held key at which the next page begins.

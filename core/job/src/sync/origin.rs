@@ -48,13 +48,14 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
     let is_foreign = match origin {
         Some(stored) if stored.cluster == view.cluster => return Ok(()),
         None => false,
-        // A database of an earlier release that has stayed in its place belongs to the layout beside it.
+        // A database that names no cluster, and has stayed in its place, belongs to the layout
+        // beside it.
         Some(OriginRow { cluster: None, .. }) => is_restored,
         Some(_) => true,
     };
     let mut ops = if is_foreign {
         log::warn!(
-            "sync: the database is from another cluster, or from an earlier release; objects that \
+            "sync: the database is from another cluster, or names no cluster; objects that \
              the other nodes lack are held back"
         );
         // The progress of the offload counts the layouts of that cluster.

@@ -164,7 +164,7 @@ impl SyncRun<'_> {
             self.complete_peers.iter().filter(|(node, _)| fetched && storage.contains(node));
         let own = (!view.recovering && !is_new).then_some(stored);
         let known = others.map(|(_, witness)| *witness).chain(own).map(|witness| {
-            // A database of an earlier release has no record, so it counts from now.
+            // A database may have no record, and then counts from now.
             witness
                 .filter(|each| each.forced >= ring.forced_version())
                 .map_or(now, |each| each.since)

@@ -1,4 +1,4 @@
-//! Damage that an earlier release has stored is repaired after the upgrade, or listed by name.
+//! Stored damage of objects is repaired by the first check, or listed by name.
 
 use mews_cluster::problem::code;
 use mews_core::testing::Req;

@@ -22,7 +22,7 @@ fn take_snapshot() -> MapStore {
     cluster.hosts[2].store.clone()
 }
 
-/// Marks a database as the migration from an earlier release does.
+/// Makes a database name no cluster, as a migration of its format does.
 fn forget_origin(host: &mut Host) {
     host.apply_ops(vec![meta::ORIGIN.set_op(&OriginRow::default())]);
 }
@@ -92,7 +92,7 @@ fn has_recorded_loss(cluster: &mut Cluster, at: usize) -> bool {
 #[test]
 fn snapshot_of_another_cluster_records_a_loss() {
     assert!(has_recorded_loss(&mut restore_into_new_cluster(true), 2));
-    // A snapshot of an earlier release may be from this cluster.
+    // A snapshot that names no cluster may be from this one.
     assert!(!has_recorded_loss(&mut restore_into_new_cluster(false), 2));
 }
 

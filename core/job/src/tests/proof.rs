@@ -19,7 +19,8 @@ use super::{
 };
 use crate::repair::RepairRow;
 
-/// The intent of data 5, whose writer was node 0. Older releases do not say which row is to name the data.
+/// The intent of data 5, whose writer was node 0. A stored intent may not say which row is to name
+/// the data.
 pub(super) fn writing_intent(named_by: Option<RowRef>) -> Op {
     intent_op(shard_position(), test_id(5), IntentRow::writing(1, node_id(0), named_by))
 }

@@ -229,7 +229,7 @@ fn new_or_restored_database_keeps_the_snapshots_of_the_lost_one() {
 }
 
 #[test]
-fn snapshots_of_the_previous_release_hold_blocks_and_are_rotated() {
+fn snapshot_with_an_empty_hold_row_holds_blocks_and_is_rotated() {
     let mut host = bare_host(10);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
     host.snapshots.push(SnapshotId { at: START, is_daily: false });

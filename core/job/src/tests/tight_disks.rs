@@ -359,7 +359,7 @@ fn request_without_room_removes_nothing() {
     assert!(!list_offers(&mut host).1, "the request has ended");
 }
 
-/// How far release 0.5.0 had come with a hold when the node was upgraded.
+/// The state of a stored hold that has a due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EarlierState {
     /// Also after the status had withdrawn the hold, which stored nothing.
@@ -370,8 +370,8 @@ enum EarlierState {
     Released,
 }
 
-/// A host with one deleted object, and the rows that release 0.5.0 has for its hold.
-fn host_of_earlier_release(state: EarlierState) -> Host {
+/// A host with one deleted object, and the rows of a hold that has a due time.
+fn host_with_unconverted_hold(state: EarlierState) -> Host {
     let mut host = host_with_objects(1);
     drop_data(&mut host, data_id(0));
     host.elapse(HOUR);
@@ -399,9 +399,9 @@ fn host_of_earlier_release(state: EarlierState) -> Host {
 }
 
 #[test]
-fn blocks_that_the_previous_release_holds_are_parked_whichever_commit_fails() {
+fn blocks_of_an_unconverted_hold_are_parked_whichever_commit_fails() {
     for failing in 0..4 {
-        let mut host = host_of_earlier_release(EarlierState::Holding);
+        let mut host = host_with_unconverted_hold(EarlierState::Holding);
         host.faults.commit = Some((failing, CommitFault::NotApplied(PeerError::TimedOut)));
         host.run(Job::Queue);
         host.faults.commit = None;
@@ -413,17 +413,17 @@ fn blocks_that_the_previous_release_holds_are_parked_whichever_commit_fails() {
 }
 
 #[test]
-fn hold_of_the_previous_release_frees_its_blocks_at_once_when_holds_are_switched_off() {
-    let mut host = host_of_earlier_release(EarlierState::Holding);
+fn unconverted_hold_frees_its_blocks_at_once_when_holds_are_switched_off() {
+    let mut host = host_with_unconverted_hold(EarlierState::Holding);
     host.view_mut().config.tuning.snapshot_hold = Duration::ZERO;
     run_jobs(&mut host);
     assert_eq!(pass_time(&mut host, MINUTE), (0, 0));
 }
 
 #[test]
-fn hold_that_the_previous_release_has_ended_frees_its_blocks_and_is_replaced() {
+fn unconverted_hold_that_has_ended_frees_its_blocks_and_is_replaced() {
     for state in [EarlierState::Ended, EarlierState::Released] {
-        let mut host = host_of_earlier_release(state);
+        let mut host = host_with_unconverted_hold(state);
         let ended = host.snapshots[0];
         assert_eq!(host.run(Job::Queue), JobOutcome::Done);
         assert_eq!(host.blocks().len(), 0, "{state:?}");

@@ -89,7 +89,7 @@ fn no_schedule_frees_unclaimed_data() {
 }
 
 #[test]
-fn a_repair_that_an_earlier_release_has_left_running_only_counts() {
+fn a_running_repair_without_a_search_row_only_counts() {
     for (repair, mut cluster) in list_clusters_with_unclaimed_data() {
         let row = table::encode(&RepairRow::new(cluster.now.wall));
         cluster.hosts[0].merge(Table::Meta, format!("repair/{}", repair.name()).as_bytes(), row);

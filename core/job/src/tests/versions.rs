@@ -132,7 +132,7 @@ fn make_drop_of_current(host: &Host) -> QueueItem {
     QueueItem::DropData { position, data: blocks.data, unless: Some(row_key.to_vec()) }
 }
 
-/// Release 0.1.0 queues this for each replaced object, and then looks at the current version alone.
+/// A stored queue may have this item for a replaced object whose version is kept.
 #[test]
 fn a_queued_drop_keeps_the_data_of_an_older_version() {
     let mut cluster = Cluster::replicated(3);

@@ -78,7 +78,8 @@ impl HoldReview {
     /// Removes the rows of the ended holds. Call after the report of the summary.
     pub(crate) async fn end_withdrawn(self, cx: &Cx) -> Result<(), PeerError> {
         for hold in &self.withdrawn {
-            // Only such a row says where release 0.5.0 has queued its blocks. A later review removes the converted row.
+            // Only such a row says where its blocks are queued. A later review removes the
+            // converted row.
             if hold.needs_adoption() {
                 continue;
             }

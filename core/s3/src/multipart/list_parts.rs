@@ -81,7 +81,7 @@ pub(crate) async fn list_parts(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
         return Err(no_such_upload());
     };
     let decryptor = sse::find_sent_key(cx, call, sse.as_ref())?;
-    // Parts of earlier releases have checksums that are not encrypted.
+    // A stored part may have an unencrypted checksum, which must stay hidden without the key.
     let lacks_key =
         decryptor.is_none() && sse.is_some_and(|sse| matches!(sse.key, SseKey::Customer(_)));
     // The default checksum is only for the completion.

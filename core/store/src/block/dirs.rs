@@ -7,8 +7,9 @@
 //! DIR/tmp/<64 hex>.<n>          being written; wiped at every start
 //! ```
 //!
-//! `ab` is a *branch* folder, `cd` a *leaf* folder. A directory with leaves keeps them for new blocks, so that the earlier
-//! release finds those after a downgrade. Lookups try both places, because operators may move files between directories.
+//! `ab` is a *branch* folder, `cd` a *leaf* folder. A directory with leaves keeps them for new
+//! blocks, so that it has one layout. Lookups try both places, because operators may move files
+//! between directories.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -17,7 +17,7 @@ use ::redb::ReadableTable;
 use super::{Db, engine_error};
 use crate::{StoreError, Table, block::status::DiskStatus, damaged_rows::DamagedRows};
 
-/// Begins the text of the error. Nodes of earlier releases could not decode a new variant.
+/// Begins the text of the error. The previous release sends and recognises the same text.
 const DAMAGED_PAGE: &str = "damaged page";
 
 /// The damage that an open database has met.

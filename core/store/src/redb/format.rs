@@ -48,7 +48,8 @@ impl Format {
         Ok(())
     }
 
-    /// Whether [`JOURNAL_KEY`](crate::JOURNAL_KEY) may name a run. Release 0.1.0 refuses a database in which it does.
+    /// Whether [`JOURNAL_KEY`](crate::JOURNAL_KEY) may name a run. In format 1, it has only a
+    /// number.
     pub(super) fn has_journal_run_id(self) -> bool {
         self >= Self(2)
     }

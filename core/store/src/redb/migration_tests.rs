@@ -199,7 +199,7 @@ fn an_interrupted_migration_is_finished_by_the_next_start() {
     assert!(resumed > Table::ALL.len(), "{resumed}");
 }
 
-/// Release 0.3.0 has changed the marker to its own format, and was interrupted.
+/// A migration has changed the marker to format 3, and was interrupted.
 #[test]
 fn unfinished_migration_to_format_3_is_finished_before_the_next_one() {
     let old = TestDisk::default();
@@ -250,11 +250,7 @@ fn a_snapshot_before_the_migration_has_the_earlier_format() {
     let mut rows = Table::ALL.into_iter().flat_map(|table| list_stored(&snapshot, table));
     assert!(rows.all(|(_, stored)| !stored.ends_with(&checksum::CHECKSUM_TRAILER)));
     let journal = snapshot.snapshot().unwrap().get(Table::Meta, JOURNAL_KEY);
-    assert_eq!(
-        journal,
-        Ok(Some(Stored::Sound(vec![0; 8]))),
-        "release 0.1.0 reads only a number there"
-    );
+    assert_eq!(journal, Ok(Some(Stored::Sound(vec![0; 8]))), "format 1 has only a number there");
     assert!(read_object(&snapshot, OBJECT_COUNT).is_ok_and(|found| found.into_object().is_some()));
 }
 

@@ -95,7 +95,7 @@ pub struct BlockCountRow {
 pub struct FetchRow {
     #[serde(rename = "t")]
     pub queued_at: Timestamp,
-    /// The node that has just written the block. Only release 0.3.0 reads it.
+    /// The node that has just written the block. Stored rows may have it, but nothing reads it.
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub writer: Option<mews_base::id::NodeId>,
 }

@@ -278,7 +278,7 @@ pub fn queue(due: Timestamp, job: &blake3::Hash) -> Vec<u8> {
 }
 
 /// Entries of `Queue` with this due time or a later one are never due. Up to [`PARKED_FROM`], they are the blocks of the
-/// trash. Release 0.6.0 takes those for misdated entries, and so frees them.
+/// trash.
 pub const TRASHED_FROM: Timestamp = Timestamp(1 << 62);
 
 /// Entries of `Queue` with this due time or a later one are the blocks that daily snapshots hold.

@@ -132,7 +132,7 @@ pub struct CounterRow {
     /// Versions that are kept, delete markers included. `bytes` counts them, too.
     #[serde(rename = "v", default, skip_serializing_if = "is_zero")]
     pub versions: u64,
-    /// The [weight](crate::weight) of all these. Earlier releases ignore it when they read this node's row.
+    /// The [weight](crate::weight) of all these.
     #[serde(rename = "m", default, skip_serializing_if = "is_zero")]
     pub metadata: u64,
 }

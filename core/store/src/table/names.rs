@@ -1,5 +1,5 @@
 //! All keys and key prefixes of [`Table::Meta`](crate::Table::Meta), and those of the cluster's rows in
-//! [`Table::Setting`](crate::Table::Setting). Databases of earlier releases have them, so none may change.
+//! [`Table::Setting`](crate::Table::Setting). Existing databases have them, so none may change.
 
 macro_rules! key_table {
     ($(#[$doc:meta])* $table:ident { $($(#[$about:meta])* $name:ident = $text:literal,)+ }) => {

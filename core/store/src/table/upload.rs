@@ -151,7 +151,7 @@ pub enum IntentRow {
         /// The row that will refer to the data: one lookup tells whether it does. `None` in rows of earlier releases.
         #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
         referrer: Option<RowRef>,
-        /// Equivalent to [`IntentRow::Abandoned`], which is also sent, for releases that ignore this field.
+        /// Equivalent to [`IntentRow::Abandoned`], whose merge into this row sets it.
         #[serde(rename = "a", default, skip_serializing_if = "std::ops::Not::not")]
         abandoned: bool,
     },

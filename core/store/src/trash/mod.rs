@@ -1,7 +1,7 @@
 //! The rows of the trash: local copies of replaced rows that no daily snapshot may have. Only an undo reads them.
 //!
-//! Hooks add *entries* within a budget, and `job::trash` removes them. All are rows of [`Table::Meta`], which earlier
-//! releases ignore.
+//! Hooks add *entries* within a budget, and `job::trash` removes them. All are rows of
+//! [`Table::Meta`].
 
 pub mod entry;
 pub(crate) mod hook;

@@ -33,8 +33,8 @@ use crate::{
     start::machine::random_bytes,
 };
 
-/// Turns off the warning `nearly-full` for disks, so that tests do not depend on the disk of their machine. Earlier releases
-/// refuse unknown variables that begin with `MEWS_`.
+/// Turns off the warning `nearly-full` for disks, so that tests do not depend on the disk of their
+/// machine. It does not begin with `MEWS_`, because a daemon refuses unknown variables that do.
 const NO_WARNING_VARIABLE: &str = "MEWSD_NO_DISK_WARNING";
 
 /// A small disk fills within minutes, and a check costs microseconds.

@@ -46,7 +46,7 @@ fn entry_without_a_path_follows_its_folder_and_a_relative_path_does_not() {
 fn copy_that_names_its_original_is_refused_and_the_advice_keeps_newer_blocks() {
     let homes @ [old, new] = &create_homes("refused");
     run_script(homes, &format!("{NAME_OLD_DATA}; {COPY}"));
-    // As release 0.6.0 has started the copy.
+    // A start without the check stores a block in the original's folder.
     let unchecked = Setup { quickstart_dir: None, ..read_setup(new) };
     let block = encode_block(b"newer".as_slice().into(), None);
     let hash = block.hash();

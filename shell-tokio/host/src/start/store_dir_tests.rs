@@ -477,8 +477,8 @@ fn start_fails_with_data_dir_of_another_node_or_database() {
 }
 
 #[test]
-fn data_directories_of_earlier_releases_are_adopted() {
-    let home = TestHome::new("earlier-release");
+fn data_directories_whose_owner_names_no_database_are_adopted() {
+    let home = TestHome::new("no-database-id");
     let first = home.open_ok();
     store_a_block(&first);
     let node = first.id;

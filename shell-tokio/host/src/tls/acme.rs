@@ -107,13 +107,14 @@ async fn run_step<R: Runtime>(runtime: &R, command: AcmeCommand) -> Result<AcmeR
     }
 }
 
-/// Signs with the certificate's own key (RFC 8555 async fn load_connector7.6). That proves the compromise, and needs no account.
+/// Signs with the certificate's own key (RFC 8555 §7.6). That proves the compromise, and needs no
+/// account.
 async fn revoke_certificate<R: Runtime>(
     runtime: &R,
     directory: &str,
     certificate: &Certificate,
 ) -> Result<(), AcmeError> {
-    /// RFC 5280 async fn load_connector5.3.1.
+    /// RFC 5280 §5.3.1.
     const KEY_COMPROMISE: u8 = 1;
     let key = KeyPair::from_pem(&certificate.key).map_err(refused_error)?;
     let signer = Account { url: String::new(), key: STANDARD.encode(key.serialize_der()) };

@@ -1,7 +1,7 @@
 //! Tracks whether the files of this node's blocks are checked. Until they are, it claims no complete copy.
 //!
-//! It gossips that it may lack writes, and that its count of missing blocks is for no layout. All releases take that for
-//! an incomplete node.
+//! It gossips that it may lack writes, and that its count of missing blocks is for no layout. Its
+//! peers take that for an incomplete node.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Raises the [level](mews_base::level) of the cluster after the upgrade of its last node.
 //!
 //! The nodes that *count* are those with a role in any layout in force, and former storage nodes until they are drained
-//! or the operator forgets them. A node that is down may have gone back to its earlier release. So each of two steps
+//! or the operator forgets them. A node that is down may have been downgraded. So each of two steps
 //! needs all of them connected to this node, with its level and with its saved lineage:
 //!
 //! 1. The *required level* rises. A node that has saved it disconnects all peers below it.

@@ -30,7 +30,7 @@ pub(in crate::node) struct MarkState {
 }
 
 impl MarkState {
-    /// Each start saves the mark: a disk may be new, or an earlier release may have learned of the ban.
+    /// Each start saves the mark, because a disk may lack it, for example a new one.
     pub(in crate::node) fn load(saved: &[Vec<u8>], file: &KeyringFile, rpc_secret: Secret) -> Self {
         let lost = BanMark::find_lost(saved, file, rpc_secret);
         if lost.is_some() {

@@ -14,7 +14,7 @@ pub(super) enum Path {
     Relayed(NodeId),
     /// They are not connected.
     Cut,
-    /// One of them reports no lines, as nodes of 0.2.0 do. It counts as a connection, but not as that of a relay.
+    /// One of them has reported no lines. It counts as a connection, but not as that of a relay.
     Unknown,
 }
 

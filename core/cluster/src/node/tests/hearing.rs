@@ -113,7 +113,7 @@ fn member_that_has_lost_its_keyring_admits_only_members() {
     let mut net = ban_while_one_is_off();
     net.start(1);
     run_beside_thief(&mut net);
-    // As if release 0.4.0 had learned of the ban.
+    // The disks lack the mark of the ban, so the next start must save it.
     net.stop(1);
     net.machines[1].saved.ban_marks.clear();
     net.start(1);

@@ -234,8 +234,8 @@ impl Lineage {
         self.level = self.level.max(level);
     }
 
-    /// Forgets levels above that of this node, which has gone back to an earlier release. Only a single node can: in a
-    /// cluster, the others refuse it.
+    /// Forgets levels above that of this node, which has been downgraded. Only a single node can
+    /// be: in a cluster, the others refuse it.
     pub fn cap_levels(&mut self, own: Level) {
         self.required_level = self.required_level.min(own);
         self.level = self.level.min(own);

@@ -182,7 +182,8 @@ struct StoredHistory<'a> {
     loss_version: u64,
     #[serde(rename = "d", default, skip_serializing_if = "BTreeMap::is_empty")]
     drained: BTreeMap<NodeId, u64>,
-    /// Lineages are compared by their hashes. So at level 2, they must have the bytes that release 0.2.0 writes.
+    /// The default level is left out: lineages are compared by their hashes, so a stored one that
+    /// names no level must keep its bytes.
     #[serde(rename = "q", default, skip_serializing_if = "is_default")]
     required_level: Level,
     #[serde(rename = "v", default, skip_serializing_if = "is_default")]

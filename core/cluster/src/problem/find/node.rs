@@ -252,7 +252,7 @@ impl CheckedNode<'_> {
         })
     }
 
-    /// For a node that names no full disk: it is below level 4, or all its directories are `read_only`.
+    /// For a node that names no full disk, because all its directories are `read_only`.
     fn find_full_disk(&self, is_metadata: bool) -> Option<Problem> {
         let Self { node, name, .. } = self;
         let disk = if is_metadata { "metadata" } else { "data" };

@@ -1,6 +1,7 @@
 //! Why a block has a row in [`Table::BlockError`](mews_store::Table::BlockError).
 //!
-//! Rows of earlier releases have only a text. [`read_cause`] recognises these texts, so they must not change.
+//! A stored row may have only a text. [`read_cause`] recognises these texts, so they must not
+//! change.
 
 use std::fmt;
 

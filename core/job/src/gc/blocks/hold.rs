@@ -39,12 +39,14 @@ pub(crate) struct StoredHold {
 impl StoredHold {
     fn parse((key, value): (Vec<u8>, Stored)) -> Option<Self> {
         let (at, _) = key::parse_snapshot(&key)?;
-        // The rows of releases before 0.4.0 are empty, and cover epoch 0. A damaged row may be from any epoch, so it covers all.
+        // A stored row may be empty, and then covers epoch 0. A damaged row may be from any epoch,
+        // so it covers all.
         let last_epoch = if value.is_damaged() { u64::MAX } else { 0 };
         let unknown = HoldRow { last_epoch, ..HoldRow::new(0, at) };
         let mut row = meta::SNAPSHOT_HOLDS.decode(&value).unwrap_or(unknown);
         if key == key::daily_snapshot(at) {
-            // The key decides that the hold is a daily one, because damage or release 0.4.0 may have removed the daily part.
+            // The key decides that the hold is a daily one, because a stored row may lack the daily
+            // part, for example after damage.
             row.daily.get_or_insert_default();
         }
         Some(Self { at, row, key, value })
@@ -55,7 +57,7 @@ impl StoredHold {
         self.row.daily.unwrap_or_default()
     }
 
-    /// Whether release 0.5.0 has ended the hold, but has not removed its row. Such a row holds nothing.
+    /// Whether the stored row marks the hold as ended. Such a row holds nothing.
     pub(crate) fn has_ended(&self) -> bool {
         self.daily().ended_at.is_some()
     }
@@ -66,7 +68,7 @@ impl StoredHold {
         self.row.last_epoch.checked_sub(self.row.first_epoch) == Some(1)
     }
 
-    /// Whether the row still has state of release 0.5.0, which the module `earlier` converts.
+    /// Whether the row still has an end or a due time, which the module `earlier` converts.
     pub(crate) fn needs_adoption(&self) -> bool {
         self.has_ended() || self.daily().due != Timestamp(0)
     }

@@ -22,7 +22,7 @@
 //!   reap, the gate asks the holders again, because they may have lost their files meanwhile.
 //! * A file that no row counts never reaches the queue. [`quarantine`] sets it aside, and deletes it only for the operator.
 //!
-//! `earlier` converts the holds of release 0.5.0.
+//! `earlier` converts the stored holds that have an end or a due time.
 
 use std::time::Duration;
 

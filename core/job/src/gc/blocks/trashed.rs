@@ -161,7 +161,8 @@ pub(super) async fn prepare_admission(
     Ok(ops)
 }
 
-/// Resets the counted bytes. Call when the range is empty, because release 0.6.0 empties the range without updating the ledger.
+/// Resets the counted bytes. Call when the range is empty, because a stored ledger may still count
+/// blocks that have left it.
 pub(super) async fn clear_bytes(cx: &Cx) -> Result<(), PeerError> {
     let mut ledger = TrashLedger::load(cx).await?;
     if ledger.bytes.is_empty() {

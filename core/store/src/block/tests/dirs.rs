@@ -184,7 +184,7 @@ fn failed_block_write_falls_back_to_the_next_directory() {
     assert!(in_a > 0 && in_b > 0 && in_a + in_b == 8, "{in_a} and {in_b}");
 }
 
-/// Moves a block's file to where release 0.2.0 has it.
+/// Moves a block's file into a leaf folder.
 fn move_to_leaf(disk: &MemDisk, hash: Hash) -> String {
     let file = block_path(disk, hash);
     let (branch, name) = file.rsplit_once('/').unwrap();
@@ -195,7 +195,7 @@ fn move_to_leaf(disk: &MemDisk, hash: Hash) -> String {
 }
 
 #[test]
-fn directory_of_an_earlier_release_keeps_its_leaf_folders() {
+fn directory_with_leaf_folders_keeps_them() {
     let disk = Arc::new(MemDisk::new());
     store_all(&open_one_dir(&disk), &test_blocks(0..1));
     move_to_leaf(&disk, test_block(0).hash());
