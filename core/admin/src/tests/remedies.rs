@@ -167,6 +167,17 @@ fn refused_member_of_an_outdated_cluster_may_be_the_relay_to_an_absent_one() {
 }
 
 #[test]
+fn refused_node_without_a_role_may_be_the_relay_to_an_absent_member() {
+    let mut status = build_outdated_cluster();
+    let mut relay = status.nodes[0].clone();
+    relay.id = NEW[0];
+    status.nodes.push(relay);
+    assert_eq!(status.check_may_be_lost(&[SHED]), Ok(()));
+    refuse_release(&mut status, NEW[0]);
+    assert!(status.check_may_be_lost(&[SHED]).is_err());
+}
+
+#[test]
 fn a_gossiped_problem_of_a_later_release_gets_no_choice() {
     let mut status = build_cluster(&[]);
     let known = code::PANIC.report(Subject::Node, "Seen.");

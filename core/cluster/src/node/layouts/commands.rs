@@ -47,7 +47,7 @@ pub enum CommandError {
     /// A node below the level of the cluster is to get a role. The text says what to do.
     #[error("{0}")]
     BelowLevel(String),
-    /// A node would be declared lost although a member is only refused for its release.
+    /// A node would be declared lost although a peer is only refused for its release.
     #[error("{0}. Declaring a node lost before that could split the cluster")]
     RefusedMember(String),
     /// That node would get a role before it has handed over its writes.

@@ -120,7 +120,8 @@ impl Status {
         let mut suspects = BTreeSet::from_iter(lost.iter().copied());
         suspects.retain(|node| !self.is_locked_out(*node));
         if !suspects.is_empty() && self.lineage.is_level_outdated() {
-            suspects.extend(self.lineage.members());
+            // A relay needs no role.
+            suspects.extend(self.nodes.iter().map(|node| node.id));
             suspects.retain(|node| !self.is_locked_out(*node));
         }
         match suspects.into_iter().find_map(|node| self.find_node(node)?.refusal.clone()) {
