@@ -140,10 +140,9 @@ fn show_last_backup(backups: &[BackupResp]) -> Page {
     )
 }
 
-/// The nodes that an upgrade waits for. A refused one is a problem instead.
+/// The nodes that an upgrade waits for.
 fn describe_upgrade(status: &GetClusterStatusResponse, names: &NodeNames) -> Option<String> {
-    let is_refused = |id: &str| status.nodes.iter().any(|it| it.id == id && it.refusal.is_some());
-    let waiting = status.level.waiting_for.iter().filter(|it| !is_refused(&it.node));
+    let waiting = status.level.waiting_for.iter();
     let waiting: Vec<String> = waiting.map(|it| names.get(&it.node)).collect();
     (!waiting.is_empty()).then(|| {
         format!(

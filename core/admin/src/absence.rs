@@ -44,9 +44,9 @@ fn measure_absence(status: &Status, node: NodeId) -> Duration {
 /// The time that a node may still stay away; `None` unless it is away on purpose.
 pub(super) fn find_time_left(status: &Status, node: NodeId) -> Option<Duration> {
     let allowed = *status.away_times.get(&node)?;
-    let has_fault = status.find_node(node).is_some_and(|it| {
-        status.is_kept_apart(it) || it.refusal.is_some() || it.find_faulty_metadata_disk().is_some()
-    });
+    let has_fault = status
+        .find_node(node)
+        .is_some_and(|it| status.is_kept_apart(it) || it.find_faulty_metadata_disk().is_some());
     let is_member = status.lineage.members().contains(&node);
     if status.is_up(node) || status.is_locked_out(node) || has_fault || !is_member {
         return None;

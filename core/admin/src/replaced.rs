@@ -20,7 +20,7 @@ pub(super) fn hide_replaced_nodes(status: &mut Status) {
 /// Whether a node is off, the cluster needs nothing from it, and a node with a role has its name.
 fn is_replaced(status: &Status, node: &NodeStatus) -> bool {
     let lineage = &status.lineage;
-    let is_off = !node.up && node.refusal.is_none() && !status.is_kept_apart(node);
+    let is_off = !node.up && !status.is_kept_apart(node);
     if !is_off || node.hostname.is_none() {
         return false;
     }

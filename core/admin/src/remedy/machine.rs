@@ -3,7 +3,7 @@
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
 use mews_base::{
     id::NodeId,
-    level::FULL_STOP_ADVICE,
+    level::{FULL_STOP_ADVICE, Level},
     span::{self, format_seconds},
 };
 use mews_cluster::{
@@ -141,12 +141,19 @@ fn offer_absence(status: &Status, node: NodeId) -> Option<Offer> {
     })
 }
 
+/// The way out for a node that has really died. It names no command, because the manual has the
+/// check that must come first.
+const DEAD_NODE_ADVICE: &str = "If its machine no longer exists, see \"Upgrade a stopped cluster\" \
+    in the manual.";
+
 /// The step for each absent node while the level is outdated. Such a node may be running an older
 /// release, so declaring it destroyed could split the cluster.
 fn advise_full_stop() -> String {
     format!(
-        "This cluster cannot be upgraded node by node, so {FULL_STOP_ADVICE}. If you have begun \
-         node by node, upgrade the rest now. Declare no node destroyed."
+        "This cluster has not completed an upgrade to {}, so it cannot go on node by node. Instead, \
+         {FULL_STOP_ADVICE}. If you have begun node by node, upgrade the rest now. Declare no node \
+         destroyed.",
+        Level::OLDEST_PEER.release()
     )
 }
 
@@ -166,7 +173,10 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     let summary = describe_absence(status, node);
     let reconnect = advise_reconnecting(status, node);
     if status.lineage.is_level_outdated() && !is_locked_out {
-        return Remedy::outside(summary, format!("{reconnect} {}", advise_full_stop()));
+        return Remedy::outside(
+            summary,
+            format!("{reconnect} {} {DEAD_NODE_ADVICE}", advise_full_stop()),
+        );
     }
     let declare = |kind, is_replaced, is_stolen, command: Option<&str>| {
         let removal = Removal { node, is_destroyed: true, is_replaced, is_stolen };

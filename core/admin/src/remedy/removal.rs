@@ -6,7 +6,7 @@ use mews_admin_api::{
     api::{self, ErrorCode},
     node_names::NodeNames,
 };
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, level::FULL_STOP_ADVICE};
 use mews_cluster::{
     node::{
         layouts::spare,
@@ -38,7 +38,7 @@ pub(crate) struct Removal {
 
 /// Whether it is up, or connected and refused.
 pub(super) fn is_running(status: &Status, id: NodeId) -> bool {
-    let runs = |node: &NodeStatus| node.up || status.is_kept_apart(node) || node.refusal.is_some();
+    let runs = |node: &NodeStatus| node.up || status.is_kept_apart(node);
     status.find_node(id).is_some_and(runs)
 }
 
@@ -163,6 +163,11 @@ fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(),
         return Err(refuse(format!("{name} is running, so it is not destroyed; omit --destroyed")));
     }
     if !is_running && !is_destroyed && !is_gone {
+        // A failed handshake records no refusal, so such a node only seems to be down.
+        if status.lineage.is_level_outdated() {
+            let message = format!("{name} is down, or runs an older release; {FULL_STOP_ADVICE}");
+            return Err(refuse(message));
+        }
         let message =
             format!("{name} is down. Start it, or if it is gone for good, add --destroyed");
         return Err(refuse(message).with_refusal(api::Refusal::NodeDown));

@@ -261,11 +261,13 @@ impl Status {
             && self.lineage.lacks_copies_without(node.id)
     }
 
-    /// Whether a node is connected, but refused because it is on another side of a fork, or runs twice.
+    /// Whether a node is connected, but refused because it is on another side of a fork, runs twice,
+    /// or runs too old a release.
     pub fn is_kept_apart(&self, node: &NodeStatus) -> bool {
         let mut others = self.fork.iter().flat_map(|fork| fork.sides.iter().skip(1));
         !node.up
             && (node.has_rival_ban
+                || node.refusal.is_some()
                 || !node.duplicates.is_empty()
                 || others.any(|it| it.nodes.contains(&node.id)))
     }

@@ -140,7 +140,7 @@ impl Status {
 
     /// The relay whose absence explains why the queried node does not reach another one. That node may well be running.
     pub fn find_lost_relay(&self, id: NodeId) -> Option<NodeId> {
-        let node = self.find_node(id).filter(|node| !node.up)?;
+        let node = self.find_node(id).filter(|node| !node.up && node.refusal.is_none())?;
         if node.version.is_none() {
             return self.guess_lost_gateway(id);
         }
