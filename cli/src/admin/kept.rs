@@ -145,7 +145,7 @@ fn show_objects(objects: &[KeptObjectResp]) -> Page {
 /// The number and the size of these objects in each bucket. They are in the order of their buckets.
 fn summarize_buckets(objects: &[KeptObjectResp]) -> String {
     let describe = |objects: &[KeptObjectResp]| {
-        let count = format_count(objects.len() as u64, "object", "objects");
+        let count = format_count(objects.len(), "object", "objects");
         let size = BinarySize(objects.iter().map(|it| it.bytes).sum());
         format!(
             "{count} ({size}) of {}",

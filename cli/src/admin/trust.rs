@@ -82,7 +82,7 @@ pub fn create_invitation(client: &Client, args: NodeInvite) -> Result<Output, Fa
 
 pub(super) fn show_invitation(created: &api::CreateInvitationResponse) -> Page {
     let InvitationResp { id, expiration, nodes, .. } = &created.invitation;
-    let nodes = format_count((*nodes).into(), "node", "nodes");
+    let nodes = format_count(*nodes, "node", "nodes");
     let until = format_time(expiration);
     let machine = describe_invited_machine(created);
     Page::new()

@@ -36,6 +36,7 @@ const FAILURES_MAX: u32 = 60;
 const FETCH_FAILURES_MAX: u64 = 7;
 
 /// The progress of an operation.
+#[derive(Debug)]
 pub(super) enum WaitStatus {
     /// The remaining work.
     Running(String),

@@ -21,6 +21,7 @@ pub struct SelectedRun {
 }
 
 /// The run that `--at` names.
+#[derive(Debug)]
 enum RunChoice {
     Number(u64),
     /// The last run that has started at or before this time.

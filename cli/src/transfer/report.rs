@@ -16,7 +16,6 @@ use crate::{
     admin::{
         Output,
         change::{Change, Dialect},
-        value,
     },
     page::Page,
     terminal,

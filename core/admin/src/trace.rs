@@ -12,10 +12,9 @@ use mews_admin_api::{
 };
 use mews_base::{api::Api, date, id::BucketId, sort};
 use mews_cluster::{
-    flow::{Either, either},
     node::{control, status::Status},
     problem::format_id,
-    task::{Cx, Reason},
+    task::Cx,
     trace::{TraceEntry, TraceFilter, TraceGap, TracePosition},
 };
 use mews_domain::bucket::find::find_bucket_locally;

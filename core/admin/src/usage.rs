@@ -2,7 +2,7 @@
 
 use mews_admin_api::{
     api,
-    call::{self, Call, NodeCall},
+    call::{self, NodeCall},
 };
 use mews_base::{id::NodeId, size::BinarySize};
 use mews_cluster::{node::status::Status, placement::layout::Layout, task::Cx};

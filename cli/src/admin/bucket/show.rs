@@ -84,7 +84,7 @@ pub fn bucket_details(bucket: GetBucketInfoResponse) -> Page {
     rows.push(labelled_row("quotas", format_quotas(&bucket.quotas)));
     rows.push(labelled_row("versioning", format_versioning(&bucket)));
     if let Some(rules) = bucket.lifecycle_rules.as_ref().filter(|rules| !rules.is_empty()) {
-        rows.push(labelled_row("lifecycle", format_count(rules.len() as u64, "rule", "rules")));
+        rows.push(labelled_row("lifecycle", format_count(rules.len(), "rule", "rules")));
     }
     rows.push(labelled_row("website", site::summarize_website(&bucket)));
     rows.extend(site::list_rule_rows(&bucket));
@@ -174,7 +174,7 @@ pub fn format_cors_rule(rule: &api::CorsRuleResponse) -> String {
 }
 
 pub fn object_details(object: api::InspectObjectResponse) -> Page {
-    let count = format_count(object.versions.len() as u64, "version", "versions");
+    let count = format_count(object.versions.len(), "version", "versions");
     let bucket = shorten_id(&object.bucket_id);
     let page = Page::new().line(format!("{} in bucket {bucket}: {count}.", object.key));
     object.versions.into_iter().fold(page, |page, it| page.blank_line().append(show_version(it)))

@@ -30,7 +30,7 @@ pub fn list_rules(bucket: &GetBucketInfoResponse) -> &[WebsiteRule] {
 }
 
 pub fn format_rule_count(rules: usize) -> String {
-    format_count(rules as u64, "routing rule", "routing rules")
+    format_count(rules, "routing rule", "routing rules")
 }
 
 /// The effect of each routing rule, in order. The first match applies.

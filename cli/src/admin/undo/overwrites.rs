@@ -94,7 +94,7 @@ fn list_commands(sums: &Sums, request: &UndoRequest, hours: &[&OverwriteHour]) -
     }
     let unlisted = sums.kept_overwrites.list_hours().len() - hours.len();
     if unlisted > 0 {
-        let hours = format_count(unlisted as u64, "more hour", "more hours");
+        let hours = format_count(unlisted, "more hour", "more hours");
         lines.push(format!("  and {hours} (use --dry-run to list them)"));
     }
     lines

@@ -10,12 +10,7 @@ mod plan;
 mod receipt;
 
 use mews_admin_api::api::{self, ErrorCode};
-use mews_cluster::{
-    alert::Delivery,
-    flow::{Window, join_all},
-    task::Cx,
-    view::View,
-};
+use mews_cluster::{alert::Delivery, flow::join_all, task::Cx, view::View};
 use mews_daemon::webhook::{Url, format_authorization};
 use mews_domain::{
     self as domain,

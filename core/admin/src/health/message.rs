@@ -138,7 +138,7 @@ impl Findings<'_> {
         let (proven, most) = self.availability.complete_copies;
         let expected = self.availability.expected_copies.min(wanted);
         let checking = "and the copies are being checked";
-        let all = format_count(wanted as u64, "copy", "copies");
+        let all = format_count(wanted, "copy", "copies");
         if proven >= wanted {
             let is_checking = self.health.nodes_catching_up > 0;
             return (if is_checking { checking.to_owned() } else { format!("with {all}") }, "");
@@ -278,7 +278,7 @@ fn describe_healthy(
         return format!("{works}. Each object has 1 copy, on {place}");
     }
     let mut needed = survival.needed_for_objects.clone();
-    let mut place = format!("in {}", format_count(verdict.zones as u64, "zone", "zones"));
+    let mut place = format!("in {}", format_count(verdict.zones, "zone", "zones"));
     if let [only] = Vec::from_iter(layout.list_storage_zones())[..] {
         place = format!("all in the zone {only}");
         needed.zones.retain(|zone| zone != only);

@@ -129,7 +129,7 @@ fn find_prefix(rule: &LifecycleRule) -> &str {
 }
 
 pub fn format_days(days: u32) -> String {
-    format_count(days.into(), "day", "days")
+    format_count(days, "day", "days")
 }
 
 pub fn describe_rule(rule: &LifecycleRule) -> String {

@@ -318,5 +318,6 @@ fn only_gossip_passes_after_a_peer_has_gone_back_to_a_refused_release() {
     assert_eq!(node.link_to(host_id(1)), None);
     let request = Request::Holds { blocks: Vec::new(), request: None };
     let served = node.serve_peer(now, link, rpc::encode_request(&request, Bytes::new()));
-    assert_matches!(served, PeerResponse::Reply(reply) if reply == rpc::encode_error(PeerError::Busy));
+    let PeerResponse::Reply(reply) = served else { panic!("it has started a task") };
+    assert_eq!(reply, rpc::encode_error(PeerError::Busy));
 }
