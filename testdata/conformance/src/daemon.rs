@@ -140,6 +140,11 @@ impl Daemon {
         }
     }
 
+    /// The `mews` of the daemon's own release.
+    pub fn mews(&self) -> PathBuf {
+        self.binary.with_file_name("mews")
+    }
+
     /// Sets the program from the next start on.
     pub fn set_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);

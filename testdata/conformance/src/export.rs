@@ -25,9 +25,10 @@ use crate::{
     daemon::{BUCKET, Daemon},
     programs, signed,
     upgrade::{
-        PREVIOUS_RELEASE, RELEASES, THIRD_RELEASE,
+        PREVIOUS_RELEASE, RELEASES,
         features::{self, make_content},
-        stores::{list_files, unpack_store},
+        packed::list_files,
+        stores::unpack_store,
     },
 };
 
@@ -331,7 +332,7 @@ fn stores_of_earlier_releases_are_exported(binary: &Path) {
     for release in RELEASES {
         let store = unpack_store(release);
         let target = Target::new();
-        if release.level >= THIRD_RELEASE.level {
+        if release.level >= Level(3) {
             // A power failure may lose the files of blocks that are in the journal.
             fs::remove_file(find_block_file(store.path(), &make_content(40_000))).expect("a file");
         }

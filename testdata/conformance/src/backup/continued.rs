@@ -2,14 +2,60 @@
 
 use std::{fs, path::Path, process::Command};
 
+use mews_core::level::Level;
+
 use super::Site;
-use crate::daemon::{ACCESS_KEY, BUCKET};
+use crate::{
+    daemon::{ACCESS_KEY, BUCKET},
+    upgrade::{RELEASES, Release},
+};
+
+/// Lets the programs of a release write a backup in two runs. The second one asks about a bucket.
+fn record_sample(release: Release, sample: &Path) {
+    let site = Site::start_with(&release.build().join("mewsd"));
+    let [photos, plain, emptied] = ["photos", "plain", "emptied"].map(|it| site.create_bucket(it));
+    site.run_ok(&["key", "create", "sample"]);
+    site.run_ok(&["bucket", "allow", "photos", "--key", "sample", "--read"]);
+    photos.set_versioning("Enabled");
+    photos.configure(
+        "lifecycle",
+        "<LifecycleConfiguration><Rule><ID>tmp</ID><Filter><Prefix>tmp/</Prefix></Filter>\
+         <Status>Enabled</Status><Expiration><Days>2</Days></Expiration></Rule>\
+         </LifecycleConfiguration>",
+    );
+    photos.put("cat.txt", b"old");
+    let headers = [
+        ("content-type", "text/plain"),
+        ("x-amz-meta-place", "home"),
+        ("x-amz-tagging", "pet=cat"),
+    ];
+    photos.send_ok("PUT", ("cat.txt", ""), &headers, b"new");
+    photos.put("hidden", b"hidden");
+    photos.send_ok("DELETE", ("hidden", ""), &[], b"");
+    plain.put("a", b"file");
+    plain.put("a/b", b"substitute");
+    plain.put("deleted", b"deleted");
+    plain.upload_parts("parts", &[], &[b"one part".to_vec()]);
+    emptied.put("only", b"only copy");
+
+    // The deleted objects must not expire, however old the sample gets.
+    let backup = site.path("backup");
+    site.run_ok(&["backup", &backup, "--keys", "--keep", "36500d"]);
+    plain.send_ok("DELETE", ("deleted", ""), &[], b"");
+    emptied.send_ok("DELETE", ("only", ""), &[], b"");
+    site.run_ok(&["backup", &backup]);
+    copy_folder(Path::new(&backup), sample);
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-r").args([from, to]).status().expect("cp runs").success());
+}
 
 /// Copies the stored backup of a release to the site. Returns the path of the copy.
-fn copy_sample(site: &Site, release: &str) -> String {
-    let sample = format!("{}/../backup-{release}", env!("CARGO_MANIFEST_DIR"));
+fn copy_sample(site: &Site, release: Release) -> String {
+    let sample = release.find_sample("backup-", |sample| record_sample(release, sample));
     let backup = site.path("backup");
-    assert!(Command::new("cp").args(["-r", &sample, &backup]).status().expect("cp runs").success());
+    copy_folder(&sample, Path::new(&backup));
     backup
 }
 
@@ -17,7 +63,7 @@ fn copy_sample(site: &Site, release: &str) -> String {
 #[ignore = "left to .ci/run"]
 fn backup_of_0_4_0_is_restored_searched_and_continued() {
     let site = Site::start();
-    let backup = copy_sample(&site, "0.4.0");
+    let backup = copy_sample(&site, Release::find("0.4.0"));
     site.expect(&["backup", "verify", &backup], 0, "Read 7 files");
     let restore =
         ["restore", &backup, "--bucket", "photos", "--bucket", "plain", "--keys", "--yes"];
@@ -29,35 +75,14 @@ fn backup_of_0_4_0_is_restored_searched_and_continued() {
 
 #[test]
 #[ignore = "left to .ci/run"]
-fn backup_of_0_5_0_is_restored_searched_and_continued_with_its_open_question() {
-    check_sample_with_open_question("0.5.0");
+fn backups_from_0_5_0_on_are_restored_searched_and_continued_with_their_open_question() {
+    for release in RELEASES.into_iter().filter(|release| release.level >= Level(5)) {
+        println!("the backup of {}", release.version());
+        check_sample_with_open_question(release);
+    }
 }
 
-#[test]
-#[ignore = "left to .ci/run"]
-fn backup_of_0_6_0_is_restored_searched_and_continued_with_its_open_question() {
-    check_sample_with_open_question("0.6.0");
-}
-
-#[test]
-#[ignore = "left to .ci/run"]
-fn backup_of_0_7_0_is_restored_searched_and_continued_with_its_open_question() {
-    check_sample_with_open_question("0.7.0");
-}
-
-#[test]
-#[ignore = "left to .ci/run"]
-fn backup_of_0_8_0_is_restored_searched_and_continued_with_its_open_question() {
-    check_sample_with_open_question("0.8.0");
-}
-
-#[test]
-#[ignore = "left to .ci/run"]
-fn backup_of_0_9_0_is_restored_searched_and_continued_with_its_open_question() {
-    check_sample_with_open_question("0.9.0");
-}
-
-fn check_sample_with_open_question(release: &str) {
+fn check_sample_with_open_question(release: Release) {
     let site = Site::start();
     let backup = copy_sample(&site, release);
     site.expect(&["backup", "verify", &backup], 0, "Read 8 files");

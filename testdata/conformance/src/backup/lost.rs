@@ -5,7 +5,7 @@ use std::{fs, thread, time::Duration};
 use serde_json::Value;
 
 use super::Site;
-use crate::{daemon::BUCKET, upgrade::stores::list_files};
+use crate::{daemon::BUCKET, upgrade::packed::list_files};
 
 /// Returns the remedy of the problem with this code, once it has answers.
 pub(super) fn wait_for_question(site: &Site, code: &str) -> Value {

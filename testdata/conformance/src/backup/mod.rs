@@ -52,7 +52,7 @@ impl Site {
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(programs::mews());
+        let mut command = Command::new(self.daemon.mews());
         command.env_clear().arg("--dir").arg(self.daemon.dir()).args(args).stdin(Stdio::null());
         command
     }

@@ -1,6 +1,7 @@
 //! Upgrades from earlier releases: the stores that they have written, and their programs.
 
 pub mod features;
+pub mod packed;
 pub mod stores;
 
 use std::{
@@ -11,6 +12,7 @@ use std::{
 };
 
 use mews_core::{level::Level, store::redb::Format};
+use mews_golden::is_switched_on;
 
 use crate::programs;
 
@@ -22,61 +24,49 @@ pub struct Release {
     pub commit: &'static str,
 }
 
-pub const FIRST_RELEASE: Release =
-    Release { level: Level(1), format: Format(1), commit: "728e1c5" };
-
-/// The oldest release that can share a cluster with this one.
-pub const SECOND_RELEASE: Release =
-    Release { level: Level(2), format: Format(2), commit: "f93ced2" };
-
-/// The last release with an earlier storage format.
-pub const THIRD_RELEASE: Release =
-    Release { level: Level(3), format: Format(3), commit: "c517953" };
-
-/// The first release with the present storage format.
-pub const FOURTH_RELEASE: Release =
-    Release { level: Level(4), format: Format(4), commit: "2669bbd" };
-
-pub const FIFTH_RELEASE: Release =
-    Release { level: Level(5), format: Format(4), commit: "02bf9ef" };
-
-pub const SIXTH_RELEASE: Release =
-    Release { level: Level(6), format: Format(4), commit: "5a711f6" };
-
-pub const SEVENTH_RELEASE: Release =
-    Release { level: Level(7), format: Format(4), commit: "c74bf32" };
-
-pub const EIGHTH_RELEASE: Release =
-    Release { level: Level(8), format: Format(4), commit: "6d28800" };
-
-pub const NINTH_RELEASE: Release =
-    Release { level: Level(9), format: Format(4), commit: "319c106" };
-
-/// The release before this one.
-pub const PREVIOUS_RELEASE: Release =
-    Release { level: Level(10), format: Format(4), commit: "1db48f1" };
-
 /// All earlier releases, oldest first.
 pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
-    FIRST_RELEASE,
-    SECOND_RELEASE,
-    THIRD_RELEASE,
-    FOURTH_RELEASE,
-    FIFTH_RELEASE,
-    SIXTH_RELEASE,
-    SEVENTH_RELEASE,
-    EIGHTH_RELEASE,
-    NINTH_RELEASE,
-    PREVIOUS_RELEASE,
+    Release { level: Level(1), format: Format(1), commit: "728e1c5" },
+    Release { level: Level(2), format: Format(2), commit: "f93ced2" },
+    Release { level: Level(3), format: Format(3), commit: "c517953" },
+    Release { level: Level(4), format: Format(4), commit: "2669bbd" },
+    Release { level: Level(5), format: Format(4), commit: "02bf9ef" },
+    Release { level: Level(6), format: Format(4), commit: "5a711f6" },
+    Release { level: Level(7), format: Format(4), commit: "c74bf32" },
+    Release { level: Level(8), format: Format(4), commit: "6d28800" },
+    Release { level: Level(9), format: Format(4), commit: "319c106" },
+    Release { level: Level(10), format: Format(4), commit: "1db48f1" },
 ];
+
+/// The release before this one.
+pub const PREVIOUS_RELEASE: Release = RELEASES[RELEASES.len() - 1];
 
 fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 impl Release {
+    pub fn find(version: &str) -> Self {
+        let found = RELEASES.into_iter().find(|release| release.version() == version);
+        found.unwrap_or_else(|| panic!("{version} is no earlier release"))
+    }
+
     pub fn version(self) -> &'static str {
         self.level.release()
+    }
+
+    /// The folder with a sample of this release's data, such as `testdata/releases/0.2.0` for the
+    /// prefix `releases/`. With `BLESS=1`, `record` writes a missing one. An existing one is never
+    /// rewritten.
+    pub fn find_sample(self, prefix: &str, record: impl FnOnce(&Path)) -> PathBuf {
+        static RECORD_LOCK: Mutex<()> = Mutex::new(());
+        let _turn = RECORD_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let sample = find_repository().join(format!("testdata/{prefix}{}", self.version()));
+        if !sample.exists() {
+            assert!(is_switched_on("BLESS"), "{sample:?} is missing; BLESS=1 writes it");
+            record(&sample);
+        }
+        sample
     }
 
     /// Builds the daemon and `mews` from the release's commit, unless that was done before. Returns their folder.

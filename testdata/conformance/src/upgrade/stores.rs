@@ -2,20 +2,14 @@
 //!
 //! `BLESS=1` writes a missing store with the release's own daemon. An existing one is never rewritten.
 
-use std::{
-    fs,
-    io::Write,
-    os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fs, path::Path, sync::Arc};
 
 use mews_core::{daemon::plan, level::Level, release::VERSION, store::redb::Format};
 use tempfile::TempDir;
 
 use super::{
-    EIGHTH_RELEASE, FIFTH_RELEASE, FIRST_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE, Release,
-    SECOND_RELEASE, SEVENTH_RELEASE, SIXTH_RELEASE, THIRD_RELEASE, features, find_repository,
+    RELEASES, Release, features,
+    packed::{pack_folder, unpack_folder, write_private},
 };
 use crate::{
     admin,
@@ -29,46 +23,8 @@ const BUCKET_PREFIX: &str = "old";
 test_both_daemons! {
     store_of_the_first_release_upgrades_without_data_loss,
     #[ignore = "left to .ci/run"]
-    store_of_the_second_release_upgrades_without_data_loss,
-    #[ignore = "left to .ci/run"]
-    store_of_the_third_release_upgrades_without_data_loss,
-    #[ignore = "left to .ci/run"]
-    store_of_the_fourth_release_upgrades_without_data_loss,
-    #[ignore = "left to .ci/run"]
-    store_of_the_fifth_release_upgrades_without_data_loss,
-    #[ignore = "left to .ci/run"]
-    store_of_the_sixth_release_upgrades_without_data_loss,
-    #[ignore = "left to .ci/run"]
-    store_of_the_seventh_release_upgrades_without_data_loss,
-    #[ignore = "left to .ci/run"]
-    store_of_the_eighth_release_upgrades_without_data_loss,
-    #[ignore = "left to .ci/run"]
-    store_of_the_previous_release_upgrades_without_data_loss,
+    stores_of_all_later_releases_upgrade_without_data_loss,
     migration_does_not_start_if_its_snapshot_fails,
-}
-
-/// The files below a folder, relative to it.
-pub fn list_files(folder: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(next) = folders.pop() {
-        for entry in fs::read_dir(next).expect("a readable folder") {
-            let path = entry.expect("a readable folder").path();
-            if path.is_dir() {
-                folders.push(path);
-            } else {
-                files.push(path.strip_prefix(folder).expect("it is below").to_owned());
-            }
-        }
-    }
-    files
-}
-
-fn write_private(path: &Path, bytes: &[u8]) {
-    fs::create_dir_all(path.parent().expect("a folder")).expect("a writable folder");
-    let mut options = fs::OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(plan::SECRET_MODE).open(path);
-    file.expect("a writable folder").write_all(bytes).expect("there is space");
 }
 
 fn verify_store(daemon: &Daemon, release: Release) {
@@ -81,26 +37,11 @@ fn record_store(release: Release, packed: &Path) {
     features::store_all(&daemon, &admin::root_token(&daemon), BUCKET_PREFIX, release.level);
     verify_store(&daemon, release);
     daemon.kill();
-    for file in list_files(daemon.dir()) {
-        let bytes = fs::read(daemon.dir().join(&file)).expect("a readable file");
-        let compressed = zstd::encode_all(&bytes[..], 19).expect("bytes in memory");
-        write_private(&packed.join(file).with_added_extension("zst"), &compressed);
-    }
+    pack_folder(daemon.dir(), packed);
 }
 
 pub fn unpack_store(release: Release) -> Arc<TempDir> {
-    let packed = find_repository().join("testdata/releases").join(release.version());
-    if !packed.exists() {
-        assert!(std::env::var_os("BLESS").is_some(), "{packed:?} is missing; BLESS=1 writes it");
-        record_store(release, &packed);
-    }
-    let dir = tempfile::Builder::new().prefix("mews-").tempdir().expect("a directory");
-    for file in list_files(&packed) {
-        let compressed = fs::read(packed.join(&file)).expect("a readable file");
-        let bytes = zstd::decode_all(&compressed[..]).expect("a compressed file");
-        write_private(&dir.path().join(file.with_extension("")), &bytes);
-    }
-    Arc::new(dir)
+    unpack_folder(&release.find_sample("releases/", |packed| record_store(release, packed)))
 }
 
 /// Writes a configuration with these further options. Returns the arguments that start a daemon with it.
@@ -164,48 +105,24 @@ fn check_store_upgrade(binary: &Path, release: Release) {
 }
 
 fn store_of_the_first_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, FIRST_RELEASE);
+    check_store_upgrade(binary, RELEASES[0]);
 }
 
-fn store_of_the_second_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, SECOND_RELEASE);
-}
-
-fn store_of_the_third_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, THIRD_RELEASE);
-}
-
-fn store_of_the_fourth_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, FOURTH_RELEASE);
-}
-
-fn store_of_the_fifth_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, FIFTH_RELEASE);
-}
-
-fn store_of_the_sixth_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, SIXTH_RELEASE);
-}
-
-fn store_of_the_seventh_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, SEVENTH_RELEASE);
-}
-
-fn store_of_the_eighth_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, EIGHTH_RELEASE);
-}
-
-fn store_of_the_previous_release_upgrades_without_data_loss(binary: &Path) {
-    check_store_upgrade(binary, PREVIOUS_RELEASE);
+fn stores_of_all_later_releases_upgrade_without_data_loss(binary: &Path) {
+    for release in &RELEASES[1..] {
+        println!("the store of {}", release.version());
+        check_store_upgrade(binary, *release);
+    }
 }
 
 fn migration_does_not_start_if_its_snapshot_fails(binary: &Path) {
-    let dir = unpack_store(THIRD_RELEASE);
+    let release = Release::find("0.3.0");
+    let dir = unpack_store(release);
     let file = dir.path().join(plan::CREDENTIALS);
     let args = write_config(dir.path(), &format!("metadata_snapshots_dir = {:?}", file.join("x")));
     let text = expect_exit(binary, &args.iter().map(String::as_str).collect::<Vec<_>>(), 1);
     assert!(text.contains("the earlier release still starts"), "{text}");
     let daemon = Daemon::launch(binary, Arc::clone(&dir), write_config(dir.path(), ""));
-    verify_store(&daemon, THIRD_RELEASE);
+    verify_store(&daemon, release);
     assert_eq!(list_upgrade_snapshots(dir.path()).len(), 1, "this start has found the old format");
 }
