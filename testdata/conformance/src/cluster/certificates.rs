@@ -135,6 +135,7 @@ fn nodes_share_their_acme_certificates() {
         tls_port: Some(port),
         sections: format!("[tls.acme]\ndomains = [\"{DOMAIN}\"]\ndirectory = \"{directory}\"\n"),
         env_vars: vec![("SSL_CERT_FILE".to_owned(), pebble.own_certificate_path())],
+        ..ExtraConfig::default()
     };
     let cluster = Cluster::start_with(&mixed_nodes(), more);
     let root = pebble.fetch_root_certificate();

@@ -3,10 +3,14 @@
 
 mod cases;
 mod certificates;
+// The proxies between the nodes need `/proc`.
+#[cfg(target_os = "linux")]
+mod first_layout;
 mod growth;
 mod homes;
 mod load;
 mod net;
+mod refused_upgrade;
 mod restarts;
 mod salvage;
 mod undo_upgrade;
@@ -17,7 +21,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Output},
     sync::Arc,
     thread,
     time::{Duration, Instant},
@@ -60,6 +64,8 @@ struct ExtraConfig {
     subnet: Subnet,
     /// The port for HTTPS, if there is one.
     tls_port: Option<u16>,
+    /// TOML for the top of the configuration file.
+    options: String,
     /// TOML to append to the configuration file.
     sections: String,
     env_vars: Vec<(String, String)>,
@@ -129,14 +135,19 @@ impl Cluster {
         Self::start_with(nodes, ExtraConfig::default())
     }
 
-    fn start_with(nodes: &[(PathBuf, &str)], extra: ExtraConfig) -> Self {
-        let mut cluster = Self {
+    /// A cluster without nodes.
+    fn new(extra: ExtraConfig) -> Self {
+        Self {
             nodes: Vec::new(),
             net: ProxyNet::new(NODES_MAX),
             configs: Vec::new(),
             rpc_secret: hex::encode(random_bytes::<32>()),
             extra,
-        };
+        }
+    }
+
+    fn start_with(nodes: &[(PathBuf, &str)], extra: ExtraConfig) -> Self {
+        let mut cluster = Self::new(extra);
         // First a single-node cluster, which creates the bucket and the key.
         let mut first = Daemon::start(&nodes[0].0);
         assert!(first.terminate().success(), "{}", first.output());
@@ -187,12 +198,17 @@ impl Cluster {
         self.configs[node].id.to_string()
     }
 
-    /// Runs `mews` against a node. Returns its output.
-    pub fn run_cli(&self, node: usize, args: &[&str]) -> String {
+    /// Runs this `mews` against a node, whatever its exit code.
+    fn run_program(&self, mews: &Path, node: usize, args: &[&str]) -> Output {
         let admin = format!("http://{}", self.nodes[node].admin());
-        let mut command = Command::new(programs::mews());
+        let mut command = Command::new(mews);
         command.args(["--admin", &admin, "--token", ADMIN_TOKEN]).args(args);
-        let output = command.output().expect("mews runs");
+        command.output().expect("mews runs")
+    }
+
+    /// Runs the `mews` of a node's release against that node. Returns its output.
+    pub fn run_cli(&self, node: usize, args: &[&str]) -> String {
+        let output = self.run_program(&self.nodes[node].mews(), node, args);
         assert!(output.status.success(), "mews {args:?}: {output:?}");
         String::from_utf8(output.stdout).expect("text")
     }
@@ -344,6 +360,7 @@ impl NodeConfig {
              rpc_bind_addr = \"{rpc}\"\n\
              rpc_public_addr = \"{public}\"\n\
              bootstrap_peers = [\"{bootstrap}\"]\n\
+             {options}\n\
              [s3_api]\n\
              api_bind_addr = \"{s3}\"\n\
              s3_region = \"mews\"\n\
@@ -360,6 +377,7 @@ impl NodeConfig {
             s3 = self.s3,
             domain = if tls.is_some() { certificates::DOMAIN } else { "localhost" },
             tls = tls.unwrap_or_default(),
+            options = extra.options,
             sections = extra.sections,
         );
         let path = dir.join("mews.toml");

@@ -1,25 +1,25 @@
 //! `mews undo` for deletions under the previous release.
 
-use std::{path::Path, process::Command};
+use std::path::Path;
 
 use mews_core::level::Level;
 use serde_json::Value;
 
-use super::{ADMIN_TOKEN, Cluster};
+use super::Cluster;
 use crate::{daemon::BUCKET, programs, signed, upgrade::PREVIOUS_RELEASE};
 
 /// The objects of a folder. The first is stored in the metadata, the second in a block.
-fn list_objects(folder: &str) -> [(String, Vec<u8>); 2] {
+pub(super) fn list_objects(folder: &str) -> [(String, Vec<u8>); 2] {
     [10, 10_000].map(|count| (format!("{folder}/{count}"), folder.repeat(count).into_bytes()))
 }
 
-fn upload(cluster: &Cluster, folder: &str) {
+pub(super) fn upload(cluster: &Cluster, folder: &str) {
     for (key, body) in list_objects(folder) {
         assert_eq!(signed::put(&cluster.nodes[0], &key, &body).status, 200, "{key}");
     }
 }
 
-fn delete(cluster: &Cluster, folder: &str) {
+pub(super) fn delete(cluster: &Cluster, folder: &str) {
     for (key, _) in list_objects(folder) {
         assert_eq!(signed::send(&cluster.nodes[0], "DELETE", &key, b"").status, 204, "{key}");
     }
@@ -31,7 +31,7 @@ fn make_snapshots(cluster: &Cluster) {
     }
 }
 
-fn wait_for_trash(cluster: &Cluster) {
+pub(super) fn wait_for_trash(cluster: &Cluster) {
     cluster.wait_until(|| {
         let undo = &cluster.call_admin(0, "GetClusterStatus")["undo"];
         if undo["trashSince"].is_string() { Ok(()) } else { Err(undo.to_string()) }
@@ -41,29 +41,14 @@ fn wait_for_trash(cluster: &Cluster) {
 /// Undoes the deletion of a folder, which must come back with an exit code of 0. Returns the plan.
 fn undo(cluster: &Cluster, mews: &Path, node: usize, folder: &str) -> Value {
     let daemon = &cluster.nodes[node];
-    let mut command = Command::new(mews);
-    command.args(["--admin", &format!("http://{}", daemon.admin()), "--token", ADMIN_TOKEN]);
-    command.args(["undo", BUCKET, "--since", "1d", "--prefix", folder, "--yes", "--json"]);
-    let output = command.output().expect("mews runs");
+    let args = ["undo", BUCKET, "--since", "1d", "--prefix", folder, "--yes", "--json"];
+    let output = cluster.run_program(mews, node, &args);
     assert!(output.status.success(), "{folder}: {output:?}");
     for (key, body) in list_objects(folder) {
         assert!(signed::get(daemon, &key).body == body, "{key} is not back: {output:?}");
     }
     let mut report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     report["plan"].take()
-}
-
-/// Only the first node is upgraded. All deletions are later than the `--until`.
-fn assert_until_is_honoured(cluster: &Cluster) {
-    for node in [0, 1] {
-        let admin = format!("http://{}", cluster.nodes[node].admin());
-        let mut command = Command::new(programs::mews());
-        command.args(["--admin", &admin, "--token", ADMIN_TOKEN]);
-        command.args(["undo", BUCKET, "--since", "2d", "--until", "1d", "--yes"]);
-        let output = command.output().expect("mews runs");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(text.contains("Nothing to restore with this --until"), "{text}");
-    }
 }
 
 #[test]
@@ -83,10 +68,8 @@ fn undo_works_during_and_after_a_rolling_upgrade() {
 
     cluster.restart_with_binary(0, &programs::mewsd());
     cluster.wait_until_healthy();
-    assert_until_is_honoured(cluster);
     assert_eq!(undo(cluster, &mews, 0, "at-new")["hasTrash"], true);
-    let old_plan = undo(cluster, &mews, 1, "at-old");
-    assert!(old_plan["hasTrash"] == true && old_plan["keptOverwrites"].is_null(), "{old_plan}");
+    assert_eq!(undo(cluster, &mews, 1, "at-old")["hasTrash"], true);
     undo(cluster, &old_mews, 0, "old-command");
 
     for (node, daemon) in [(1, programs::mewsd_smol()), (2, programs::mewsd())] {

@@ -1,13 +1,12 @@
 //! A rolling upgrade from the real programs of the previous release.
 
-use std::{fs, path::Path, process::Command};
+use std::path::Path;
 
-use mews_core::{daemon::plan, level::Level, placement::lineage::Lineage, release::VERSION};
+use mews_core::{level::Level, release::VERSION};
 use serde_json::Value;
 
 use super::{ADMIN_TOKEN, Cluster, ExtraConfig, restarts::keep_clients_busy};
 use crate::{
-    daemon::Daemon,
     programs, signed,
     upgrade::{PREVIOUS_RELEASE, features},
 };
@@ -48,25 +47,10 @@ impl Cluster {
     }
 
     fn run_commands(&self, mews: &Path, node: usize) {
-        let admin = format!("http://{}", self.nodes[node].admin());
         for line in COMMANDS {
-            let mut command = Command::new(mews);
-            command.args(["--admin", &admin, "--token", ADMIN_TOKEN]).args(line.split(' '));
-            let output = command.output().expect("mews runs");
+            let output = self.run_program(mews, node, &Vec::from_iter(line.split(' ')));
             assert!(output.status.success(), "{} {line}: {output:?}", mews.display());
         }
-    }
-
-    /// Below the level of the undo, `mews undo` fails, and names the export.
-    fn expect_refused_undo(&self, node: usize) {
-        let admin = format!("http://{}", self.nodes[node].admin());
-        let mut command = Command::new(programs::mews());
-        command.args(["--admin", &admin, "--token", ADMIN_TOKEN]);
-        let output = command.args(["undo", "before-objects", "--since", "1h", "--yes"]).output();
-        let output = output.expect("mews runs");
-        let text = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{text}");
-        assert!(text.contains("(501)") && text.contains("mewsd export DIR --at"), "{text}");
     }
 
     fn read_level(&self, node: usize) -> Value {
@@ -74,7 +58,7 @@ impl Cluster {
     }
 
     pub(super) fn wait_for_level(&self, expected: Level) {
-        for node in 0..3 {
+        for node in self.list_running() {
             self.wait_until(|| {
                 let level = self.read_level(node);
                 (level["current"] == expected.0).ok_or_else(|| level.to_string())
@@ -96,12 +80,12 @@ impl Cluster {
         });
     }
 
-    fn store_features(&self, node: usize, prefix: &str, level: Level) {
+    pub(super) fn store_features(&self, node: usize, prefix: &str, level: Level) {
         features::store_all(&self.nodes[node], ADMIN_TOKEN, prefix, level);
     }
 
     /// Checks at each node what was stored under these prefixes.
-    fn verify_everywhere(&self, prefixes: &[&str], level: Level) {
+    pub(super) fn verify_everywhere(&self, prefixes: &[&str], level: Level) {
         for node in &self.nodes[..3] {
             prefixes
                 .iter()
@@ -110,11 +94,16 @@ impl Cluster {
     }
 }
 
-/// Three nodes with this daemon.
-fn start_cluster(daemon: &Path) -> Cluster {
+/// The configuration that [`features`] needs.
+pub(super) fn configure_features() -> ExtraConfig {
     let key = ("MEWS_ENCRYPTION_KEY".to_owned(), "12".repeat(32));
+    ExtraConfig { env_vars: vec![key], ..ExtraConfig::default() }
+}
+
+/// Three nodes with this daemon.
+pub(super) fn start_cluster(daemon: &Path) -> Cluster {
     let nodes = ["a", "b", "c"].map(|zone| (daemon.to_owned(), zone));
-    Cluster::start_with(&nodes, ExtraConfig { env_vars: vec![key], ..ExtraConfig::default() })
+    Cluster::start_with(&nodes, configure_features())
 }
 
 #[test]
@@ -169,55 +158,4 @@ fn a_rolling_upgrade_fails_no_request() {
     let late = cluster.add_node(&old);
     cluster.wait_for_refusal(late);
     assert_eq!(cluster.call_admin(late, "GetClusterStatus")["layoutVersion"], 0);
-}
-
-/// Sets the level in the saved layout of a stopped node, as if its cluster had never had a higher one.
-fn lower_level(node: &Daemon, level: Level) {
-    let file = node.dir().join(plan::META_DIR).join(plan::LAYOUT_FILE);
-    let mut history = Lineage::decode(&fs::read(&file).expect("a file")).expect("a layout");
-    history.cap_levels(level);
-    fs::write(file, history.encode()).expect("a writable file");
-}
-
-#[test]
-#[ignore = "builds the release before, and runs a cluster"]
-fn a_rolling_upgrade_from_a_lower_level_fails_no_request() {
-    let old = PREVIOUS_RELEASE.build().join("mewsd");
-    for level in (Level::OLDEST_PEER.0..PREVIOUS_RELEASE.level.0).map(Level) {
-        // A gateway that stays down keeps the level from rising.
-        let mut cluster = start_cluster(&old);
-        let gateway = cluster.add_node(&old);
-        cluster.wait_for_peers(&[0, 1, 2, gateway]);
-        let id = cluster.id(gateway);
-        cluster.run_cli(0, &["layout", "assign", &id, "--zone", "a", "--gateway"]);
-        cluster.run_cli(0, &["layout", "apply", "--wait"]);
-        for node in &mut cluster.nodes {
-            assert!(node.terminate().success(), "{}", node.output());
-            lower_level(node, level);
-        }
-        let mut gateway = cluster.nodes.pop().expect("the gateway");
-        (0..3).for_each(|node| cluster.start_again(node));
-        cluster.wait_until_healthy();
-        cluster.wait_for_level(level);
-        cluster.store_features(0, "before", level);
-
-        keep_clients_busy(&mut cluster, |cluster| {
-            for node in 0..3 {
-                cluster.restart_with_binary(node, &programs::mewsd());
-                cluster.wait_until_healthy();
-                cluster.store_features(node, &format!("at-{node}"), level);
-            }
-            cluster.wait_for_level(level);
-            if level < Level(6) {
-                cluster.expect_refused_undo(0);
-            }
-            gateway.set_binary(&programs::mewsd());
-            cluster.nodes.push(gateway);
-            cluster.start_again(3);
-            cluster.wait_for_level(Level::CURRENT);
-        });
-        cluster.verify_everywhere(&["before", "at-0", "at-1", "at-2"], level);
-        cluster.store_features(1, "after", Level::CURRENT);
-        cluster.verify_everywhere(&["after"], Level::CURRENT);
-    }
 }
