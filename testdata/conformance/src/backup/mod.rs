@@ -20,6 +20,7 @@ use std::{
 };
 
 use serde_json::Value;
+pub(crate) use store::find_elements;
 use store::{Bucket, dump_store};
 
 use crate::{

@@ -10,6 +10,7 @@ mod growth;
 mod homes;
 mod load;
 mod net;
+mod recorded;
 mod refused_upgrade;
 mod restarts;
 mod salvage;
