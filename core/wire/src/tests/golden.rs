@@ -1,13 +1,13 @@
-//! Pins the bytes of the handshake and of a request, which are the same in each protocol version.
+//! Pins the bytes of a handshake and of a request, as the previous release has written them.
 
 use super::*;
 
-const GOLDEN: &str = include_str!("../../../../testdata/wire/version-1.txt");
+const GOLDEN: &str = include_str!("../../../../testdata/wire/version-10.txt");
 
 /// All bytes of both ends, from fixed keys and seeds, up to one answered request.
 fn record_transcript(has_aes: bool) -> String {
     let [one, other] =
-        [1, 2].map(|name| Identity { has_aes, versions: (1, 1), ..identity_of(name) });
+        [1, 2].map(|name| Identity { has_aes, versions: (10, 10), ..identity_of(name) });
     let mut pair = ConnectionPair::new(&one, &other, Some(other.id));
     let mut text = String::new();
     let asked = pair.request(Priority::Request, new_message(b"head", 6));
@@ -34,7 +34,7 @@ fn record_transcript(has_aes: bool) -> String {
 }
 
 #[test]
-fn protocol_version_1_matches_its_golden_transcript() {
+fn protocol_version_10_matches_its_golden_transcript() {
     let found = format!(
         "# Noise_XXpsk3_25519_AESGCM_BLAKE2s\n{}# Noise_XXpsk3_25519_ChaChaPoly_BLAKE2s\n{}",
         record_transcript(true),

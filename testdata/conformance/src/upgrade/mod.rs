@@ -104,7 +104,9 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
     let check_row = |commit: &str, format: Format, level: Level| {
         let begins = format!("| {} | {commit} | {format} |", level.release());
         let row = page.lines().find(|line| line.starts_with(&begins));
-        let ends = format!("{} | {level} |", level.protocol());
+        // The first two releases share protocol version 1.
+        let protocol = if level < Level(3) { 1 } else { level.protocol() };
+        let ends = format!("{protocol} | {level} |");
         assert!(row.is_some_and(|row| row.ends_with(&ends)), "{begins}");
     };
     for (level, release) in (1..).zip(RELEASES) {
