@@ -63,6 +63,10 @@ fn normalize_schema(schema: &mut Schema) {
     schema.retain(|keyword, value| {
         keyword != "default" && !(keyword == "additionalProperties" && *value == true)
     });
+    if let Some(Value::String(description)) = schema.get_mut("description") {
+        // A doc comment breaks its lines for the width of the source file.
+        *description = description.replace('\n', " ");
+    }
     match schema.get("format").and_then(Value::as_str) {
         Some("int32" | "double") => schema.remove("format"),
         Some(format) if format.starts_with("uint") => {
