@@ -12,7 +12,7 @@ const check = (condition, what) => {
 const equal = (actual, expected) => check(JSON.stringify(actual) === JSON.stringify(expected), `${JSON.stringify(actual)}, not ${JSON.stringify(expected)}`);
 
 // Functions that need no browser.
-const load = (name) => import(`data:text/javascript,${encodeURIComponent(readFileSync(`${TREE}/console/${name}`, "utf8"))}`);
+const load = (name) => import(`${TREE}/console/${name}`);
 const [format, sign] = [await load("format.js"), await load("sign.js")];
 equal([0, 1023, 1536, 2 ** 40, null].map(format.bytes), ["0 B", "1023 B", "1.5 KiB", "1.0 TiB", "–"]);
 equal(["5 GB", "1.5KiB", "20", "2tib", "lots", "1i"].map(format.parseBytes), [5e9, 1536, 20, 2 ** 41, null, null]);
@@ -87,7 +87,7 @@ const PARSER_ERROR_STYLES = ["sha256-ICa0DhwZQJsOd", "sha256-ZD0chCyBaNHl"];
 const isExpected = (text, url) =>
   PARSER_ERROR_STYLES.some((hash) => text.includes(hash)) ||
   /status of (400|412)/.test(text) || (/status of 404/.test(text) && /\?(encryption|lifecycle|object-lock)=/.test(url)) || (/status of 403/.test(text) && expectsRefusals);
-page.on("console", (message) => message.type() === "error" && !isExpected(message.text(), message.location().url) && problems.push(message.text()));
+page.on("console", (message) => message.type() === "error" && !isExpected(message.text(), message.location().url) && problems.push(`${message.text()} ${message.location().url}`));
 page.on("pageerror", (error) => problems.push(String(error.stack)));
 page.on("dialog", (dialog) => {
   problems.push(`a dialog of the browser: ${dialog.message()}`);
@@ -157,6 +157,7 @@ await button("Done").click();
 await button("Grant access to <b>tablet</b>").click();
 await dialog.getByLabel("Bucket", { exact: true }).selectOption({ label: MANY });
 await page.getByLabel("Limit to prefix").fill("dir-07/");
+await dialog.getByLabel("Write").check();
 await button("Grant").click();
 await button(`<b>tablet</b> in ${MANY}: read, write below dir-07/`).click();
 await dialog.getByLabel("Write").uncheck();
@@ -361,10 +362,11 @@ await request("DELETE", { key: "report" });
 await page.getByLabel("Show deleted").check();
 await button(IMAGE).click();
 await button("Restore").click();
-await page.getByText("Restored.").waitFor();
+await page.getByText("1 object restored.").waitFor();
 await listed();
 for (const each of ["trip/", "report"]) await page.getByLabel(`Select ${each}`).check();
 await selected("Restore");
+await dialog.getByRole("button", { name: "Restore" }).click();
 await page.getByText("9 objects restored.").waitFor();
 await checkProperties("report");
 await page.getByLabel("Show deleted").uncheck();
@@ -375,9 +377,9 @@ step("delete, and restore deleted files");
 // Changes within one second have equal times in a listing.
 for (const method of ["PUT", "DELETE", "PUT", "DELETE", "DELETE"]) await request(method, { key: "quick" });
 const markers = await page.evaluate(async () => {
-  const { listVersions, restoreEntries } = await import("./operations.js");
+  const [{ listVersions }, { restoreEntries }] = await Promise.all([import("./operations.js"), import("./restore.js")]);
   const [bucket, entry] = [location.hash.split("/")[2], { key: "quick", isDeleted: true }];
-  await restoreEntries(bucket, [entry], { report() {} });
+  await restoreEntries(bucket, [entry]);
   return (await listVersions(bucket, entry)).map(({ isDeleted }) => isDeleted);
 });
 equal(markers, [false, true, false]);

@@ -1,18 +1,12 @@
 // The bad days in the console, in Chromium: real nodes are killed, and only the page says how they are replaced.
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
-import { once } from "node:events";
-import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
+import { destroyMachine, machines, mews, startMachine } from "./console_machines.mjs";
 
-const [MEWSD, MEWS, WORK] = process.argv.slice(2);
 const TIMEOUT = 120000;
 
 const step = (name) => console.log(`ok ${name}`);
-
-const machines = new Map();
-process.once("exit", () => machines.forEach(({ child }) => child.kill("SIGKILL")));
 
 async function waitUntil(what, isDone) {
   const deadline = Date.now() + TIMEOUT;
@@ -21,33 +15,6 @@ async function waitUntil(what, isDone) {
     await sleep(200);
   }
 }
-
-async function findFreeAddresses(count) {
-  const servers = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => once(server, "listening")));
-  const addresses = servers.map((server) => `127.0.0.1:${server.address().port}`);
-  await Promise.all(servers.map((server) => once(server.close(), "close")));
-  return addresses;
-}
-
-/** Runs `mewsd` with a directory and ports of its own. */
-async function startMachine(folder, ...args) {
-  const [s3, rpc, web, admin] = await findFreeAddresses(4);
-  const child = spawn(MEWSD, [...args, "--dir", `${WORK}/${folder}`, "--s3-addr", s3, "--rpc-addr", rpc, "--web-addr", web, "--admin-addr", admin]);
-  const machine = { child, rpc, output: "" };
-  machines.set(folder, machine);
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (machine.output += text));
-  await waitUntil(`${folder} starts`, () => machine.output.includes("is running") || child.exitCode !== null);
-  assert.equal(child.exitCode, null, machine.output);
-}
-
-async function destroyMachine(folder) {
-  const { child } = machines.get(folder);
-  child.kill("SIGKILL");
-  await once(child, "exit");
-}
-
-const mews = (...args) => JSON.parse(execFileSync(MEWS, ["--dir", `${WORK}/home`, "--json", ...args], { encoding: "utf8", timeout: TIMEOUT }));
 
 const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM,

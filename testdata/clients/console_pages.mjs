@@ -43,7 +43,9 @@ for (const count of COUNTS) {
     while (stored < count) await send("PUT", `s3/${files}?key=folder%2F${stored++}`, "");
   }));
   deepEqual(await operate("deleteEntries", files, folder), count);
-  deepEqual(await operate("restoreEntries", files, folder), count);
+  const restorable = await page.evaluate(async ([id, folder]) => (await import("./operations.js")).listRestorable(id, folder), [files, folder]);
+  deepEqual(restorable.length, count);
+  await operate("restoreObjects", files, restorable);
   await page.evaluate((id) => (location.hash = `#/files/${id}/folder%2F`), files);
   await page.reload();
   await page.locator(".files:not([aria-busy])").getByText(`1 to 200 of ${count.toLocaleString("en")}`).waitFor();
@@ -234,7 +236,8 @@ for (const count of COUNTS) {
     const [{ upload }, { SINGLE_MAX }] = await Promise.all([import("./upload.js"), import("./format.js")]);
     localStorage.setItem(`upload:${bucket}/video`, "begun");
     const file = { size: count * SINGLE_MAX, slice: () => ({ size: SINGLE_MAX, arrayBuffer: () => new ArrayBuffer(0) }) };
-    await new Promise((resolve) => upload(bucket, [["video", file]], resolve));
+    upload({ id: bucket, name: "files" }, [["video", file]]);
+    await new Promise((resolve) => addEventListener("stored", resolve));
   }, [files, count]);
   deepEqual(changes, [["POST", count]]);
   await page.unrouteAll();

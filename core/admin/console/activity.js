@@ -1,6 +1,6 @@
 // Background jobs, repairs and damaged blocks of all nodes.
 
-import { get, post } from "./api.js";
+import { get, permits, post } from "./api.js";
 import { bytes, count, duration, nameNodes, number, shortId } from "./format.js";
 import { badge, button, confirm, dialog, field, h, section, select, table, toast } from "./ui.js";
 
@@ -102,7 +102,7 @@ function blockErrors(name, node, errors) {
   return h("div", { class: "notice bad" },
     h("h3", {}, `${count(errors.length, "block")} without an intact copy on ${name}`),
     h("p", {}, "If a node that holds a copy is down, start it. ", h("code", {}, "mews lost"), " lists the objects that cannot be read."),
-    table(columns, errors.slice(0, 100)), button("Retry now", retry));
+    table(columns, errors.slice(0, 100)), permits("RetryBlockResync") && button("Retry now", retry));
 }
 
 function repair(context, nodes) {
@@ -157,9 +157,9 @@ export async function show(context) {
   const content = await context.live(3, load, view);
   return [
     h("div", { class: "heading" }, h("h1", {}, "Activity"), h("span", { class: "row" },
-      button("Start a repair", () => repair(context, known.names)),
-      button("Speed", () => pace(context, known.variables)),
-      button("Snapshot", snapshot))),
+      permits("LaunchRepairOperation") && button("Start a repair", () => repair(context, known.names)),
+      permits("SetWorkerVariable") && button("Speed", () => pace(context, known.variables)),
+      permits("CreateMetadataSnapshot") && button("Snapshot", snapshot))),
     content,
   ];
 }

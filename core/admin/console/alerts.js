@@ -1,6 +1,6 @@
 // The targets of alerts and heartbeats.
 
-import { get, only, post } from "./api.js";
+import { get, only, permits, post } from "./api.js";
 import { badge, button, confirm, dialog, field, formatCommands, h, select, table } from "./ui.js";
 
 const FORMATS = { ntfy: "ntfy", gotify: "Gotify", slack: "Slack or Mattermost", discord: "Discord", json: "Plain JSON", heartbeat: "Heartbeat" };
@@ -35,7 +35,7 @@ async function sendTest(results) {
 export async function show(context) {
   const [targets, { problems }] = await Promise.all([get("ListAlertTargets", {}, context), get("GetClusterStatus", {}, context)]);
   const results = h("div", { role: "status" });
-  const remove = (target) => button("Remove", () => removeTarget(context, target), { class: "small", "aria-label": `Remove ${target.address}` });
+  const remove = (target) => permits("RemoveAlertTarget") && button("Remove", () => removeTarget(context, target), { class: "small", "aria-label": `Remove ${target.address}` });
   const columns = [
     { label: "Address", main: true, cell: ({ address }) => address },
     { label: "Format", cell: ({ format }) => FORMATS[format] ?? format },
@@ -43,12 +43,12 @@ export async function show(context) {
     { label: "Actions", cell: (target) => (target.format === "command" ? "In the configuration file" : remove(target)) },
   ];
   return [
-    h("div", { class: "heading" }, h("h1", {}, "Alerts"), button("Add a target", () => addTarget(context), { class: "primary" })),
+    h("div", { class: "heading" }, h("h1", {}, "Alerts"), permits("AddAlertTarget") && button("Add a target", () => addTarget(context), { class: "primary" })),
     h("section", {},
       h("p", {}, "Mews sends an alert when a problem has lasted three minutes, a daily reminder after that, and a message when the problem is resolved."),
       problems.filter(({ code }) => code === "alert-failing").map(({ seen }) => h("p", { class: "warning" }, seen)),
       table(columns, targets, { empty: "No alert targets yet. Add one to be notified of problems." }),
-      targets.length > 0 && h("p", {}, button("Send a test", () => sendTest(results))),
+      targets.length > 0 && permits("TestAlertTargets") && h("p", {}, button("Send a test", () => sendTest(results))),
       results,
       h("p", { class: "hint" }, formatCommands("To be notified even if all nodes fail, add a heartbeat to Healthchecks or Uptime Kuma. For email alerts, set `alert_command` in the configuration file."))),
   ];

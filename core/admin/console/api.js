@@ -1,5 +1,6 @@
 // Requests to the node: calls of the Admin API, and requests to objects.
 
+import { recordResponse } from "./connection.js";
 import { crc32 } from "./format.js";
 import { isChange } from "./sentences.js";
 import { deriveSigningKeys, encodeQuery, encodeStrictly, signHeaders, signQuery } from "./sign.js";
@@ -79,11 +80,12 @@ let clockOffset = 0;
 export const estimateNodeTime = () => Date.now() + clockOffset;
 
 async function call(method, name, parameters, body, { signal, as, keepalive } = {}) {
+  const secret = as ?? token.get();
   const url = new URL(`v2/${name}`, ROOT);
   for (const [key, value] of Object.entries(parameters)) {
     if (value !== undefined) url.searchParams.set(key, value);
   }
-  const headers = { authorization: `Bearer ${as ?? token.get()}`, prefer: "refusal" };
+  const headers = { authorization: `Bearer ${secret}`, prefer: "refusal" };
   if (body !== undefined) headers["content-type"] = "application/json";
   const doubt = isChange(name, body) ? DOUBT : "";
   let response;
@@ -94,6 +96,7 @@ async function call(method, name, parameters, body, { signal, as, keepalive } = 
     if (error.name === "AbortError") throw error;
     throw new ApiError(0, "Unreachable", `The node is not responding. Check that it is running.${doubt}`);
   }
+  recordResponse(response.status);
   const nodeTime = Date.parse(response.headers.get("date"));
   if (nodeTime) clockOffset = nodeTime - Date.now();
   const answer = await response.json().catch(() => undefined);
@@ -101,7 +104,12 @@ async function call(method, name, parameters, body, { signal, as, keepalive } = 
   if (response.ok) return answer ?? null;
   const message = answer?.message ?? describeStatus(response.status) + ([500, 502, 504].includes(response.status) ? doubt : "");
   const error = new ApiError(response.status, answer?.code ?? "", message);
-  throw Object.assign(error, { refusal: response.headers.get("x-mews-refusal") });
+  error.refusal = response.headers.get("x-mews-refusal");
+  // The user may have signed in again while the request was under way.
+  if (error.isSignedOut && !as && secret === token.get()) {
+    dispatchEvent(new CustomEvent("signedout", { detail: "The session has ended. Sign in again." }));
+  }
+  throw error;
 }
 
 /** A call that only reads. */
@@ -110,10 +118,18 @@ export const get = (name, parameters = {}, options) => call("GET", name, paramet
 /** A call that may change something. */
 export const post = (name, body, parameters = {}, options) => call("POST", name, parameters, body, options);
 
-/** Resolves with a function that tells whether the token permits all of some calls. */
-export async function loadScope(options) {
-  const { scope } = await get("GetCurrentAdminTokenInfo", {}, options);
-  return (...calls) => scope.includes("*") || calls.every((name) => scope.includes(name));
+let known = { secret: null, scope: [] };
+
+/** Reads the scope of the session's token once, for `permits`. */
+export async function loadScope() {
+  const secret = token.get();
+  if (!secret || secret === known.secret) return;
+  known = { secret, scope: (await get("GetCurrentAdminTokenInfo")).scope };
+}
+
+/** Whether to offer an action that makes these calls. An access key has grants instead. */
+export function permits(...calls) {
+  return !token.get() || known.scope.includes("*") || calls.every((name) => known.scope.includes(name));
 }
 
 /** The answer of this node, from a call about nodes. */
@@ -164,7 +180,7 @@ export async function signInWithKey(id, secret) {
 /** Resolves with the error of a token that has ended, or with null. The errors of the S3 API do not tell that. */
 const findEndOfToken = () => get("GetCurrentAdminTokenInfo").then(() => null, (error) => (error.isSignedOut ? error : null));
 
-/** A request of the S3 API. If an access key is refused everywhere, the event `signedout` ends its session. */
+/** A request of the S3 API. If the credential has ended, the event `signedout` ends its session. */
 export async function s3(method, bucket, parameters, options) {
   try {
     return await sendRequest(method, bucket, parameters, options);
@@ -194,8 +210,10 @@ function sendRequest(method, bucket, parameters, { body, headers = {}, type = "d
     request.responseType = type === "text" ? "" : type;
     for (const [name, value] of Object.entries(authorized)) request.setRequestHeader(name, value);
     if (onprogress) request.upload.onprogress = (event) => onprogress(event.loaded);
+    request.onprogress = () => recordResponse(request.status);
     request.onloadend = () => signal?.removeEventListener("abort", stop);
     request.onload = () => {
+      recordResponse(request.status);
       const status = findLateStatus(method, request) ?? request.status;
       return status < 300 ? resolve(request) : reject(s3Error(request, status));
     };
@@ -220,7 +238,7 @@ function findLateStatus(method, request) {
 const hasXml = (request) => request.responseType !== "blob" && request.getResponseHeader("content-type") === "application/xml";
 
 /** The message of a failure without an error document. */
-const STATUS_MESSAGES = { 200: INCOMPLETE, 403: "Access is denied." };
+const STATUS_MESSAGES = { 200: INCOMPLETE, 403: "Access is denied.", 404: "It no longer exists." };
 
 function s3Error(request, status) {
   const document = hasXml(request) ? request.responseXML : null;
@@ -295,7 +313,11 @@ export function saveUrl(href, name = "") {
   Object.assign(document.createElement("a"), { href, download: name }).click();
 }
 
+/** The browser would not tell the page that a download has failed, so this checks the object first. */
 export async function download(bucket, key, options) {
+  await s3("HEAD", bucket, { key, versionId: options?.versionId }).catch((error) => {
+    throw Object.assign(error, { message: `Cannot download “${key}”. ${error.message}` });
+  });
   saveUrl(await objectLink(bucket, key, { ...options, download: true }));
 }
 

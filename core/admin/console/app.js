@@ -1,11 +1,16 @@
 // Sign-in, navigation and the life of pages.
 
-import { ApiError, estimateNodeTime, get, keySession, post, SESSION, signInWithKey, token } from "./api.js";
+import { ApiError, estimateNodeTime, get, keySession, loadScope, permits, post, SESSION, signInWithKey, token } from "./api.js";
+import { silenceNotice } from "./connection.js";
+import { nameElement, refocus, showLive } from "./live.js";
 import { addSignOutListener, broadcastSignOut, requestSession } from "./tabs.js";
-import { button, failed, field, h, link, tabs, toast } from "./ui.js";
+import { button, failed, field, formatCommands, h, link, tabs } from "./ui.js";
 import { stopUploads } from "./upload.js";
 
-/** The pages by the first part of the URL's fragment. Those without a title are not in the navigation. */
+/**
+ * The pages by the first part of the URL's fragment. The navigation has those with a title, unless
+ * the token lacks the scope that they need.
+ */
 const PAGES = {
   overview: { title: "Overview", load: () => import("./overview.js") },
   buckets: { title: "Buckets", load: () => import("./buckets.js") },
@@ -14,8 +19,8 @@ const PAGES = {
   keys: { title: "Keys", load: () => import("./keys.js") },
   nodes: { title: "Nodes", load: () => import("./nodes.js") },
   layout: { parent: "nodes", load: () => import("./nodes.js") },
-  history: { title: "History", load: () => import("./history.js") },
-  trace: { title: "Trace", load: () => import("./trace.js") },
+  history: { title: "History", needs: "ListHistory", load: () => import("./history.js") },
+  trace: { title: "Trace", needs: "*", load: () => import("./trace.js") },
   activity: { title: "Activity", load: () => import("./activity.js") },
   metrics: { title: "Metrics", load: () => import("./metrics.js") },
   alerts: { title: "Alerts", load: () => import("./alerts.js") },
@@ -33,6 +38,8 @@ const CLOCK_MARGIN_MS = 60000;
 const OFFER_WAIT_MS = 200;
 
 const REVOCATION_TIMEOUT_MS = 10000;
+
+const USED_LINK = "This link was already used or has expired. Run `mews console` again for a new one.";
 
 /** Exchanges a token for a session token, which expires after `SESSION` or together with the given token. */
 async function signIn(given) {
@@ -99,14 +106,13 @@ function takeOverSession() {
 }
 
 /** Ends the session in this tab only, if there is one. Returns the element for error messages. */
-function showLogin(message) {
+function showLogin(message, usedToken = Boolean(token.get())) {
   clearTimeout(loginTimer);
-  const usedToken = Boolean(token.get());
   page?.abort();
   stopUploads();
   token.clear();
   keySession.clear();
-  const error = h("p", { class: "error", role: "alert" }, message ?? "");
+  const error = h("p", { class: "error", role: "alert" }, formatCommands(message ?? ""));
   const input = (name, type, autocomplete) => h("input", { name, type, autocomplete, required: true, autocapitalize: "off", spellcheck: "false" });
   const form = (action, fields, hint) => {
     const onsubmit = async (event) => {
@@ -157,11 +163,20 @@ function frame() {
       h("a", { href: "#/", class: "brand" }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "Mews"),
       navigation,
       button("Sign out", signOutAllTabs, { class: "quiet" })),
-    main);
+    h("div", { class: "page" }, silenceNotice, main));
+}
+
+/** People type addresses, in which a `%` need not begin an escape. */
+function decodePart(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
 }
 
 /** The parts of the URL's fragment: `#/files/ID/a%2Fb` has three. */
-const route = () => location.hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
+const route = () => location.hash.replace(/^#\/?/, "").split("/").map(decodePart);
 
 async function open() {
   page?.abort();
@@ -182,14 +197,18 @@ async function open() {
     path,
     signal: own.signal,
     setTitle: (text) => (document.title = `${text} – Mews`),
-    live: (seconds, load, view) => live(own.signal, seconds, load, view),
+    live: (seconds, load, view) => showLive(own.signal, seconds, load, view),
     refresh: open,
   };
   if (title) context.setTitle(title);
-  const focused = nameOf(main.contains(document.activeElement) ? document.activeElement : null);
+  const focused = nameElement(main.contains(document.activeElement) ? document.activeElement : null);
   main.setAttribute("aria-busy", "true");
   try {
-    const module = await load();
+    const [module] = await Promise.all([load(), loadScope()]);
+    for (const each of navigation.children) {
+      const { needs } = pages[each.dataset.page];
+      each.hidden = Boolean(needs) && !permits(needs);
+    }
     const content = await module.show(context);
     if (own.signal.aborted) return;
     main.replaceChildren(...[content].flat(Infinity).filter(Boolean));
@@ -203,51 +222,6 @@ async function open() {
   } finally {
     if (!own.signal.aborted) main.removeAttribute("aria-busy");
   }
-}
-
-const nameOf = (element) => element && (element.getAttribute("aria-label") ?? element.textContent);
-
-/** After new content has replaced the focused element: focuses the one with the same name, or else the content. */
-function refocus(content, name) {
-  if (document.activeElement !== document.body) return;
-  const same = name && Array.from(content.querySelectorAll("a, button, input, select, summary")).find((element) => nameOf(element) === name);
-  (same || main).focus({ preventScroll: true });
-}
-
-/** An element with data that is loaded again while the page is visible. It changes only if the data has. */
-async function live(signal, seconds, load, view) {
-  const element = h("div", { class: "live" });
-  let last = null;
-  const update = async () => {
-    const data = await load({ signal });
-    const text = JSON.stringify(data);
-    if (text === last) return;
-    last = text;
-    const focused = element.contains(document.activeElement) ? nameOf(document.activeElement) : null;
-    const unfolded = Array.from(element.querySelectorAll("details[open] > summary"), nameOf);
-    element.replaceChildren(...[view(data)].flat(Infinity).filter(Boolean));
-    for (const summary of element.querySelectorAll("summary")) summary.parentElement.open = unfolded.includes(nameOf(summary));
-    if (focused) refocus(element, focused);
-  };
-  await update();
-  if (signal.aborted) return element;
-  let isUpdating = false;
-  const timer = setInterval(() => {
-    if (isUpdating || document.hidden || document.querySelector("dialog[open]")) return;
-    isUpdating = true;
-    update().finally(() => (isUpdating = false)).then(
-      () => element.classList.remove("stale"),
-      (error) => {
-        if (signal.aborted) return;
-        // The page keeps what it knows, and says that it may be old.
-        if (!element.classList.contains("stale")) toast(error.message, "bad");
-        element.classList.add("stale");
-        if (error.isSignedOut) open();
-      },
-    );
-  }, seconds * 1000);
-  signal.addEventListener("abort", () => clearInterval(timer));
-  return element;
 }
 
 function start() {
@@ -283,7 +257,7 @@ async function begin() {
       await signIn(given);
       keySession.clear();
     } catch (error) {
-      return showLogin(error.message);
+      return showLogin(error.isSignedOut ? USED_LINK : error.message, true);
     }
   }
   isSignedIn() ? start() : takeOverSession();

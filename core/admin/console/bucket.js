@@ -1,17 +1,16 @@
 // The settings of a bucket.
 
-import { elements, endpoints, post, s3, text, xml } from "./api.js";
+import { endpoints, permits, post } from "./api.js";
 import { audience, bucketName, loadBucket } from "./buckets.js";
 import { addRule, editBucket, editDocument, readDocument, removeRule, requireUnchanged } from "./editing.js";
-import { bytes, count, parseOrigin, time } from "./format.js";
+import { bytes, count, parseOrigin, splitList, time } from "./format.js";
 import { addGrant, grantButtons } from "./grants.js";
 import { deleteAllVersions } from "./operations.js";
+import { buildPrefixCheck } from "./prefixes.js";
 import { buildQuotaForm, describeLimits, hasQuota, showUsage } from "./quota.js";
 import { ruleSettings } from "./rules.js";
 import { badge, button, checkbox, confirm, confirmWork, dialog, field, h, link, section, setting, table, toast } from "./ui.js";
 import { announceDeletion, describeWayBack, undoDeletions } from "./undo.js";
-
-const lines = (value) => value.split("\n").map((line) => line.trim()).filter(Boolean);
 
 /** Prefixes may contain commas, and begin or end with a space. */
 const prefixLines = (value) => value.split(/\r?\n/).filter(Boolean);
@@ -48,35 +47,49 @@ function edit(context, bucket, title, body, changes, action = "Save") {
   });
 }
 
+/** The label of a button that changes the bucket, if the token may do that. */
+const offerUpdate = (label) => permits("UpdateBucket") && label;
+
 function keys(context, bucket) {
   const columns = [
     { label: "Access key", main: true, cell: ({ name, accessKeyId }) => [name, " ", h("code", {}, accessKeyId)] },
     { label: "Permissions", cell: (key) => h("span", { class: "row" }, grantButtons(context, key, bucket, key)) },
   ];
-  const add = () => addGrant(context, { bucketId: bucket.id });
-  return section("Access keys", table(columns, bucket.keys, { empty: "No access keys have access to this bucket yet." }), button("Grant access", add));
+  const add = () => addGrant(context, { bucket });
+  return section("Access keys", table(columns, bucket.keys, { empty: "No access keys have access to this bucket yet." }),
+    permits("AllowBucketKey") && button("Grant access", add));
+}
+
+function editPublicAccess(context, bucket) {
+  const stored = bucket.publicRead;
+  const others = bucket.publicAccess.openings.filter(({ setting }) => setting !== "prefixes").map(({ text }) => text);
+  const [literalBox, checkPrefixes] = buildPrefixCheck();
+  const body = [
+    checkbox("Allow anyone to read objects without a key", "enabled", stored.enabled),
+    field("Limit to these prefixes", h("textarea", { name: "prefixes", rows: 3, value: stored.prefixes.join("\n") }), "One per line. Leave empty for all objects."),
+    others.length > 0 && h("p", { class: "warning" }, `Regardless of the setting above, ${others.join("; ")}.`),
+    checkbox("Close all public access instead (prefixes, policy, ACLs and website)", "close"),
+    literalBox,
+  ];
+  return edit(context, bucket, "Public access", body, (values) => {
+    if (values.close) return { closePublicAccess: true };
+    const prefixes = prefixLines(values.prefixes);
+    const added = prefixes.filter((prefix) => !stored.prefixes.includes(prefix));
+    if (!values.enabled && added.length > 0) throw new Error("To publish these prefixes, also tick “Allow anyone to read objects without a key”.");
+    checkPrefixes(bucketName(bucket), added);
+    return { publicRead: { enabled: Boolean(values.enabled), prefixes: values.enabled ? prefixes : [] } };
+  });
 }
 
 function publicAccess(context, bucket) {
-  const { enabled, prefixes } = bucket.publicRead;
   const { openings, objectAcls } = bucket.publicAccess;
-  const others = openings.filter(({ setting }) => setting !== "prefixes").map(({ text }) => text);
-  const body = [
-    checkbox("Allow anyone to read objects without a key", "enabled", enabled),
-    field("Limit to these prefixes", h("textarea", { name: "prefixes", rows: 3, value: prefixes.join("\n") }), "One per line. Leave empty for all objects."),
-    others.length > 0 && h("p", { class: "warning" }, `Regardless of the setting above, ${others.join("; ")}.`),
-    checkbox("Close all public access instead (prefixes, policy, ACLs and website)", "close"),
-  ];
-  const changes = ({ enabled, prefixes, close }) =>
-    (close ? { closePublicAccess: true } : { publicRead: { enabled: !!enabled, prefixes: enabled ? prefixLines(prefixes) : [] } });
   const notes = [...openings.map(({ text }) => text), ...(objectAcls ? ["objects with their own public ACL are readable"] : [])];
   const state = [audience(bucket), notes.length > 0 && h("ul", {}, notes.map((text) => h("li", {}, text)))];
-  return setting("Public access", state, "Change", () => edit(context, bucket, "Public access", body, changes));
+  return setting("Public access", state, offerUpdate("Change"), () => editPublicAccess(context, bucket));
 }
 
-function website(context, bucket, endpoints) {
+function editWebsite(context, bucket) {
   const config = bucket.websiteConfig;
-  const url = bucket.globalAliases[0] && endpoints.website(bucket.globalAliases[0]);
   const body = [
     checkbox("Serve the objects as a website", "enabled", bucket.websiteAccess),
     h("p", { class: "warning" }, "Anyone will be able to read all objects in this bucket."),
@@ -86,14 +99,29 @@ function website(context, bucket, endpoints) {
   const changes = ({ enabled, index, error }) => ({
     websiteAccess: enabled ? { enabled: true, indexDocument: index.trim(), errorDocument: error.trim() || null } : { enabled: false },
   });
-  const state = bucket.websiteAccess ? [badge("on", "good"), " ", url ? link(url, url, { target: "_blank", rel: "noreferrer" }) : "This node has no website port configured."] : "Off";
-  return setting("Website", state, "Change", () => edit(context, bucket, "Website", body, changes));
+  return edit(context, bucket, "Website", body, changes);
+}
+
+function website(context, bucket, endpoints) {
+  const url = bucket.globalAliases[0] && endpoints.website(bucket.globalAliases[0]);
+  const address = url ? link(url, url, { target: "_blank", rel: "noreferrer" }) : "This node has no website port configured.";
+  const redirect = bucket.websiteConfig?.redirectAllRequestsTo;
+  if (redirect) {
+    const text = `Redirects all requests to ${redirect.HostName}, and serves no objects.`;
+    const turnOff = () => edit(context, bucket, "Remove the redirect", h("p", {}, text), () => ({ websiteAccess: { enabled: false } }), "Remove");
+    return setting("Website", [text, " ", address], offerUpdate("Remove"), turnOff);
+  }
+  const state = bucket.websiteAccess ? [badge("on", "good"), " ", address] : "Off";
+  return setting("Website", state, offerUpdate("Change"), () => editWebsite(context, bucket));
 }
 
 function quotas(context, bucket) {
-  const { fields, readChange } = buildQuotaForm(bucket.quotas);
+  const change = () => {
+    const { fields, readChange } = buildQuotaForm(bucket.quotas);
+    return edit(context, bucket, "Quota", fields, readChange);
+  };
   const state = hasQuota(bucket.quotas) ? [`Limit: ${describeLimits(bucket.quotas)}`, showUsage(bucket, bucket.quotas)] : `${bytes(bucket.bytes)}, no limit`;
-  return setting("Quota", state, "Change", () => edit(context, bucket, "Quota", fields, readChange));
+  return setting("Quota", state, offerUpdate("Change"), change);
 }
 
 function versioning(context, bucket) {
@@ -104,7 +132,7 @@ function versioning(context, bucket) {
   const change = () => edit(context, bucket, isOn ? "Suspend versioning" : "Enable versioning", h("p", {}, text),
     () => ({ versioning: isOn ? "Suspended" : "Enabled" }), isOn ? "Suspend" : "Enable");
   const state = [isOn ? badge("on", "good") : bucket.versioning === "Suspended" ? "Suspended" : "Off", bucket.objectLock && ", with object lock"];
-  return setting("Versioning", state, bucket.objectLock ? null : isOn ? "Suspend" : "Enable", change);
+  return setting("Versioning", state, !bucket.objectLock && offerUpdate(isOn ? "Suspend" : "Enable"), change);
 }
 
 /** The node serves the list that `mews bucket cors` uses. */
@@ -113,6 +141,8 @@ async function fetchExposedHeaders() {
   if (!response.ok) throw new Error(`The node responded with status ${response.status}. Reload the page.`);
   return (await response.text()).split(",");
 }
+
+const CORS_METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
 const identifyCorsRule = (rule) => JSON.stringify([rule.AllowedOrigin, rule.AllowedMethod, rule.AllowedHeader, rule.ExposeHeader]);
 
@@ -127,47 +157,24 @@ function cors(context, bucket) {
   const save = (change) => editBucket(bucket.id, ({ corsRules }) => ({ corsRules: change(corsRules ?? []) })).then(() => context.refresh());
   const rule = (rule) => h("li", {},
     `${rule.AllowedOrigin.join(", ")}: ${rule.AllowedMethod.join(", ")} `,
-    button("Remove", () => save((all) => removeRule(all, rule)), { class: "small", "aria-label": `Remove the rule for ${rule.AllowedOrigin.join(", ")}` }));
-  const body = [
-    field("Origins", h("textarea", { name: "origins", rows: 2 }), "One per line, such as https://www.example.org. Use * to allow any origin."),
-    h("fieldset", {}, h("legend", {}, "Methods"), ["GET", "HEAD", "PUT", "POST", "DELETE"].map((method) => checkbox(method, method, method === "GET"))),
-    field("Request headers", input("headers", "*")),
-  ];
+    permits("UpdateBucket") && button("Remove", () => save((all) => removeRule(all, rule)), { class: "small", "aria-label": `Remove the rule for ${rule.AllowedOrigin.join(", ")}` }));
   const add = () => dialog({
     title: "Add a CORS rule",
     action: "Add",
-    body,
+    body: [
+      field("Origins", h("textarea", { name: "origins", rows: 2 }), "Such as https://www.example.org, separated by commas or line breaks. Use * to allow any origin."),
+      h("fieldset", {}, h("legend", {}, "Methods"), CORS_METHODS.map((method) => checkbox(method, method, method === "GET"))),
+      field("Request headers", input("headers", "*"), "Separated by commas. Use * to allow any header."),
+    ],
     submit: async (values) => {
-      const methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].filter((method) => values[method]);
-      const added = { AllowedOrigin: lines(values.origins).map(parseOrigin), AllowedMethod: methods, AllowedHeader: lines(values.headers), ExposeHeader: await fetchExposedHeaders() };
+      const origins = splitList(values.origins).map(parseOrigin);
+      const methods = CORS_METHODS.filter((method) => values[method]);
+      if (origins.length === 0 || methods.length === 0) throw new Error("Enter an origin and choose at least one method.");
+      const added = { AllowedOrigin: origins, AllowedMethod: methods, AllowedHeader: splitList(values.headers), ExposeHeader: await fetchExposedHeaders() };
       return save((all) => addCorsRule(all, added));
     },
   });
-  return setting("CORS", rules.length ? h("ul", {}, rules.map(rule)) : "No CORS rules. Scripts on other websites cannot access this bucket.", "Add a rule", add);
-}
-
-const after = (effect, field) => (text(effect, field) ? `after ${count(Number(text(effect, field)), "day")}` : "on a set date");
-
-/** A rule for old versions has an age, a number of versions to keep, or both. */
-function oldVersionsText(effect) {
-  const kept = text(effect, "NewerNoncurrentVersions");
-  return [text(effect, "NoncurrentDays") && after(effect, "NoncurrentDays"), kept && `except the newest ${kept}`].filter(Boolean).join(", ");
-}
-
-/** A lifecycle rule in words. */
-function ruleText(rule) {
-  const days = (field) => rule.getElementsByTagName(field)[0];
-  const below = text(rule, "Prefix") ? ` below ${text(rule, "Prefix")}` : "";
-  const objects = below ? `objects${below}` : "all objects";
-  const markers = text(rule, "ExpiredObjectDeleteMarker");
-  const effects = [
-    days("Expiration") && !markers && `delete ${objects} ${after(days("Expiration"), "Days")}`,
-    days("NoncurrentVersionExpiration") && `delete old versions${below} ${oldVersionsText(days("NoncurrentVersionExpiration"))}`,
-    markers && `${markers === "true" ? "remove" : "keep"} expired delete markers${below}`,
-    days("AbortIncompleteMultipartUpload") && `abort incomplete uploads ${after(days("AbortIncompleteMultipartUpload"), "DaysAfterInitiation")}`,
-  ];
-  const state = text(rule, "Status") === "Enabled" ? "" : " (disabled)";
-  return effects.filter(Boolean).join("; ") + state;
+  return setting("CORS", rules.length ? h("ul", {}, rules.map(rule)) : "No CORS rules. Scripts on other websites cannot access this bucket.", offerUpdate("Add a rule"), add);
 }
 
 /** The bucket policy as JSON. Its owner can always change it, even if it denies everything else. */
@@ -182,64 +189,21 @@ function policy(context, bucket) {
     const done = await dialog({ title: "Bucket policy", action: "Save", isWide: true, body: field("Policy in AWS JSON format", editor, "Leave empty for no policy."), submit });
     if (done) context.refresh();
   };
-  return setting("Policy", bucket.policy ? `A policy is set (${bucket.policy}).` : "None", "Change", change);
-}
-
-async function lifecycle(context, bucket) {
-  // Rules can say more than this page shows. So it changes the document, and keeps the other rules as they are.
-  const current = bucket.lifecycleRules ? (await s3("GET", bucket.id, { lifecycle: "" }, context)).responseXML : null;
-  const rules = elements(current, "Rule");
-  const save = async (change) => {
-    await editDocument(bucket.id, "lifecycle", (present) => {
-      const all = change(elements(present, "Rule"));
-      return all.length > 0 ? xml("LifecycleConfiguration", all) : null;
-    });
-    context.refresh();
-  };
-  const item = (rule) => h("li", {}, ruleText(rule), " ",
-    button("Remove", () => save((all) => removeRule(all, rule)), { class: "small", "aria-label": `Remove the rule: ${ruleText(rule)}` }));
-  const whole = { inputmode: "numeric", pattern: "[0-9]*" };
-  const add = () => dialog({
-    title: "Add a lifecycle rule",
-    action: "Add",
-    body: [
-      h("p", {}, "The rule also applies to existing objects and versions. Any that are old enough will be deleted within a day."),
-      h("p", {}, describeWayBack(bucket.undoReach), bucket.undoReach && " Remove the rule before you undo. Old versions cannot be restored."),
-      field("Prefix", input("prefix"), "Leave empty for all objects."),
-      field("Delete objects after (days)", input("days", "", whole)),
-      field("Delete old versions after (days)", input("versions", "", whole)),
-      field("Abort incomplete uploads after (days)", input("uploads", "", whole)),
-    ],
-    submit: ({ prefix, days, versions, uploads }) => {
-      if ([days, versions, uploads].some((text) => text && !/^[1-9]\d*$/.test(text.trim()))) throw new Error("Enter a whole number of days.");
-      const effects = [
-        days && xml("Expiration", [xml("Days", days)]),
-        // An expiry in days removes delete markers too, and excludes this element.
-        versions && !days && xml("Expiration", [xml("ExpiredObjectDeleteMarker", "true")]),
-        versions && xml("NoncurrentVersionExpiration", [xml("NoncurrentDays", versions)]),
-        uploads && xml("AbortIncompleteMultipartUpload", [xml("DaysAfterInitiation", uploads)]),
-      ].filter(Boolean);
-      if (effects.length === 0) throw new Error("Enter a number of days in at least one field.");
-      const filter = xml("Filter", prefix ? [xml("Prefix", prefix)] : []);
-      const added = xml("Rule", [xml("ID", `console-${Date.now()}`), filter, xml("Status", "Enabled"), ...effects]);
-      return save((all) => addRule(all, added, (rule) => text(rule, "ID")));
-    },
-  });
-  return setting("Lifecycle", rules.length ? h("ul", {}, rules.map(item)) : "No lifecycle rules. Objects are kept until they are deleted.", "Add a rule", add);
+  return setting("Policy", bucket.policy ? `A policy is set (${bucket.policy}).` : "None", permits("*") && "Change", change);
 }
 
 function aliases(context, bucket) {
   const remove = (name) => post("RemoveBucketAlias", { bucketId: bucket.id, globalAlias: name }).then(context.refresh);
   const local = bucket.keys.flatMap(({ name, bucketLocalAliases }) => bucketLocalAliases.map((alias) => h("li", {}, `${alias} (only for ${name})`)));
   const list = bucket.globalAliases.map((name) => h("li", {}, name, " ",
-    bucket.globalAliases.length + local.length > 1 && button("Remove", () => remove(name), { class: "small", "aria-label": `Remove ${name}` })));
+    bucket.globalAliases.length + local.length > 1 && permits("RemoveBucketAlias") && button("Remove", () => remove(name), { class: "small", "aria-label": `Remove ${name}` })));
   const add = () => dialog({
     title: "Add a name",
     action: "Add",
     body: field("Name", input("name"), "Clients can access the bucket under any of its names."),
     submit: ({ name }) => post("AddBucketAlias", { bucketId: bucket.id, globalAlias: name.trim() }).then(context.refresh),
   });
-  return setting("Names", h("ul", {}, list, local), "Add a name", add);
+  return setting("Names", h("ul", {}, list, local), permits("AddBucketAlias") && "Add a name", add);
 }
 
 function uploads(context, bucket) {
@@ -255,7 +219,7 @@ function uploads(context, bucket) {
     },
   });
   const state = open ? `${count(open, "upload")}, ${bytes(bucket.unfinishedMultipartUploadBytes)}` : "None";
-  return setting("Incomplete uploads", state, open ? "Abort" : null, clean);
+  return setting("Incomplete uploads", state, open > 0 && permits("CleanupIncompleteUploads") && "Abort", clean);
 }
 
 function emptySetting(context, bucket) {
@@ -270,7 +234,7 @@ function emptySetting(context, bucket) {
   const versions = bucket.versioning && bucket.undoReach ? " Their old versions cannot be restored." : "";
   const text = `All objects and all their versions will be deleted, and incomplete uploads will be aborted. ${bucket.objectLock ? "Locked versions are kept, along with the current version of those objects. " : ""}${describeWayBack(bucket.undoReach)}${versions}`;
   const ask = () => confirmWork({ title: `Empty the bucket ${name}`, text, action: "Empty", name, work }).then(() => hasBegun && context.refresh());
-  return setting("Empty the bucket", "Deletes all objects, old versions and incomplete uploads.", "Empty", ask);
+  return setting("Empty the bucket", "Deletes all objects, old versions and incomplete uploads.", permits("CleanupIncompleteUploads", "ReadObjects", "WriteObjects") && "Empty", ask);
 }
 
 function undoSetting(context, bucket) {
@@ -278,7 +242,7 @@ function undoSetting(context, bucket) {
     if (await undoDeletions(bucket.id, bucketName(bucket))) context.refresh();
   };
   const { since, hasTrash } = bucket.undoReach;
-  return setting("Undo deletions", `Objects that were deleted or overwritten since ${time(since)} can be restored${hasTrash ? "" : " if they were more than a day old"}.`, "Undo", undo);
+  return setting("Undo deletions", `Objects that were deleted or overwritten since ${time(since)} can be restored${hasTrash ? "" : " if they were more than a day old"}.`, permits("UndoDeletions") && "Undo", undo);
 }
 
 function remove(bucket) {
@@ -290,19 +254,19 @@ function remove(bucket) {
   };
   const ask = () => confirm({ title: `Delete the bucket ${name}`, text: "Only an empty bucket can be deleted. Its settings and names will be lost.", action: "Delete", name, submit });
   const state = bucket.objects ? `The bucket contains ${count(bucket.objects, "object")}. Empty it first.` : bucket.versioning ? "The bucket has no current objects. If it contains old versions, empty it first." : "The bucket is empty.";
-  return setting("Delete the bucket", state, "Delete", ask);
+  return setting("Delete the bucket", state, permits("DeleteBucket") && "Delete", ask);
 }
 
 export async function show(context) {
   const [bucket, reach] = await Promise.all([loadBucket(context.path[0], context), endpoints(context)]);
   const name = bucketName(bucket);
   context.setTitle(name);
-  const [retention, ...rules] = await ruleSettings(context, bucket);
+  const [retention, lifecycle, ...rules] = await ruleSettings(context, bucket);
   const group = (title, kind, note, ...settings) => section(title, note && h("p", { class: "hint" }, note), h("div", { class: `settings ${kind}` }, settings));
   return [
     h("div", { class: "heading" },
       h("h1", {}, link("Buckets", "#/buckets"), " / ", name),
-      link("Files", `#/files/${bucket.id}`, { class: "button" })),
+      permits("ReadObjects") && link("Files", `#/files/${bucket.id}`, { class: "button" })),
     h("p", { class: "hint" }, `${count(bucket.objects, "object")}, ${bytes(bucket.bytes)}. Created ${time(bucket.created)}. ID `, h("code", {}, bucket.id)),
     keys(context, bucket),
     bucket.undoReach && group("Recovery", "", null, undoSetting(context, bucket)),
@@ -310,6 +274,6 @@ export async function show(context) {
     group("Anonymous access", "apart warning", "These settings can make the bucket public.",
       publicAccess(context, bucket), website(context, bucket, reach), policy(context, bucket)),
     group("Dangerous settings", "apart bad", "These settings delete data or lock it permanently.",
-      retention, await lifecycle(context, bucket).catch((error) => setting("Lifecycle", error.message)), uploads(context, bucket), emptySetting(context, bucket), remove(bucket)),
+      retention, lifecycle, uploads(context, bucket), emptySetting(context, bucket), remove(bucket)),
   ];
 }

@@ -1,6 +1,6 @@
 // The list of buckets.
 
-import { describeKey, endpoints, get, getAll, keySession, post, readSetting, s3, text } from "./api.js";
+import { describeKey, endpoints, get, getAll, keySession, permits, post, readSetting, s3, text } from "./api.js";
 import { describeGrants, number } from "./format.js";
 import { hasQuota, showKeyQuota, showUsage } from "./quota.js";
 import { badge, button, checkbox, copyable, dialog, field, h, link, section, select, setting, table, toast } from "./ui.js";
@@ -30,7 +30,8 @@ export async function loadBucket(id, options) {
 
 /** Whether to offer actions that `read` or `write` this key. The node decides. */
 export function isGranted({ grants }, permission, key) {
-  return !grants || grants.permissions[permission] || grants.prefixes.some((grant) => grant[permission] && key.startsWith(grant.prefix));
+  if (!grants) return permits(permission === "write" ? "WriteObjects" : "ReadObjects");
+  return grants.permissions[permission] || grants.prefixes.some((grant) => grant[permission] && key.startsWith(grant.prefix));
 }
 
 /** Who can read a bucket without an access key. */
@@ -107,7 +108,7 @@ export async function show(context) {
   if (keySession.get()) return showOwn(context);
   const load = (options) => getAll("ListBucketsInfo", options);
   const columns = [
-    { label: "Name", main: true, cell: (bucket) => link(bucketName(bucket), `#/files/${bucket.id}`) },
+    { label: "Name", main: true, cell: (bucket) => link(bucketName(bucket), `#/${permits("ReadObjects") ? "files" : "bucket"}/${bucket.id}`) },
     { label: "Objects", number: true, cell: (bucket) => number(bucket.objects) },
     { label: "Size", number: true, cell: (bucket) => showUsage(bucket, bucket.quotas) },
     { label: "Access", cell: audience },
@@ -119,7 +120,7 @@ export async function show(context) {
     return table(columns, rows, { empty: "No buckets yet. Create one to store files." });
   };
   return [
-    h("div", { class: "heading" }, h("h1", {}, "Buckets"), button("Create a bucket", () => create(context), { class: "primary" })),
+    h("div", { class: "heading" }, h("h1", {}, "Buckets"), permits("CreateBucket") && button("Create a bucket", () => create(context), { class: "primary" })),
     await context.live(30, load, view),
   ];
 }

@@ -1,11 +1,13 @@
 // The objects of a bucket, as files in folders.
 
-import { download, keySession, objectLink, s3, saveUrl } from "./api.js";
+import { download, keySession, objectLink, permits, saveUrl } from "./api.js";
 import { bucketName, isGranted, loadBucket } from "./buckets.js";
-import { baseName, bytes, count, crc32, folders, number, sorted, time } from "./format.js";
+import { acceptDrops } from "./drop.js";
+import { baseName, bytes, checkPath, count, folders, number, sorted, time } from "./format.js";
 import { drawIcon, guessKind } from "./icons.js";
 import { openObject } from "./object.js";
-import { archiveEntries, deleteEntries, folderEntry, listPages, restoreEntries } from "./operations.js";
+import { archiveEntries, createFolder, deleteEntries, folderEntry, listPages } from "./operations.js";
+import { restoreEntries } from "./restore.js";
 import { badge, button, checkbox, confirmWork, dialog, failed, field, h, link, showWork, toast } from "./ui.js";
 import { announceDeletion, describeWayBack, undoDeletions } from "./undo.js";
 import { upload } from "./upload.js";
@@ -21,15 +23,36 @@ const THUMBNAIL_MAX = 20 * 1024 * 1024;
 
 const VIEW = "mews-view";
 
+/** The bucket in which “Show deleted” is on. It stays on from one folder to the next. */
+let bucketWithDeleted = null;
+
 const folderUrl = (bucket, prefix) => `#/files/${bucket}${prefix ? `/${encodeURIComponent(prefix)}` : ""}`;
 
 /** Names from macOS have decomposed accents, unlike typed text. */
 const foldName = (name) => name.normalize().toLowerCase();
 
+/** Returns a function that tells, for ascending folders, whether each has only deleted files. */
+function findDeletedFolders(bucket, prefix, signal) {
+  const pages = listPages(bucket, { prefix, delimiter: "/", signal });
+  const present = new Set();
+  let [last, hasMore] = ["", true];
+  return async (folder) => {
+    while (hasMore && last < folder) {
+      const { value } = await pages.next();
+      hasMore = value.hasMore;
+      for (const { key, isFolder } of value.entries) {
+        if (isFolder) present.add(key);
+        if (key > last) last = key;
+      }
+    }
+    return !present.has(folder);
+  };
+}
+
 /** The pages of a folder's keys that begin with `start`. An access key that may not list them sees the ways to its own prefixes. */
 async function* listFolder({ bucket, prefix, deleted }, start, signal) {
   let listed = [start];
-  if (!isGranted(bucket, "read", start)) {
+  if (bucket.grants && !isGranted(bucket, "read", start)) {
     const below = bucket.grants.prefixes.filter((grant) => grant.prefix.startsWith(start));
     const readable = below.filter((grant) => grant.read && !grant.prefix.includes("/", start.length)).map((grant) => grant.prefix);
     listed = readable.filter((each) => !readable.some((other) => other !== each && each.startsWith(other)));
@@ -37,43 +60,29 @@ async function* listFolder({ bucket, prefix, deleted }, start, signal) {
     yield { entries: [...new Set(ways)].map(folderEntry), hasMore: false };
   }
   for (const each of listed) {
+    const isDeletedFolder = deleted && findDeletedFolders(bucket.id, each, signal);
     for await (const { entries, hasMore } of listPages(bucket.id, { prefix: each, delimiter: "/", versions: deleted, signal })) {
-      yield { entries: entries.filter(({ key, isFolder, isLatest }) => key !== prefix && (isFolder || isLatest)), hasMore };
+      for (const entry of deleted ? entries.filter(({ isFolder }) => isFolder) : []) entry.isDeleted = await isDeletedFolder(entry.key);
+      // The key of the folder itself is only a marker, unless it has data.
+      const isShown = ({ key, size, isFolder, isLatest }) => (key !== prefix || size > 0) && (isFolder || isLatest);
+      yield { entries: entries.filter(isShown), hasMore };
     }
   }
 }
 
-/** The files of a drop, with their paths inside dropped folders. */
-async function dropped(items) {
-  const files = [];
-  const walk = async (entry, path) => {
-    if (entry.isFile) {
-      const file = await new Promise((resolve, reject) => entry.file(resolve, reject));
-      files.push([path + entry.name, file]);
-    } else {
-      const reader = entry.createReader();
-      for (;;) {
-        const entries = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
-        if (entries.length === 0) break;
-        for (const each of entries) await walk(each, `${path}${entry.name}/`);
-      }
-    }
-  };
-  const entries = Array.from(items, (item) => item.webkitGetAsEntry()).filter(Boolean);
-  for (const entry of entries) await walk(entry, "");
-  return files;
-}
-
 class Folder {
   constructor(context, bucket, prefix) {
-    Object.assign(this, { context, bucket, prefix, entries: [], hasMore: false, search: "", deleted: false, sort: ["name", false], selected: new Set() });
-    Object.assign(this, { limit: LOADED, first: 0, isGrid: localStorage.getItem(VIEW) === "grid", mayWrite: isGranted(bucket, "write", prefix) });
+    Object.assign(this, { context, bucket, prefix, entries: [], hasMore: false, search: "", deleted: bucketWithDeleted === bucket.id, sort: ["name", false], selected: new Set() });
+    Object.assign(this, { limit: LOADED, first: 0, deselected: 0, isGrid: localStorage.getItem(VIEW) === "grid", mayWrite: isGranted(bucket, "write", prefix) });
     // `entries` has the matches of the search among these two maps: the folder's first entries, and those of `searchByPrefix`.
     Object.assign(this, { loaded: new Map(), prefixMatches: new Map(), hasAllPrefixMatches: false });
     this.body = h("div", { class: "files", "aria-live": "off" });
     this.selection = h("div", { class: "selection row" });
     this.thumbnails = new IntersectionObserver((all) => all.filter(({ isIntersecting }) => isIntersecting).forEach(({ target }) => this.loadThumbnail(target)));
     context.signal.addEventListener("abort", () => this.thumbnails.disconnect());
+    // An upload may have begun on an earlier visit to the folder.
+    const onstored = ({ detail }) => detail.bucket === bucket.id && detail.key.startsWith(prefix) && this.stored();
+    addEventListener("stored", onstored, { signal: context.signal });
   }
 
   /** Lists the folder up to the limit. With `onfirst`, the first page is shown while the others load. */
@@ -135,7 +144,10 @@ class Folder {
     const wanted = foldName(this.search);
     const matches = new Map([...[...this.loaded].filter(([, { name }]) => foldName(name).includes(wanted)), ...this.prefixMatches]);
     this.entries = sorted([...matches.values()], ...this.sort);
-    this.selected = new Set([...this.selected].filter((key) => matches.has(key)));
+    // No action may reach a file that is out of sight.
+    const kept = new Set([...this.selected].filter((key) => matches.has(key)));
+    this.deselected = this.search ? this.deselected + this.selected.size - kept.size : 0;
+    this.selected = kept;
     this.draw();
   }
 
@@ -154,14 +166,23 @@ class Folder {
   };
 
   add(files) {
-    upload(this.bucket.id, files.map(([path, file]) => [this.prefix + path, file]), this.stored);
+    upload({ id: this.bucket.id, name: bucketName(this.bucket) }, files.map(([path, file]) => [this.prefix + path, file]));
+  }
+
+  async addDropped({ files, emptyFolders }) {
+    if (files.length > 0) this.add(files);
+    if (emptyFolders.length === 0) return;
+    for (const path of emptyFolders) await createFolder(this.bucket.id, this.prefix + path);
+    toast(`${count(emptyFolders.length, "empty folder")} added.`);
+    this.stored();
   }
 
   async newFolder() {
     const body = field("Name", h("input", { name: "name", autocomplete: "off" }));
     const submit = async ({ name }) => {
       if (!name.trim() || name.includes("/")) throw new Error("Enter a name without a slash.");
-      await s3("PUT", this.bucket.id, { key: `${this.prefix}${name.trim()}/` }, { body: "", headers: { "x-amz-checksum-crc32": crc32([]) } });
+      checkPath(name.trim());
+      if (!(await createFolder(this.bucket.id, `${this.prefix}${name.trim()}/`))) throw new Error("A folder with this name already exists.");
     };
     if (await dialog({ title: "Create a folder", body, action: "Create", submit })) this.reload();
   }
@@ -195,16 +216,16 @@ class Folder {
     const work = async (progress) => {
       hasBegun = true;
       const deleted = await deleteEntries(this.bucket.id, chosen, progress);
-      const prefix = chosen.length === 1 ? chosen[0].key : this.prefix;
-      announceDeletion(`${count(deleted, "object")} deleted.`, this.bucket, { name: bucketName(this.bucket), prefix, refresh: this.reload });
+      const [{ key, isFolder }] = chosen;
+      const scope = chosen.length > 1 ? { prefix: this.prefix } : { [isFolder ? "prefix" : "key"]: key };
+      announceDeletion(`${count(deleted, "object")} deleted.`, this.bucket, { name: bucketName(this.bucket), ...scope, refresh: this.reload });
     };
     await confirmWork({ title: `Delete ${what}?`, text: inFolders + kept, action: "Delete", work });
     if (hasBegun) this.reload();
   }
 
   async restore() {
-    const restored = await showWork("Restoring", (progress) => restoreEntries(this.bucket.id, this.chosen, progress)).finally(this.reload);
-    toast(restored ? `${count(restored, "object")} restored.` : "The selection contains no deleted objects to restore.", restored ? "good" : "warning");
+    await restoreEntries(this.bucket.id, this.chosen).finally(this.reload);
   }
 
   async undo() {
@@ -213,6 +234,7 @@ class Folder {
   }
 
   toggle(keys, isOn) {
+    this.deselected = 0;
     for (const key of keys) isOn ? this.selected.add(key) : this.selected.delete(key);
     this.drawSelection();
   }
@@ -328,7 +350,9 @@ class Folder {
       h("thead", {}, h("tr", {}, h("th", { class: "select" }, this.all), this.heading("Name", "name"), this.heading("Size", "size", "number"), this.heading("Modified", "modified", "time"))),
       h("tbody", {}, shown.map((entry) => this.row(entry)))))];
     const content = entries.length === 0 ? [h("p", { class: "empty" }, this.describeEmpty())] : [...(this.isGrid ? grid() : table()), this.pager()];
-    this.body.replaceChildren(...[this.coverage(), ...content, this.selection].filter(Boolean));
+    const deselection = this.deselected > 0 &&
+      h("p", { class: "warning", role: "status" }, `The search has hidden and deselected ${count(this.deselected, "entry", "entries")}.`);
+    this.body.replaceChildren(...[this.coverage(), deselection, ...content, this.selection].filter(Boolean));
     this.drawSelection();
     if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
   }
@@ -345,11 +369,12 @@ class Folder {
     const [files, folder] = [pick({ id: "pick-files" }), pick({ webkitdirectory: true })];
     const search = h("input", { type: "search", placeholder: "Name contains…", "aria-label": "Search in this folder", autocomplete: "off" });
     search.addEventListener("input", () => {
-      Object.assign(this, { search: search.value, first: 0 });
+      Object.assign(this, { search: search.value.trim(), first: 0 });
       this.runSearch();
     });
     const showDeleted = ({ target }) => {
       this.deleted = target.checked;
+      bucketWithDeleted = this.deleted ? this.bucket.id : null;
       this.reload();
     };
     const showGrid = ({ target }) => {
@@ -362,30 +387,17 @@ class Folder {
         button("Upload files", () => files.click(), { class: "primary" }),
         button("Upload a folder", () => folder.click()),
         button("New folder", () => this.newFolder()),
-        this.bucket.undoReach && button("Undo deletions", () => this.undo())),
+        this.bucket.undoReach && permits("UndoDeletions") && button("Undo deletions", () => this.undo())),
       h("span", { class: "row filters" }, search,
         checkbox("Grid", "grid", this.isGrid, showGrid),
-        this.bucket.versioning && checkbox("Show deleted", "deleted", false, showDeleted)));
-  }
-
-  acceptDrops(area) {
-    const show = (isOver) => area.classList.toggle("dropping", isOver);
-    area.addEventListener("dragover", (event) => {
-      event.preventDefault();
-      show(true);
-    });
-    area.addEventListener("dragleave", () => show(false));
-    area.addEventListener("drop", (event) => {
-      event.preventDefault();
-      show(false);
-      dropped(event.dataTransfer.items).then((files) => this.add(files)).catch(failed);
-    });
-    return area;
+        this.bucket.versioning && checkbox("Show deleted", "deleted", this.deleted, showDeleted)));
   }
 }
 
 export async function show(context) {
-  const [id, prefix = ""] = context.path;
+  // A typed address may have plain slashes, and lack the last one.
+  const [id, ...segments] = context.path;
+  const prefix = segments.join("/").replace(/[^/]$/, "$&/");
   const bucket = await loadBucket(id, context);
   const name = bucketName(bucket);
   context.setTitle(prefix ? `${baseName(prefix)} – ${name}` : name);
@@ -393,9 +405,11 @@ export async function show(context) {
   await folder.open();
   const path = [{ name, prefix: "" }, ...folders(prefix)];
   const crumb = ({ name, prefix }, at) => [" / ", at === path.length - 1 ? h("span", { "aria-current": "page" }, name) : link(name, folderUrl(id, prefix))];
-  return folder.acceptDrops(h("div", { class: "drop" },
+  const area = h("div", { class: "drop" },
     h("div", { class: "heading" },
       h("h1", {}, link("Buckets", "#/buckets"), path.map(crumb)),
       !keySession.get() && link("Settings", `#/bucket/${id}`, { class: "button" })),
-    folder.toolbar(), folder.body));
+    folder.toolbar(), folder.body);
+  acceptDrops(area, context.signal, (drop) => folder.addDropped(drop));
+  return area;
 }

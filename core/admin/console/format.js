@@ -17,13 +17,24 @@ function scaleBytes(count, base, units) {
   return `${rounded} ${units[unit]}`;
 }
 
+/** The units above bytes, each with its size: decimal ones first, and the largest first. */
+const GIVEN_UNITS = [[1000, DECIMAL_UNITS], [1024, UNITS]].flatMap(([base, names]) =>
+  names.map((name, power) => ({ name, base, size: base ** power })).slice(1).reverse());
+
 /** A size that somebody has chosen, in the unit that was given: 20 GB, and not 18.6 GiB. */
 export function givenBytes(count) {
-  for (const [base, end] of [[1000, "B"], [1024, "iB"]]) {
-    for (let power = 6; power > 0; power -= 1) {
-      const value = Math.round((count / base ** power) * 100) / 100;
-      const prefix = base === 1000 && power === 1 ? "k" : "KMGTPE"[power - 1];
-      if (value >= 1 && value < base && Math.abs(value * base ** power - count) <= count / 1e6) return `${value} ${prefix}${end}`;
+  // People give hundredths, eighths or whole numbers. A capacity may also be slightly rounded.
+  const forms = [
+    { steps: 100, tolerance: 0.5 },
+    { steps: 8, tolerance: 0.5 },
+    { steps: 1, tolerance: 0, max: 10000 },
+    { steps: 100, tolerance: count / 1e6 },
+  ];
+  for (const { steps, tolerance, max } of forms) {
+    for (const { name, base, size } of GIVEN_UNITS) {
+      const value = Math.round((count / size) * steps) / steps;
+      const isClose = Math.abs(value * size - count) <= tolerance;
+      if (value >= 1 && value < (max ?? base) && isClose) return `${value} ${name}`;
     }
   }
   return bytes(count);
@@ -40,18 +51,45 @@ export function parseOrigin(address) {
   if (address === "*") return address;
   const site = /^[a-z*][a-z\d+.*-]*:\/\/[^/?#]+/i.exec(address)?.[0];
   if (!site) throw new Error(`“${address}” is not a valid origin. It must start with https:// or http://.`);
-  return /^https?:[^*]+$/i.test(site) ? new URL(site).origin : site;
+  const origin = /^https?:[^*]+$/i.test(site) ? URL.parse(site)?.origin : site;
+  if (!origin || address.split("://").length > 2) throw new Error(`“${address}” is not a valid origin. Enter addresses such as https://www.example.org, separated by commas.`);
+  return origin;
 }
 
-/** The bytes of a size such as `1.5 TB` or `20GiB`; null if it is none. */
+/** The items of a list whose items contain no spaces, however people separate them. */
+export const splitList = (text) => text.split(/[\s,;]+/).filter(Boolean);
+
+/** A whole number from 1 to `max`. `label` names the field in the error. */
+export function parseWhole(text, label, max) {
+  const value = /^\d+$/.test(text.trim()) ? Number(text) : 0;
+  if (value < 1 || value > max) throw new Error(`${label} must be a whole number from 1 to ${number(max)}.`);
+  return value;
+}
+
+/** The advice of `mews` for a prefix that was probably meant as a path, a URL or a pattern. */
+export function describeOddPrefix(bucket, prefix) {
+  const path = prefix.trim().replace(/^s3:\/\//, "").replace(/^(\.\/)*\/*/, "");
+  const [plain] = (path.startsWith(`${bucket}/`) ? path.slice(bucket.length + 1) : path).split("*");
+  if (plain === prefix) return null;
+  const warning = `The prefix “${prefix}” is taken literally: it needs no bucket name, leading slash, wildcard or surrounding space.`;
+  // `logs/` would delete or publish more than `logs/*.tmp` was meant to.
+  const isWider = plain === "" || prefix.trim().replace(/\*+$/, "").includes("*");
+  return isWider ? warning : `${warning} Did you mean “${plain}”?`;
+}
+
+/** Quotes a prefix whose spaces would be invisible. */
+export const formatPrefix = (prefix) => (prefix === prefix.trim() ? prefix : `“${prefix}”`);
+
+/** The bytes of a size such as `1.5 TB` or `20GiB`; null if it is none, or beyond 64 bits. */
 export function parseBytes(text) {
   const match = /^\s*(\d+(?:\.\d+)?)\s*([kmgtpe]?)(i?)b?\s*$/i.exec(text);
   if (!match) return null;
   const power = "kmgtpe".indexOf(match[2].toLowerCase()) + 1;
   if (match[2] === "" && match[3]) return null;
   // Rounded up, because `bytes` rounds down: 1.1 KiB must not come back as 1.0 KiB.
-  if (match[3]) return Math.ceil(Number(match[1]) * 1024 ** power);
-  return Math.round(Number(match[1]) * 1000 ** (match[2] ? power : 0));
+  const value = Number(match[1]);
+  const size = match[3] ? Math.ceil(value * 1024 ** power) : Math.round(value * 1000 ** (match[2] ? power : 0));
+  return size < 2 ** 64 ? size : null;
 }
 
 export function number(count) {
@@ -86,6 +124,9 @@ export function time(iso) {
   return `${day} ${two(date.getHours())}:${two(date.getMinutes())}`;
 }
 
+/** The local time of an ISO date, to the second. */
+export const timeWithSeconds = (iso) => exactTime(iso).slice(0, 19);
+
 /** Such as "2026-01-31 12:00 (2 h 5 min ago)". */
 export function timeWithAge(iso, now = Date.now()) {
   const age = now - new Date(iso).getTime();
@@ -119,6 +160,13 @@ export function baseName(key) {
   if (key.length < 2) return key;
   const cut = key.lastIndexOf("/", key.length - 2);
   return key.slice(cut + 1);
+}
+
+/** Refuses a new path that would hide a file, or that clients and ZIP archives would change. */
+export function checkPath(path) {
+  const segments = path.split("/");
+  if (segments.includes("")) throw new Error("A path cannot begin with a slash, or have two slashes in a row.");
+  if (segments.some((name) => ["", ".", ".."].includes(name.trim()))) throw new Error("A name cannot be “.” or “..”, or consist only of spaces.");
 }
 
 /** The folders above a prefix such as `a/b/`, from the bucket on: names and prefixes. */
@@ -170,7 +218,7 @@ export function crc32(bytes) {
 export function describeGrants({ permissions, prefixes }) {
   const words = ({ read, write, owner }) => [read && "read", write && "write", owner && "settings"].filter(Boolean).join(", ");
   const all = [permissions, ...prefixes].filter(words);
-  return all.map((grant) => ({ ...grant, text: grant.prefix ? `${words(grant)} below ${grant.prefix}` : words(grant) }));
+  return all.map((grant) => ({ ...grant, text: grant.prefix ? `${words(grant)} below ${formatPrefix(grant.prefix)}` : words(grant) }));
 }
 
 /** A warning about an address that only this machine reaches. */

@@ -1,7 +1,7 @@
 // Who has deleted or changed what, and why requests were slow.
 
-import { post } from "./api.js";
-import { exactTime } from "./format.js";
+import { permits, post } from "./api.js";
+import { describeOddPrefix, exactTime } from "./format.js";
 import { describeEntry, isSignIn } from "./sentences.js";
 import { badge, button, checkbox, failed, field, h, select, table } from "./ui.js";
 import { isUndoable, loadReach, undoDeletions } from "./undo.js";
@@ -23,7 +23,7 @@ function formatEvent(entry, reach) {
   return [
     h("span", { class: "sentence" }, formatSentence(entry)), " ",
     failure && badge(`failed: ${failure}`, "bad"),
-    isUndoable(entry, reach) && button("Undo", () => undoDeletions(bucketId, bucket ?? bucketId, { entry }), { class: "small" }),
+    isUndoable(entry, reach) && permits("UndoDeletions") && button("Undo", () => undoDeletions(bucketId, bucket ?? bucketId, { entry }), { class: "small" }),
     failure && kind !== "slow" && hint("The change may still have taken effect."),
     kind === "slow" && hint(detail),
     h("details", {}, h("summary", {}, "Raw entry"), h("pre", {}, JSON.stringify(entry, null, 2))),
@@ -53,7 +53,7 @@ export async function show({ signal }) {
     if (latest !== filter) return;
     results.replaceChildren(
       ...warnings.map((text) => h("p", { class: "notice warning", role: "status" }, text)),
-      table(listColumns(reach), entries, { empty: "No entries match." }),
+      table(listColumns(reach), entries, { empty: `No entries match. ${describeOddPrefix(filter.bucket ?? "", filter.prefix ?? "") ?? ""}` }),
       hint(hasMore ? "Only the most recent matches are shown. Narrow the search to see older ones." : ""));
   };
   const onsubmit = (event) => {

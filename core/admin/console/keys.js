@@ -1,9 +1,10 @@
 // Access keys, their grants, and the admin tokens.
 
-import { endpoints, get, getAll, post } from "./api.js";
+import { endpoints, get, getAll, permits, post } from "./api.js";
 import { bucketName } from "./buckets.js";
 import { bytes, clientSettings, count, exactTime, localHint, time } from "./format.js";
-import { addGrant, grantButtons } from "./grants.js";
+import { addGrant, buildPrefixField, grantButtons } from "./grants.js";
+import { buildPrefixCheck } from "./prefixes.js";
 import { buildQuotaForm, hasQuota, listUncovered, showKeyQuota } from "./quota.js";
 import { badge, button, checkbox, confirm, copyable, dialog, field, h, link, section, select, table, tabs, toast } from "./ui.js";
 
@@ -37,25 +38,37 @@ async function showSecret(key, bucket) {
 
 async function create(context, buckets, keys) {
   const options = [["", "None yet"], ...buckets.map((bucket) => [bucket.id, bucketName(bucket)])];
+  const choice = select("bucket", options, "");
+  const limits = [field("Permissions", select("access", [["write", "Read and write"], ["read", "Read only"]], "write")), buildPrefixField()];
+  const showLimits = () => limits.forEach((element) => (element.hidden = !choice.value));
+  choice.addEventListener("change", showLimits);
+  showLimits();
+  const [literalBox, checkPrefixes] = buildPrefixCheck();
+  let created = null;
   const key = await dialog({
     title: "Create an access key",
     action: "Create",
     body: [
       field("Name", h("input", { name: "name", required: true, autocomplete: "off" }), "The device or application that will use this key."),
-      field("Read and write objects in", select("bucket", options, "")),
+      field("Access to the bucket", choice),
+      limits,
       checkbox("Allow this key to create buckets", "createBucket"),
       field("Expires", select("days", LIVES, "")),
+      literalBox,
     ],
-    submit: async ({ name, bucket, createBucket, days }) => {
+    submit: async ({ name, access, prefix, createBucket, days }) => {
+      const bucket = buckets.find(({ id }) => id === choice.value);
       if (!name.trim()) throw new Error("Enter a name.");
+      if (bucket) checkPrefixes(bucketName(bucket), [prefix]);
       const allow = createBucket ? { createBucket: true } : undefined;
-      const key = await post("CreateKey", { name: name.trim(), expiration: expiry(days), allow });
-      const permissions = { read: true, write: true };
-      if (bucket) await post("AllowBucketKey", { bucketId: bucket, accessKeyId: key.accessKeyId, permissions });
-      return { ...key, bucket: buckets.find(({ id }) => id === bucket) };
+      // A retry after a refused grant must not create a second key.
+      created ??= await post("CreateKey", { name: name.trim(), expiration: expiry(days), allow });
+      const grant = { prefix: prefix || undefined, permissions: { read: true, write: access === "write" } };
+      if (bucket) await post("AllowBucketKey", { bucketId: bucket.id, accessKeyId: created.accessKeyId, ...grant });
+      return { ...created, bucket };
     },
   });
-  if (!key) return;
+  if (!key) return created && context.refresh();
   await showSecret(key, key.bucket && bucketName(key.bucket));
   if (keys.some(({ name }) => name === key.name)) toast(`Another key is already named “${key.name}”. Rename one of them, or you will have to use their IDs in commands.`, "warning");
   context.refresh();
@@ -98,26 +111,35 @@ async function setQuota(context, key) {
   if (done) context.refresh();
 }
 
+async function deleteKey(context, key) {
+  const text = "Clients that use this key will lose access immediately. This cannot be undone.";
+  const submit = () => post("DeleteKey", undefined, { id: key.accessKeyId });
+  if (await confirm({ title: `Delete the access key ${key.name}`, text, action: "Delete", submit })) context.refresh();
+}
+
 async function manage(context, key) {
   const reveal = () => get("GetKeyInfo", { id: key.accessKeyId, showSecretKey: true }).then((info) => showSecret(info));
-  const remove = async () => {
-    const text = "Clients that use this key will lose access immediately. This cannot be undone.";
-    const submit = () => post("DeleteKey", undefined, { id: key.accessKeyId });
-    if (await confirm({ title: `Delete the access key ${key.name}`, text, action: "Delete", submit })) context.refresh();
-  };
+  const present = key.expiration ? `${time(key.expiration)} (unchanged)` : "Never (unchanged)";
   const done = await dialog({
     title: `Access key ${key.name}`,
     action: "Save",
     body: [
       field("Name", h("input", { name: "name", value: key.name })),
       checkbox("Allow this key to create buckets", "createBucket", key.permissions.createBucket),
-      h("p", { class: "hint" }, `Created ${time(key.created)}, ${key.expiration ? `expires ${time(key.expiration)}` : "never expires"}.`),
-      h("p", { class: "row" }, button("Show the secret", reveal), button("Delete", remove, { class: "danger" })),
+      field("Expires", select("days", [["unchanged", present], ...LIVES.filter(([days]) => days || key.expiration)], "unchanged")),
+      h("p", { class: "hint" }, `Created ${time(key.created)}.`),
+      permits("GetKeyInfo") && h("p", {}, button("Show the secret", reveal)),
     ],
-    submit: ({ name, createBucket }) => {
-      const permission = { createBucket: true };
-      const change = createBucket ? { allow: permission } : { deny: permission };
-      return post("UpdateKey", { name: name.trim(), ...change }, { id: key.accessKeyId });
+    submit: ({ name, createBucket, days }) => {
+      if (!name.trim()) throw new Error("Enter a name.");
+      // Only what the user has changed is sent, so that the history names nothing else.
+      const change = {};
+      if (name.trim() !== key.name) change.name = name.trim();
+      if (Boolean(createBucket) !== key.permissions.createBucket) change[createBucket ? "allow" : "deny"] = { createBucket: true };
+      if (days === "") change.neverExpires = true;
+      else if (days !== "unchanged") change.expiration = expiry(days);
+      if (Object.keys(change).length === 0) return undefined;
+      return post("UpdateKey", change, { id: key.accessKeyId });
     },
   });
   if (done) context.refresh();
@@ -154,8 +176,7 @@ function loadTraffic(context, keys) {
   return { column: { label: "Traffic", cell: ({ accessKeyId }) => cells.get(accessKeyId) }, note };
 }
 
-function keyTable(context, keys, traffic, scope) {
-  const mayCall = (call) => scope.includes("*") || scope.includes(call);
+function keyTable(context, keys, traffic) {
   const grantsOf = (key) => {
     const items = nameBuckets(key).toSorted((a, b) => a.name.localeCompare(b.name)).flatMap((bucket) => {
       const buttons = grantButtons(context, key, bucket, bucket);
@@ -164,11 +185,17 @@ function keyTable(context, keys, traffic, scope) {
     if (key.permissions.createBucket) items.push(h("li", {}, "can create buckets"));
     return items.length > 0 ? h("ul", { class: "grants" }, items) : "none";
   };
-  const name = (key) => [button(key.name || key.accessKeyId, () => manage(context, key), { class: "link" }), h("code", { class: "hint block" }, key.accessKeyId)];
+  const name = (key) => [
+    permits("UpdateKey") ? button(key.name || key.accessKeyId, () => manage(context, key), { class: "link" }) : key.name,
+    h("code", { class: "hint block" }, key.accessKeyId),
+    key.previousSecretExpiration && h("small", { class: "warning block" }, `The old secret is valid until ${time(key.previousSecretExpiration)}.`),
+  ];
+  const offer = (call, label, description, action) => permits(call) && button(label, action, { class: "small", "aria-label": description });
   const listActions = (key) => h("span", { class: "row actions" },
-    button("Grant access", () => addGrant(context, { accessKeyId: key.accessKeyId }), { class: "small", "aria-label": `Grant access to ${key.name}` }),
-    mayCall("UpdateKey") && button("Quota", () => setQuota(context, key), { class: "small", "aria-label": `Quota of ${key.name}` }),
-    mayCall("RotateKey") && button("Rotate", () => rotateSecret(context, key), { class: "small", "aria-label": `Rotate the secret of ${key.name}` }));
+    offer("AllowBucketKey", "Grant access", `Grant access to ${key.name}`, () => addGrant(context, { accessKeyId: key.accessKeyId })),
+    offer("UpdateKey", "Quota", `Quota of ${key.name}`, () => setQuota(context, key)),
+    offer("RotateKey", "Rotate", `Rotate the secret of ${key.name}`, () => rotateSecret(context, key)),
+    offer("DeleteKey", "Delete", `Delete the key ${key.name}`, () => deleteKey(context, key)));
   const columns = [
     { label: "Access key", main: true, cell: name },
     { label: "Grants", cell: grantsOf },
@@ -211,15 +238,16 @@ function tokens(context, all, own) {
       context.refresh();
     }
   };
+  const nameParent = (parent) => all.find(({ id }) => id === parent)?.name ?? parent;
   const columns = [
-    { label: "Name", main: true, cell: ({ name }) => name },
+    { label: "Name", main: true, cell: ({ name, parent }) => [name, parent && h("small", { class: "block" }, `session of ${nameParent(parent)}`)] },
     { label: "Scope", cell: ({ scope }) => (scope.length > 3 ? `${scope.length} calls` : scope.join(", ").replace("*", "everything")) },
     { label: "Created", cell: ({ id, created }) => [time(created), id && id === own && [" ", badge("this session", "good")]] },
     { label: "Expires", cell: ({ expiration, expired }) => (expired ? badge("expired", "bad") : expiration ? time(expiration) : "never") },
-    { label: "Delete", cell: (token) => token.id && button("Delete", () => remove(token), { class: "small", "aria-label": `Delete ${token.name}` }) },
+    { label: "Delete", cell: (token) => token.id && permits("DeleteAdminToken") && button("Delete", () => remove(token), { class: "small", "aria-label": `Delete ${token.name}` }) },
   ];
   return section("Admin tokens", h("p", {}, "Admin tokens are used by this console, ", h("code", {}, "mews"), " and monitoring. S3 clients use access keys."),
-    table(columns, all), button("Create an admin token", () => createToken(context)));
+    table(columns, all), permits("CreateAdminToken") && button("Create an admin token", () => createToken(context)));
 }
 
 export async function show(context) {
@@ -227,10 +255,10 @@ export async function show(context) {
     getAll("ListKeysInfo", context), getAll("ListBucketsInfo", context), get("ListAdminTokens", {}, context), get("GetCurrentAdminTokenInfo", {}, context),
   ]);
   const byName = (a, b) => bucketName(a).localeCompare(bucketName(b));
-  const traffic = current.scope.includes("*") ? loadTraffic(context, keys) : null;
+  const traffic = permits("*") ? loadTraffic(context, keys) : null;
   return [
-    h("div", { class: "heading" }, h("h1", {}, "Keys"), button("Create an access key", () => create(context, buckets.sort(byName), keys), { class: "primary" })),
-    keyTable(context, keys, traffic, current.scope),
+    h("div", { class: "heading" }, h("h1", {}, "Keys"), permits("CreateKey") && button("Create an access key", () => create(context, buckets.sort(byName), keys), { class: "primary" })),
+    keyTable(context, keys, traffic),
     traffic?.note,
     tokens(context, all, current.id),
   ];

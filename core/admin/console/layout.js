@@ -1,6 +1,6 @@
 // The layout by hand: changes of roles are staged and previewed before they are applied.
 
-import { get, post } from "./api.js";
+import { get, permits, post } from "./api.js";
 import { bytes, count, givenBytes, nameNodes, parseBytes } from "./format.js";
 import { badge, button, confirm, dialog, field, h, select, table, toast } from "./ui.js";
 
@@ -79,7 +79,7 @@ function nodes(context, status, layout) {
   };
   const actions = (node) => {
     const role = roles.get(node.id);
-    const small = (call, label, action) => context.permits(call) && button(label, action, { class: "small", "aria-label": `${label} ${nodeName(node)}` });
+    const small = (call, label, action) => permits(call) && button(label, action, { class: "small", "aria-label": `${label} ${nodeName(node)}` });
     return h("span", { class: "row" },
       small("UpdateClusterLayout", role ? "Change" : "Assign a role", () => editRole(context, node, staged.get(node.id)?.remove ? role : staged.get(node.id) ?? role, zones)),
       role && small("DrainNode", "Drain", () => drain(context, node)),
@@ -98,7 +98,7 @@ function nodes(context, status, layout) {
 
 const survives = ({ zones, nodes }) => (zones === 0 && nodes === 0 ? "none" : `any ${count(zones, "zone")} or any ${count(nodes, "node")}`);
 
-const discardButton = ({ permits, refresh }) => permits("RevertClusterLayout") && button("Discard", () => post("RevertClusterLayout").then(refresh));
+const discardButton = ({ refresh }) => permits("RevertClusterLayout") && button("Discard", () => post("RevertClusterLayout").then(refresh));
 
 function preview(context, { plan, newLayout }, nameOf) {
   const apply = async () => {
@@ -125,7 +125,7 @@ function preview(context, { plan, newLayout }, nameOf) {
       h("div", {}, h("dt", {}, "Failures tolerated without an outage"), h("dd", {}, survives(plan.survives.writes))),
       h("div", {}, h("dt", {}, "Failures tolerated without data loss"), h("dd", {}, survives(plan.survives.data)))),
     table(columns, plan.nodes),
-    h("p", { class: "row" }, context.permits("ApplyClusterLayout") && button("Apply", apply, { class: "primary" }), discardButton(context)));
+    h("p", { class: "row" }, permits("ApplyClusterLayout") && button("Apply", apply, { class: "primary" }), discardButton(context)));
 }
 
 async function load(options) {
@@ -141,7 +141,7 @@ async function load(options) {
 function parameters(context, { replicationFactor, zoneRedundancy }) {
   const zones = zoneRedundancy === "maximum" ? "as many zones as possible" : `at least ${count(zoneRedundancy.atLeast, "zone")}`;
   const options = [["maximum", "as many as possible"], ...[1, 2, 3, 4, 5].map((n) => [String(n), `at least ${n}`])];
-  const body = [
+  const buildFields = () => [
     field("Copies of each object", select("copies", [1, 2, 3, 4, 5, 7].map((n) => [String(n), String(n)]), String(replicationFactor))),
     field("Zones with a copy", select("zones", options, zoneRedundancy === "maximum" ? "maximum" : String(zoneRedundancy.atLeast))),
   ];
@@ -149,8 +149,8 @@ function parameters(context, { replicationFactor, zoneRedundancy }) {
     const zoneRedundancy = zones === "maximum" ? "maximum" : { atLeast: Number(zones) };
     return post("UpdateClusterLayout", { parameters: { replicationFactor: Number(copies), zoneRedundancy } });
   };
-  const change = () => stage(context, "Copies", body, submit);
-  return h("p", {}, `${count(replicationFactor, "copy", "copies")} of each object in ${zones}. `, context.permits("UpdateClusterLayout") && button("Change", change, { class: "small" }));
+  const change = () => stage(context, "Copies", buildFields(), submit);
+  return h("p", {}, `${count(replicationFactor, "copy", "copies")} of each object in ${zones}. `, permits("UpdateClusterLayout") && button("Change", change, { class: "small" }));
 }
 
 /** Each staged change shows the page again, which must not fold the controls. */
@@ -163,7 +163,7 @@ export async function foldLayout(context) {
     draft?.plan && preview(context, draft, nameNodes(known)),
     nodes(context, { node, nodes: known }, layout),
     parameters(context, layout.stagedParameters ?? layout.parameters),
-    context.permits("ConnectClusterNodes") && button("Connect a node", () => connect(context)),
+    permits("ConnectClusterNodes") && button("Connect a node", () => connect(context)),
   ];
   const content = await context.live(10, load, view);
   const ontoggle = ({ target }) => (isUnfolded = target.open);

@@ -1,44 +1,37 @@
 // One object: preview, properties, versions, and a link to share it.
 
-import { download, endpoints, keySession, loadScope, objectLink, post, presignLink, s3 } from "./api.js";
+import { download, endpoints, getAll, keySession, permits, post, presignLink, readSetting, s3, text } from "./api.js";
 import { bucketName, isGranted } from "./buckets.js";
-import { bytes, localHint, number, time } from "./format.js";
-import { guessKind } from "./icons.js";
-import { copyObject, listVersions, restoreEntries } from "./operations.js";
+import { baseName, bytes, checkPath, localHint, number, time, timeWithSeconds } from "./format.js";
+import { copyObject, listVersions } from "./operations.js";
+import { buildPreview } from "./preview.js";
 import { protectionSettings } from "./protection.js";
-import { badge, button, confirm, copyable, dialog, field, h, select, showWork, table, toast } from "./ui.js";
+import { restoreEntries } from "./restore.js";
+import { badge, button, confirm, copyable, dialog, field, h, select, table, toast } from "./ui.js";
 import { announceDeletion, describeWayBack } from "./undo.js";
 
 const VERSIONS_SHOWN = 200;
 
-/** How much of a text is shown. */
-const TEXT_SHOWN = 65536;
-
-/** The types to try for objects that were stored without one. */
-const GUESSED_TYPES = { picture: "image/png", text: "text/plain", code: "text/plain" };
-
-async function preview(bucket, entry, head) {
-  const { key } = entry;
-  const [stored, size] = [head.getResponseHeader("content-type") ?? "", Number(head.getResponseHeader("content-length"))];
-  const type = stored.endsWith("/octet-stream") ? GUESSED_TYPES[guessKind(entry)] ?? "" : stored;
-  const source = () => objectLink(bucket, key);
-  if (/^image\/(png|jpeg|gif|webp|avif)\b/.test(type)) {
-    const onerror = ({ target }) => target.replaceWith(h("p", { class: "empty" }, "No preview: the browser cannot display this image."));
-    return h("img", { src: await source(), alt: "", class: "preview", onerror });
-  }
-  if (type.startsWith("video/")) return h("video", { src: await source(), controls: true, preload: "metadata", class: "preview" });
-  if (type.startsWith("audio/")) return h("audio", { src: await source(), controls: true, preload: "metadata", class: "preview" });
-  // A range of an encoded text cannot be decoded.
-  if (size > 0 && !head.getResponseHeader("content-encoding") && /^text\/|\b(json|xml|yaml|toml|javascript|x-sh)\b/.test(type)) {
-    const headers = { range: `bytes=0-${TEXT_SHOWN - 1}` };
-    const { response } = await s3("GET", bucket, { key }, { type: "text", headers });
-    return [h("pre", { class: "preview", tabindex: 0 }, response), size > TEXT_SHOWN && h("small", {}, `Showing the first ${bytes(TEXT_SHOWN)}`)];
-  }
-  return h("p", { class: "empty" }, "No preview for this file type.");
+/**
+ * While versioning is suspended, each write replaces the version without an ID. Resolves with that
+ * version if restoring another would destroy it. The page may be outdated, so this asks again.
+ */
+async function findEndangeredVersion(bucket, { key, versionId }) {
+  const [versions, versioning] = await Promise.all([listVersions(bucket, { key }), readSetting(bucket, "versioning")]);
+  if (text(versioning, "Status") === "Enabled" || versionId === "null") return undefined;
+  return versions.find((version) => version.versionId === "null" && !version.isDeleted);
 }
 
-function versionTable(bucket, key, all, mayWrite, changed) {
+/** Calls `changed` after a version was restored, and `redraw` after one was deleted. */
+function versionTable(bucket, key, all, mayWrite, { changed, redraw }) {
   const restore = async ({ versionId }) => {
+    const lost = await findEndangeredVersion(bucket.id, { key, versionId });
+    const isConfirmed = !lost || await confirm({
+      title: "Replace a version?",
+      text: `Versioning is suspended, so restoring replaces the version from ${timeWithSeconds(lost.modified)} (${bytes(lost.size)}) instead of keeping it. To keep it, enable versioning or download it first.`,
+      action: "Replace",
+    });
+    if (!isConfirmed) return;
     await copyObject(bucket.id, { key, versionId }, key);
     toast("Version restored.");
     changed();
@@ -46,16 +39,16 @@ function versionTable(bucket, key, all, mayWrite, changed) {
   const remove = (version) => {
     const submit = async () => {
       await s3("DELETE", bucket.id, { key, versionId: version.versionId });
-      changed();
+      redraw();
     };
     const next = version.isLatest && all[1];
-    const revival = next && !next.isDeleted ? `The version from ${time(next.modified)} will become the current version. ` : "";
+    const revival = next && !next.isDeleted ? `The version from ${timeWithSeconds(next.modified)} will become the current version. ` : "";
     return confirm({ title: "Delete this version?", text: `${revival}This cannot be undone.`, action: "Delete", submit });
   };
-  const small = (label, version, action) => button(label, () => action(version), { class: "small", "aria-label": `${label} the version from ${time(version.modified)}` });
+  const small = (label, version, action) => button(label, () => action(version), { class: "small", "aria-label": `${label} the version from ${timeWithSeconds(version.modified)}` });
   const save = ({ versionId }) => download(bucket.id, key, { versionId });
   const columns = [
-    { label: "Modified", main: true, cell: ({ modified, isLatest }) => [time(modified), isLatest && [" ", badge("current", "good")]] },
+    { label: "Modified", main: true, cell: ({ modified, isLatest }) => [timeWithSeconds(modified), isLatest && [" ", badge("current", "good")]] },
     { label: "Size", number: true, cell: ({ size, isDeleted }) => (isDeleted ? "deleted" : bytes(size)) },
     {
       label: "Actions",
@@ -71,8 +64,11 @@ function versionTable(bucket, key, all, mayWrite, changed) {
 
 /** The access keys that can sign a link, as options. An empty ID stands for a new key, because all others may be missing or expired. */
 async function listSigners(bucket, key) {
-  const readers = bucket.keys.filter((grants) => isGranted({ grants }, "read", key)).map(({ accessKeyId, name }) => [accessKeyId, name || accessKeyId]);
-  const permits = await loadScope();
+  // Without this list, the node refuses an expired key when it creates the link.
+  const known = permits("ListKeys") ? await getAll("ListKeys") : [];
+  const expired = new Set(known.filter((each) => each.expired).map(({ id }) => id));
+  const usable = bucket.keys.filter((grants) => isGranted({ grants }, "read", key) && !expired.has(grants.accessKeyId));
+  const readers = usable.map(({ accessKeyId, name }) => [accessKeyId, name || accessKeyId]);
   return permits("CreateKey", "AllowBucketKey") ? [...readers, ["", "A new read-only key for this bucket"]] : readers;
 }
 
@@ -96,7 +92,7 @@ async function share(bucket, key) {
     body: [
       h("p", {}, "Anyone with the link can download the object until it expires.", !signers && " The link stops working earlier if your access key does."),
       field("Valid for", select("expires", lives, "86400")),
-      signers && field("Signed by", select("key", signers), "The link is signed with an access key and stops working if that key is deleted."),
+      signers && field("Signed by", select("key", signers), "The link is signed with an access key and stops working if that key expires or is deleted."),
       field("S3 endpoint", h("input", { name: "endpoint", value: endpoint ?? "", type: "url" }), `Use an address that the recipient can reach. ${localHint(endpoint)}`),
     ],
     submit: async (values) => {
@@ -111,9 +107,13 @@ async function share(bucket, key) {
 
 /** S3 has no renaming: the object is copied, and then deleted. */
 async function rename(bucket, key, changed) {
-  const body = field("Name", h("input", { name: "name", value: key, autocomplete: "off" }), `The full path, such as photos/2026/lake.jpg.${bucket.versioning ? " Existing versions remain under the old name." : ""}`);
-  const submit = async ({ name }) => {
+  const body = field("Name", h("input", { name: "name", value: key, autocomplete: "off" }), `The full path, such as photos/2026/lake.jpg. To move the file, enter a folder, such as photos/2026/.${bucket.versioning ? " Existing versions remain under the old name." : ""}`);
+  const folder = key.slice(0, key.length - baseName(key).length);
+  const submit = async (values) => {
+    const name = values.name.endsWith("/") ? values.name + baseName(key).replace(/\/$/, "") : values.name;
     if (!name || name === key) throw new Error("Enter a different name.");
+    // Another client may have given the present folder an odd name.
+    checkPath(name.startsWith(folder) ? name.slice(folder.length) : name);
     const etag = await copyObject(bucket.id, { key }, name, { "if-none-match": "*" }).catch((error) => {
       throw error.status === 412 ? new Error("An object with this name already exists, or the original has just changed.") : error;
     });
@@ -135,8 +135,8 @@ function properties(request, path) {
   return h("dl", { class: "properties" }, [...first, ...known, ...own].map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]));
 }
 
-/** The content of an object's dialog. It calls `changed` when the object is another, and `redraw` when only its settings are. */
-async function describeObject(bucket, entry, changed, redraw, refresh) {
+/** The content of an object's dialog. `changed` closes it, and `redraw` shows it again. */
+async function describeObject(bucket, entry, { changed, redraw, refresh }) {
   const { key, name } = entry;
   const mayWrite = isGranted(bucket, "write", key);
   const remove = () => confirm({
@@ -146,39 +146,51 @@ async function describeObject(bucket, entry, changed, redraw, refresh) {
     submit: () => s3("DELETE", bucket.id, { key }),
   }).then((done) => {
     if (!done) return;
-    announceDeletion("Deleted.", bucket, { name: bucketName(bucket), prefix: key, refresh });
+    announceDeletion("Deleted.", bucket, { name: bucketName(bucket), key, refresh });
     changed();
   });
   const restore = async () => {
-    const restored = await showWork("Restoring", (progress) => restoreEntries(bucket.id, [entry], progress));
-    toast(restored ? "Restored." : "No version of this object is left to restore.", restored ? "good" : "warning");
+    await restoreEntries(bucket.id, [entry]);
     changed();
   };
   const problem = (what) => (error) => h("p", { class: "empty" }, `${what}: ${error.message}`);
   const deleteButton = mayWrite && button("Delete", remove, { class: "danger" });
   const showCurrent = async (head) => {
-    const [shown, settings] = await Promise.all([preview(bucket.id, entry, head).catch(problem("No preview")), protectionSettings(bucket, key, head, mayWrite, redraw)]);
+    const [shown, settings] = await Promise.all([buildPreview(bucket.id, entry, head).catch(problem("No preview")), protectionSettings(bucket, key, head, mayWrite, redraw)]);
     return [
       shown,
       h("p", { class: "row" },
         button("Download", () => download(bucket.id, key), { class: "primary" }),
-        button("Share", () => share(bucket, key)),
+        permits("CreateShareLink") && button("Share", () => share(bucket, key)),
         mayWrite && button("Rename", () => rename(bucket, key, changed)),
         deleteButton),
       h("div", { class: "facts" }, properties(head, `${bucketName(bucket)}/${key}`), h("div", {}, settings)),
     ];
   };
-  // A response to HEAD has no message. This status is that of an object with SSE-C.
-  const showRefusal = (error) => [
-    error.status === 400 ? h("p", { class: "empty" }, "This object can only be read by a client that has its encryption key.") : problem("Cannot be read")(error),
-    h("p", { class: "row" }, deleteButton),
-  ];
-  return Promise.all([
-    entry.isDeleted
-      ? h("p", { class: "row" }, badge("deleted", "bad"), mayWrite && button("Restore", restore, { class: "primary" }))
-      : s3("HEAD", bucket.id, { key }).then(showCurrent, showRefusal),
-    bucket.versioning && listVersions(bucket.id, entry).then((all) => versionTable(bucket, key, all, mayWrite, changed), problem("Cannot list the versions")),
-  ]);
+  // A response to HEAD has no message. The status 400 is that of an object with SSE-C.
+  const showRefusal = (error) => {
+    if (error.status === 404) return h("p", { class: "empty" }, "This file no longer exists.");
+    return [
+      error.status === 400 ? h("p", { class: "empty" }, "This object can only be read by a client that has its encryption key.") : problem("Cannot be read")(error),
+      h("p", { class: "row" }, deleteButton),
+    ];
+  };
+  let versionList = null;
+  let isDeleted = entry.isDeleted;
+  if (bucket.versioning) {
+    try {
+      const versions = await listVersions(bucket.id, entry);
+      isDeleted = versions[0]?.isDeleted;
+      versionList = versions.length > 0 && versionTable(bucket, key, versions, mayWrite, { changed, redraw });
+    } catch (error) {
+      if (error.isSignedOut) throw error;
+      versionList = problem("Cannot list the versions")(error);
+    }
+  }
+  const current = isDeleted
+    ? h("p", { class: "row" }, badge("deleted", "bad"), mayWrite && button("Restore", restore, { class: "primary" }))
+    : await s3("HEAD", bucket.id, { key }).then(showCurrent, showRefusal);
+  return [current, versionList];
 }
 
 /** Opens an object, from which the buttons and the arrow keys lead to its neighbours in `files`. Resolves with true if one has changed. A later undo of its deletion calls `refresh`. */
@@ -189,11 +201,15 @@ export async function openObject(bucket, entry, files, refresh) {
     hasChanged = true;
     content.closest("dialog")?.close();
   };
+  const redraw = () => {
+    hasChanged = true;
+    return draw();
+  };
   const draw = async () => {
     const own = (draws += 1);
     // The buttons still belong to the object before.
     content.inert = true;
-    const parts = await describeObject(bucket, files[at], changed, draw, refresh);
+    const parts = await describeObject(bucket, files[at], { changed, redraw, refresh });
     if (own !== draws) return;
     title.textContent = files[at].name;
     position.textContent = `${number(at + 1)} of ${number(files.length)}`;

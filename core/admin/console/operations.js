@@ -1,7 +1,7 @@
 // Operations on objects that take several requests: listing, copying, deleting, restoring and archiving.
 
 import { AS_STORED, decodeKey, elements, s3, sendXml, text, xml } from "./api.js";
-import { baseName, bytes, count, number } from "./format.js";
+import { baseName, bytes, count, crc32, number } from "./format.js";
 import { ZIP_BYTES_MAX, ZIP_FILES_MAX, ZipWriter } from "./zip.js";
 
 /** The limit of S3 for one request. */
@@ -118,21 +118,36 @@ export function deleteAllVersions(bucket, progress) {
   return deletePages(bucket, listInOrder(), "version", progress);
 }
 
-/** Restores deleted objects, also those in folders, and returns their number. It removes their delete markers, and copies nothing. */
-export async function restoreEntries(bucket, entries, { signal, report }) {
-  let restored = 0;
+/** Resolves with false if the folder exists. Its key may hold data, which must not be replaced. */
+export async function createFolder(bucket, key) {
+  // Browsers add a Cache-Control to a conditional request that has none, and S3 would store it.
+  const headers = { "if-none-match": "*", "cache-control": "", "x-amz-checksum-crc32": crc32([]) };
+  return s3("PUT", bucket, { key }, { body: "", headers }).then(() => true, (error) => (error.status === 412 ? false : Promise.reject(error)));
+}
+
+/**
+ * The deleted objects that have a version to restore, also those in folders. Each has its `key`,
+ * the time at which it was `deleted`, and the delete `markers` that hide that version.
+ */
+export async function listRestorable(bucket, entries, signal) {
+  const objects = [];
   for (const entry of entries.filter(({ isFolder, isDeleted }) => isFolder || isDeleted)) {
-    const byKey = Map.groupBy(await listVersions(bucket, entry, signal), ({ key }) => key);
-    const markers = [...byKey.values()].flatMap((versions) => {
+    for (const [key, versions] of Map.groupBy(await listVersions(bucket, entry, signal), ({ key }) => key)) {
       const newest = versions.findIndex(({ isDeleted }) => !isDeleted);
-      return newest < 0 ? [] : versions.slice(0, newest);
-    });
+      if (newest > 0) objects.push({ key, deleted: versions[newest - 1].modified, markers: versions.slice(0, newest) });
+    }
+  }
+  return objects;
+}
+
+/** Removes the delete markers of objects from `listRestorable`, and copies nothing. */
+export async function restoreObjects(bucket, objects, { signal, report }) {
+  for (let at = 0; at < objects.length; at += DELETE_MAX) {
+    report(`${number(at)} of ${count(objects.length, "object")} restored`);
+    const markers = objects.slice(at, at + DELETE_MAX).flatMap(({ markers }) => markers);
     const [problem] = await deleteObjects(bucket, markers, signal);
     if (problem) throw new Error(`${problem.key}: ${problem.reason}`);
-    restored += markers.filter(({ isLatest }) => isLatest).length;
-    report(`${count(restored, "object")} restored`);
   }
-  return restored;
 }
 
 /** Why one object cannot be read, by status. Other errors concern all objects. */

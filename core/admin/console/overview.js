@@ -1,6 +1,6 @@
 // The cluster at a glance: health, problems with their remedies, nodes by zone, and how much is stored.
 
-import { get, getAll, loadScope } from "./api.js";
+import { get, getAll } from "./api.js";
 import { bytes, count, countDiskErrors, duration, findDiskTrouble, givenBytes, millis, nameNodes, number, rateDisk, shortId, time } from "./format.js";
 import { drawMap, findProblems, formatRate } from "./map.js";
 import { listAccepted, listCauses } from "./remedy.js";
@@ -17,6 +17,7 @@ async function load(options) {
     if (node.rttMillis !== null) node.rttMillis = node.rttMillis < 10 ? Math.round(node.rttMillis) : Math.round(node.rttMillis / 5) * 5;
     node.diskTrouble = findDiskTrouble(node);
     for (const disk of node.disks) disk.verifiedAt &&= `${disk.verifiedAt.slice(0, 16)}:00Z`;
+    node.isAway = !node.isUp && node.mayBeAwaySecs > (node.lastSeenSecsAgo ?? 0);
     node.lastSeenSecsAgo = node.lastSeenSecsAgo === null ? null : duration(node.lastSeenSecsAgo);
   }
   const round = (value, digits) => (value === null ? null : Number(value.toPrecision(digits)));
@@ -173,7 +174,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, acceptedP
     h("div", { class: `notice ${verdict}` },
       // Without the word of the status: `unavailable` also stands for read-only.
       h("p", {}, badge("", verdict), health.message),
-      listCauses(problems, context),
+      listCauses(problems, context, nodes.filter(({ isAway }) => isAway).map(({ id }) => id)),
       listAccepted(acceptedProblems),
       foldDetails(problems, advice),
       layoutVersion === 0 && h("p", {}, link("Assign roles to the nodes", "#/layout"))),
@@ -195,10 +196,9 @@ const usageTiles = (sum) => tiles(
   ["Stored", [bytes(sum.bytes), sum.kinds && explainUsage(sum.kinds)]],
   ["Objects", [number(sum.objects), " ", link(`in ${count(sum.buckets, "bucket")}`, "#/buckets", { class: "hint" })]]);
 
-export async function show({ live, refresh, signal }) {
+export async function show({ live, refresh }) {
   // Usage needs a look at each bucket, so it is loaded less often. It may wait for absent nodes, and the remedies must not.
   const stored = h("div", { class: "stored" }, usageTiles({}));
   live(60, usage, usageTiles).then((element) => stored.replaceChildren(element), failed);
-  const permits = await loadScope({ signal });
-  return [h("h1", {}, "Overview"), await live(5, load, (data) => view(data, stored, { permits, refresh }))];
+  return [h("h1", {}, "Overview"), await live(5, load, (data) => view(data, stored, { refresh }))];
 }

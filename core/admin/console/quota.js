@@ -1,7 +1,9 @@
 // The quotas of buckets and access keys.
 
-import { bytes, bytesOfLimit, count, givenBytes, number, parseBytes } from "./format.js";
+import { bytes, bytesOfLimit, count, givenBytes, number, parseBytes, parseWhole } from "./format.js";
 import { field, h, meter } from "./ui.js";
+
+const OBJECTS_MAX = 1e15;
 
 /** Zero is a quota, too. */
 export const hasQuota = ({ maxSize, maxObjects }) => maxSize !== null || maxObjects !== null;
@@ -42,10 +44,9 @@ export function buildQuotaForm(quotas) {
   const readChange = ({ size, objects }) => {
     // Rounding for display must not change the quota.
     const maxSize = size === shownSize ? quotas.maxSize : parseBytes(size);
-    const maxObjects = objects.trim() ? Number(objects) : null;
     if (size !== shownSize && size.trim() && !maxSize) throw new Error(`“${size}” is not a valid size. Examples: 500GB, 2TiB.`);
-    const isCountValid = maxObjects === null || maxObjects === quotas.maxObjects || (Number.isInteger(maxObjects) && maxObjects > 0);
-    if (!isCountValid) throw new Error("The number of objects must be a whole number of at least 1.");
+    const parseCount = () => (objects.trim() ? parseWhole(objects, "The number of objects", OBJECTS_MAX) : null);
+    const maxObjects = objects === String(quotas.maxObjects) ? quotas.maxObjects : parseCount();
     return { quotas: { maxSize, maxObjects } };
   };
   return { fields, readChange };

@@ -1,6 +1,6 @@
 // The remedies of problems. The node builds them, so nothing here knows the code of a problem.
 
-import { post } from "./api.js";
+import { permits, post } from "./api.js";
 import { runStep, showMessage } from "./step.js";
 import { badge, button, dialog, field, formatCommands, h } from "./ui.js";
 
@@ -24,20 +24,25 @@ function offerChoice({ remedy, seen, advice }, { id, kind, label, calls, command
   // The operator acts instead of Mews.
   const place = kind === "restoreBackup" && "Run this command on the machine that has the backup's folder:";
   if (kind === "leave" || kind === "restoreBackup" || kind === "export") return button(label, () => showMessage(label, [seen, advice, place, command && `\`${command}\``].filter(Boolean)), properties);
-  if (kind === "newAddress") return context.permits("ConnectClusterNodes") && button(label, () => askForNewAddress(context, label), properties);
+  if (kind === "newAddress") return permits("ConnectClusterNodes") && button(label, () => askForNewAddress(context, label), properties);
   const request = { problem: remedy.problem, choice: id };
-  return context.permits("ApplyRemedy", ...calls) && button(label, () => runStep(context, label, "ApplyRemedy", request), properties);
+  return permits("ApplyRemedy", ...calls) && button(label, () => runStep(context, label, "ApplyRemedy", request), properties);
 }
 
-function describeCause(problem, context) {
+function describeCause(problem, context, awayNodes) {
   const { summary, step, question, choices } = problem.remedy;
   const buttons = choices.map((choice) => offerChoice(problem, choice, context)).filter(Boolean);
-  return h("li", {},
-    h("p", {}, badge(problem.severity, problem.severity === "warning" ? "warning" : "bad"), " ", h("strong", {}, formatCommands(summary))),
+  const offers = [
     // As in `mews fix`, a question takes the place of the step, which would only lead to that question.
     h("p", {}, formatCommands(question ?? step)),
     buttons.length > 0 && h("div", { class: "row", role: "group", "aria-label": question ?? summary }, buttons),
-    buttons.length < choices.length && h("p", { class: "hint" }, "Some options require a token with a wider scope."));
+    buttons.length < choices.length && h("p", { class: "hint" }, "Some options require a token with a wider scope."),
+  ];
+  // The step then states the answer that the operator has given.
+  const isAnswered = choices.some(({ kind, nodes }) => kind === "away" && awayNodes.includes(nodes[0]));
+  return h("li", {},
+    h("p", {}, badge(problem.severity, problem.severity === "warning" ? "warning" : "bad"), " ", h("strong", {}, formatCommands(summary))),
+    isAnswered ? [h("p", {}, formatCommands(step)), h("details", {}, h("summary", {}, "Give another answer"), offers)] : offers);
 }
 
 /** The weaknesses that the operator has accepted. They have no buttons, because they need no answer. */
@@ -46,8 +51,8 @@ export function listAccepted(problems) {
   return problems.length > 0 && h("ul", { class: "accepted", "aria-label": "Accepted problems" }, problems.map(describe));
 }
 
-/** One item for each problem that no other one explains. */
-export function listCauses(problems, context) {
+/** One item for each problem that no other one explains. `awayNodes` are off on purpose. */
+export function listCauses(problems, context, awayNodes) {
   const causes = problems.filter(({ remedy }) => !remedy.causedBy);
-  return causes.length > 0 && h("ul", { class: "causes" }, causes.map((problem) => describeCause(problem, context)));
+  return causes.length > 0 && h("ul", { class: "causes" }, causes.map((problem) => describeCause(problem, context, awayNodes)));
 }

@@ -1,8 +1,12 @@
-// A bucket's rules for new objects: default retention, default encryption and events. Only the S3 API has these settings.
+// The settings of a bucket that only the S3 API has: default retention, default encryption, events
+// and lifecycle rules.
 
-import { elements, readSetting, s3, sendXml, text, xml } from "./api.js";
+import { elements, permits, readSetting, s3, sendXml, text, xml } from "./api.js";
+import { bucketName } from "./buckets.js";
 import { addRule, editDocument, removeRule, requireUnchanged } from "./editing.js";
-import { count } from "./format.js";
+import { count, parseWhole } from "./format.js";
+import { lifecycleSetting } from "./lifecycle.js";
+import { buildPrefixCheck } from "./prefixes.js";
 import { askForCompliance, RETENTION_MODES } from "./protection.js";
 import { badge, button, checkbox, dialog, field, h, select, setting } from "./ui.js";
 
@@ -28,8 +32,8 @@ async function retentionSetting(context, bucket, title) {
     const submit = (values) => {
       const { mode, period, unit } = values;
       checkUnderstood(values);
-      if (mode && !/^[1-9]\d*$/.test(period.trim())) throw new Error("Enter the period as a whole number.");
-      const rule = mode ? [xml("Rule", [xml("DefaultRetention", [xml("Mode", mode), xml(unit, period.trim())])])] : [];
+      const length = mode && parseWhole(period, "The period", unit === "Years" ? 100 : 36500);
+      const rule = mode ? [xml("Rule", [xml("DefaultRetention", [xml("Mode", mode), xml(unit, length)])])] : [];
       return editDocument(bucket.id, "object-lock", (present) => {
         requireUnchanged(current, present);
         return xml("ObjectLockConfiguration", [xml("ObjectLockEnabled", "Enabled"), ...rule]);
@@ -69,15 +73,18 @@ async function eventSetting(context, bucket, title) {
   });
   const input = (name) => h("input", { name, autocomplete: "off", autocapitalize: "off" });
   const add = () => {
+    const [literalBox, checkPrefixes] = buildPrefixCheck();
     const body = [
       field("Webhook", input("webhook"), "The name of a [[webhook]] in the nodes' configuration files."),
       h("fieldset", {}, h("legend", {}, "Notify when objects are"), Object.entries(EVENTS).map(([name, word]) => checkbox(word, name, word === "created"))),
       field("Prefix", input("prefix"), "Leave empty for all objects."),
       field("Suffix", input("suffix"), "For example, .jpg. Leave empty for all objects."),
+      literalBox,
     ];
     const submit = (values) => {
       const events = Object.keys(EVENTS).filter((name) => values[name]).map((name) => xml("Event", name));
       if (!values.webhook.trim() || events.length === 0) throw new Error("Enter a webhook name and choose at least one event.");
+      checkPrefixes(bucketName(bucket), [values.prefix]);
       const filters = ["prefix", "suffix"].filter((name) => values[name]).map((name) => xml("FilterRule", [xml("Name", name), xml("Value", values[name])]));
       const filter = filters.length ? [xml("Filter", [xml("S3Key", filters)])] : [];
       const arn = `arn:mews:webhook:::${values.webhook.trim()}`;
@@ -95,6 +102,10 @@ async function eventSetting(context, bucket, title) {
 
 /** A setting that cannot be read shows the reason, and leaves the others usable. */
 export function ruleSettings(context, bucket) {
-  const all = { "Default retention": retentionSetting, "Default encryption": encryptionSetting, Events: eventSetting };
-  return Promise.all(Object.entries(all).map(([title, build]) => build(context, bucket, title).catch((error) => setting(title, error.message))));
+  const all = { "Default retention": retentionSetting, Lifecycle: lifecycleSetting, "Default encryption": encryptionSetting, Events: eventSetting };
+  const show = ([title, build]) => {
+    if (!permits("*")) return setting(title, "Visible only to a token with full access.");
+    return build(context, bucket, title).catch((error) => setting(title, error.message));
+  };
+  return Promise.all(Object.entries(all).map(show));
 }

@@ -45,7 +45,6 @@ class Trace {
     try {
       this.addAnswer(await post("ListRequests", { ...this.filter, after: this.cursor, limit: SHOWN }, {}, this.context));
     } catch (error) {
-      if (error.isSignedOut) dispatchEvent(new CustomEvent("signedout", { detail: "The session has ended. Sign in again." }));
       if (this.cursor === undefined) this.list.replaceChildren();
       this.notices.replaceChildren(notice(error.message, "bad"));
     } finally {

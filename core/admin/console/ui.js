@@ -106,7 +106,7 @@ export function toast(message, kind = "good") {
   setTimeout(() => element.remove(), kind === "bad" || element.querySelector("button") ? 10000 : 5000);
 }
 
-export const failed = (error) => error.name === "AbortError" || error.code === "SignedOut" || toast(error.message, "bad");
+export const failed = (error) => error.name === "AbortError" || error.isSignedOut || toast(error.message, "bad");
 
 /**
  * Opens a dialog with a form. `submit` gets its values, and may fail: then the dialog stays open and shows the error.

@@ -1,6 +1,6 @@
 // Brings deleted and overwritten objects back from the trash and the snapshots, as `mews undo` does: a choice, a plan, and the work.
 
-import { get, post } from "./api.js";
+import { get, permits, post } from "./api.js";
 import { bytes, count, exactTime, nameNodes, number, quoteForShell, time, timeWithAge } from "./format.js";
 import { addHours, chooseDestination, countOverwrites, selectHours } from "./overwrites.js";
 import { button, checkbox, confirmWork, dialog, field, h, select, showWork, toast } from "./ui.js";
@@ -39,7 +39,7 @@ const COUNTERS = ["publicAcls", "exposed", "expired", "written", "outdated", "ch
 
 const AMOUNTS = ["deleted", "overwritten", "restored", "shortLived", "skipped", "growth"];
 
-/** Resolves with the time `since` which the console can undo deletions, and `hasTrash`; or with null. A token may lack the status. */
+/** Resolves with the time `since` which the console can undo deletions, and `hasTrash`; null if it cannot, and undefined if that is unknown. */
 export async function loadReach(options) {
   try {
     const { undo } = await get("GetClusterStatus", {}, options);
@@ -48,12 +48,13 @@ export async function loadReach(options) {
   } catch (error) {
     if (error.name === "AbortError" || error.isSignedOut) throw error;
     console.info(error);
-    return null;
+    return undefined;
   }
 }
 
 /** For the question before a deletion. */
 export function describeWayBack(reach) {
+  if (reach === undefined) return "Only an administrator can undo this: by default for four days, unless the undo is off.";
   if (!reach) return "This cannot be undone.";
   return reach.hasTrash ? "“Undo deletions” can restore objects, by default for four days." : "“Undo deletions” can restore only objects that are more than a day old.";
 }
@@ -513,8 +514,8 @@ export async function undoDeletions(bucketId, name, options = {}) {
 }
 
 /** The notice of a deletion below `prefix`. It offers the undo where that can work, and calls `refresh` after it. */
-export function announceDeletion(message, bucket, { name, prefix, refresh }) {
-  if (!bucket.undoReach) return toast(message);
+export function announceDeletion(message, bucket, { name, key, prefix = key, refresh }) {
+  if (!bucket.undoReach || !permits("UndoDeletions")) return toast(message);
   const { hash } = location;
   const undo = async ({ target }) => {
     target.closest(".toast").remove();

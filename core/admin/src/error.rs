@@ -165,7 +165,8 @@ impl From<domain::Error> for AdminError {
                     "removed for this prefix, but the key still has {kept} permission for {scope}; \
                      {remedy}"
                 );
-                return Self { outcome: Outcome::Changed, ..Self::invalid(message) };
+                let error = Self::invalid(message).with_refusal(api::Refusal::BroaderGrant);
+                return Self { outcome: Outcome::Changed, ..error };
             }
             E::Limit(message) => (400, ErrorCode::InvalidRequest, message),
             E::Contended(id) => (

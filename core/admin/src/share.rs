@@ -27,6 +27,13 @@ pub(super) async fn create_link(
     let id = row::parse_bucket_id(&request.bucket_id)?;
     let row = bucket::get(cx, id).await?;
     let key = key::get(cx, &request.access_key_id).await?;
+    if let Some(end) = key.expiration.value.filter(|end| *end <= cx.now().wall) {
+        return Err(AdminError::invalid(format!(
+            "the access key {} expired at {}; choose another one",
+            request.access_key_id,
+            date::to_iso8601(end)
+        )));
+    }
     let covers = |(prefix, granted): (&String, &mews_store::table::access::Permissions)| {
         granted.read && request.key.starts_with(prefix.as_str())
     };

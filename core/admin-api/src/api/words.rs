@@ -278,6 +278,8 @@ words! {
         InvalidToken = "InvalidToken",
         /// The access key has existed, so its ID cannot be used again.
         DeletedKey = "DeletedKey",
+        /// The grant for the prefix is removed, but a broader one still gives the permission.
+        BroaderGrant = "BroaderGrant",
         RepairRunning = "RepairRunning",
         NothingHeld = "NothingHeld",
         /// The body has a field or a variant of a later release.

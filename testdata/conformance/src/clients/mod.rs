@@ -151,6 +151,36 @@ fn a_web_application_fetches_a_cached_picture_and_uploads() {
     ClientScript::Browser("website_browser.mjs").run(&Daemon::start(programs::mewsd()));
 }
 
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn no_click_among_the_consoles_files_loses_data_unasked() {
+    ClientScript::Browser("console_files.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_console_replaces_and_cancels_only_the_chosen_uploads() {
+    ClientScript::Browser("console_uploads.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_consoles_forms_take_what_people_type_or_say_why_not() {
+    ClientScript::Browser("console_forms.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_console_ends_and_limits_sessions_with_a_clear_message() {
+    ClientScript::Browser("console_sessions.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_console_says_which_nodes_are_silent_or_gone() {
+    run_with_own_daemons(ClientScript::Browser("console_outages.mjs"), &programs::mewsd());
+}
+
 fn the_console_replaces_destroyed_nodes(binary: &Path) {
     run_with_own_daemons(ClientScript::Browser("console_nodes.mjs"), binary);
 }
@@ -198,6 +228,9 @@ fn run_with_own_daemons(script: ClientScript, mewsd: &Path) {
     let text = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
 }
+
+/// The modules that scripts for Node may import.
+const SHARED_MODULES: [&str; 2] = ["console_harness.mjs", "console_machines.mjs"];
 
 /// The script of a client, by its requirements.
 #[derive(Clone, Copy, Debug)]
@@ -301,7 +334,9 @@ impl ClientScript {
                 // Node looks for modules beside the script.
                 let modules = setup::node_clients().join("node_modules");
                 symlink(modules, work.join("node_modules")).expect("a link");
-                fs::copy(scripts.join(script), work.join(script)).expect("a copy");
+                for file in [script].into_iter().chain(SHARED_MODULES) {
+                    fs::copy(scripts.join(file), work.join(file)).expect("a copy");
+                }
                 (PathBuf::from("node"), work.join(script))
             }
         };
