@@ -1,5 +1,5 @@
 // The web console, in Chromium: real nodes hang, stop and are removed, and no page hides that.
-import { doesNotMatch, equal, ok } from "node:assert/strict";
+import { doesNotMatch, equal, match, ok } from "node:assert/strict";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { button, expectText, finish, get, node, page, PHONE, post, runScenario, signIn, submitDialog, visit, waitUntil } from "./console_harness.mjs";
 import { destroyMachine, findFreeAddresses, machines, mews, startMachine } from "./console_machines.mjs";
@@ -102,6 +102,11 @@ await runScenario("the overview shows that a node is off on purpose, and stops a
 
 const removal = { node: officeId, isDestroyed: true };
 await post("RemoveNode", { ...removal, state: (await post("RemoveNode", removal)).state });
+
+await runScenario("the history says that the entries of a removed node are gone", async () => {
+  await signIn("history");
+  match(await readVisibleText(), /The entries of removed nodes are gone.*: office\./);
+});
 
 await runScenario("a gone node leaves the list once a machine with another name has its place", async () => {
   await signIn("nodes");

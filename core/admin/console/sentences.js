@@ -1,5 +1,7 @@
 // The entries of the history as sentences. These functions need no browser.
 
+import { count, givenBytes, time } from "./format.js";
+
 const DESTROYED = "declared {nodeName} destroyed";
 const DESTROYED_AND_REPLACED = `${DESTROYED}, and invited a replacement`;
 
@@ -24,6 +26,54 @@ function describeRemoval({ isDestroyed, isReplaced }) {
 function describeDeletion({ groupSize, version }) {
   if (groupSize) return "deleted {groupSize} objects in {bucket}";
   return version ? "deleted a version of {object}" : "deleted {object}";
+}
+
+/** The value of an empty list or setting in an entry. */
+const EMPTY = "(none)";
+
+const hasSetting = (fields, name) => Object.keys(fields).some((path) => path === name || path.startsWith(`${name}.`));
+
+/** `target` names the bucket or the key. */
+function describeQuota(fields, target) {
+  const [size, objects] = [fields["quotas.maxSize"], fields["quotas.maxObjects"]];
+  const limits = [size && givenBytes(Number(size)), objects && count(Number(objects), "object")].filter(Boolean);
+  if (limits.length > 0) return `set the quota of ${target} to ${limits.join(" and ")}`;
+  return hasSetting(fields, "quotas") && `removed the quota of ${target}`;
+}
+
+function describePublicRead(fields, target) {
+  if (fields["publicRead.enabled"] === "false") return `turned off public reading of ${target}`;
+  if (fields["publicRead.prefixes"] === EMPTY) return `made all objects of ${target} public`;
+  if (fields["publicRead.prefixes"]) return `made the objects below {publicRead.prefixes} in ${target} public`;
+  return fields["publicRead.enabled"] === "true" && `turned on public reading of ${target}`;
+}
+
+function describeBucketUpdate(fields) {
+  const target = "the bucket {bucket}";
+  const website = fields["websiteAccess.enabled"];
+  const changes = [
+    describePublicRead(fields, target),
+    fields.closePublicAccess === "true" && `closed all public access to ${target}`,
+    website && `turned ${website === "true" ? "on" : "off"} the website of ${target}`,
+    describeQuota(fields, target),
+    hasSetting(fields, "corsRules") && `${fields.corsRules === EMPTY ? "removed" : "set"} the CORS rules of ${target}`,
+    fields.versioning && `${fields.versioning === "Enabled" ? "enabled" : "suspended"} versioning for ${target}`,
+    fields.lifecycleRules && `removed the lifecycle rules of ${target}`,
+  ];
+  return changes.filter(Boolean).join(", and ") || `changed the settings of ${target}`;
+}
+
+function describeKeyUpdate(fields) {
+  const target = "the key {keyName|id}";
+  const changes = [
+    fields.name && "set the name of the key {id} to {name}",
+    fields.expiration && `set the expiry of ${target} to {expiry}`,
+    fields.neverExpires === "true" && `removed the expiry of ${target}`,
+    fields["allow.createBucket"] === "true" && `allowed ${target} to create buckets`,
+    fields["deny.createBucket"] === "true" && `stopped ${target} from creating buckets`,
+    describeQuota(fields, target),
+  ];
+  return changes.filter(Boolean).join(", and ") || `changed ${target}`;
 }
 
 /**
@@ -70,11 +120,11 @@ const PREDICATES = {
   PurgeBlocks: "deleted objects whose data is lost",
   CreateKey: "created the key {name|accessKeyId}",
   ImportKey: "imported the key {name|accessKeyId}",
-  UpdateKey: "changed the key {keyName|id}",
+  UpdateKey: describeKeyUpdate,
   RotateKey: "rotated the secret of the key {keyName|id}",
   DeleteKey: "deleted the key {keyName|id}",
   CreateBucket: "created the bucket {bucket}",
-  UpdateBucket: "changed the settings of the bucket {bucket}",
+  UpdateBucket: describeBucketUpdate,
   DeleteBucket: "deleted the bucket {bucket}",
   AllowBucketKey: "granted the key {keyName|accessKeyId} access to the bucket {bucket}",
   DenyBucketKey: "revoked access to the bucket {bucket} from the key {keyName|accessKeyId}",
@@ -154,7 +204,7 @@ function parseDetail(detail) {
   return values;
 }
 
-function listFields({ operation, nodeName, bucket, bucketId, key, detail, count }) {
+function listFields({ operation, nodeName, bucket, bucketId, key, detail, count: size }) {
   const values = parseDetail(detail);
   const bucketName = bucket ?? bucketId;
   return {
@@ -162,17 +212,21 @@ function listFields({ operation, nodeName, bucket, bucketId, key, detail, count 
     operation,
     node: new Map([["self", nodeName], ["*", "all nodes"]]).get(values.node ?? "self") ?? values.node,
     bucket: bucketName,
+    expiry: time(values.expiration),
     object: [bucketName, key].filter(Boolean).join("/"),
-    groupSize: count > 1 && count.toLocaleString("en"),
+    groupSize: size > 1 && size.toLocaleString("en"),
     version: detail?.startsWith("version "),
   };
 }
 
 /** The predicate of a sign-in or a sign-out. A token that outlives its creator is none, whatever its name. */
 function findSessionPredicate({ operation, actorId, actorName, detail }) {
-  const { id, name, session, expiration } = parseDetail(detail);
+  const { id, name, session, expiration, tokenName } = parseDetail(detail);
   if (operation === "CreateAdminToken" && session === "true" && expiration) return SESSIONS.get(name)?.[operation];
-  return operation === "DeleteAdminToken" && id === actorId ? SESSIONS.get(actorName)?.[operation] : undefined;
+  if (operation !== "DeleteAdminToken") return undefined;
+  if (session === "true") return SESSIONS.get(tokenName)?.[operation];
+  // A stored entry may have the session as its actor, instead of the token behind it.
+  return id === actorId ? SESSIONS.get(actorName)?.[operation] : undefined;
 }
 
 export const isSignIn = (entry) => Boolean(findSessionPredicate(entry));
@@ -181,7 +235,8 @@ function chooseSubject({ actorKind, actorId, actorName }) {
   if (actorKind === "lifecycle") return "A lifecycle rule";
   if (!actorId) return "An anonymous client";
   if (actorKind === "client") return "The key {actor}";
-  return actorKind === "admin" && (actorId === "config" || SESSIONS.has(actorName)) ? "admin" : "The token {actor}";
+  if (actorId === "config") return "admin";
+  return SESSIONS.has(actorName) ? "A console session" : "The token {actor}";
 }
 
 function choosePredicate(entry, fields) {

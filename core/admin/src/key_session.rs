@@ -45,6 +45,7 @@ pub(super) async fn handle_request(
     cx: &Cx,
     mut head: RequestHead,
     authorization: Option<Vec<u8>>,
+    operation: &mut Option<&'static str>,
 ) -> Result<Response, S3Error> {
     if !cx.view().has_role() {
         let message =
@@ -55,7 +56,14 @@ pub(super) async fn handle_request(
     head.headers.extend(authorization.map(|value| ("authorization".to_owned(), value.into())));
     let is_about_key = head.method == "GET" && head.target == b"/";
     let wants_usage = head.get(USAGE_HEADER).is_some();
-    let (key_id, response) = handle_signed_request(cx, head).await?;
+    let (key_id, response) = match handle_signed_request(cx, head, operation).await {
+        // The page asks for each folder that it opens. A 404 would list all these requests among
+        // the failures of the trace.
+        Err(error) if error.code == Code::ObjectLockConfigurationNotFoundError => {
+            return Ok(Response::empty(204));
+        }
+        result => result?,
+    };
     if !is_about_key {
         return Ok(response);
     }

@@ -77,7 +77,7 @@ const STRIPPED_HEADERS: [&str; 5] =
 pub(super) async fn serve(cx: &Cx, path: ObjectPath, head: RequestHead, tokens: Arc<Tokens>) {
     let mut visit = RequestLog::begin(cx, &head);
     visit.path = mews_base::secret::hide_secrets(&visit.path, |_| false);
-    let request = Box::pin(handle_request(cx, path, head, &tokens));
+    let request = Box::pin(handle_request(cx, path, head, &tokens, &mut visit.traced_operation));
     let Handled { result, answer } = run_with_keep_alive(cx, request, sandbox_response).await;
     let response = match result {
         Ok(response) => response,
@@ -108,12 +108,13 @@ async fn handle_request(
     path: ObjectPath,
     head: RequestHead,
     tokens: &Tokens,
+    traced_operation: &mut Option<&'static str>,
 ) -> Result<Response, S3Error> {
     let authorization = head.get("authorization").map(<[u8]>::to_vec);
     let ObjectTarget { bucket, ticket, head } = ObjectTarget::parse(path, head);
     let is_backup = path == ObjectPath::Backup;
     if !is_backup && key_session::is_signed(&head, authorization.as_deref()) {
-        return key_session::handle_request(cx, head, authorization).await;
+        return key_session::handle_request(cx, head, authorization, traced_operation).await;
     }
     let bucket = BucketId::from_hex(&bucket).ok_or_else(|| {
         let message = format!("The path must be {} and the ID of a bucket.", path.prefix());
@@ -138,7 +139,7 @@ async fn handle_request(
             let scope = required_scope(path, &request);
             let principal = authorize_request(cx, tokens, authorization.as_deref(), scope).await;
             let principal = principal.map_err(denied)?;
-            set_actor(cx, &principal);
+            set_actor(cx, &principal).await;
             let owner = principal.has_full_access();
             let read = is_backup || principal.covers(READ_OBJECTS);
             Permissions { read, write: principal.covers(WRITE_OBJECTS), owner }

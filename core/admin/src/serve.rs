@@ -193,7 +193,7 @@ async fn handle_request(
     }
     let call = route_call(&head.method, path)?;
     let principal = authorize_request(cx, tokens, head.get("authorization"), call.name()).await?;
-    set_actor(cx, &principal);
+    set_actor(cx, &principal).await;
     trace::check_access(call, &principal)?;
     check_call_level(cx, call)?;
     let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
@@ -207,7 +207,7 @@ async fn handle_request(
     if !call.takes_body() {
         check_empty_body(call, &body)?;
     }
-    let change = PendingChange::begin(cx, call, &query, &body).await;
+    let change = PendingChange::begin(cx, call, &principal, &query, &body).await;
     // The reads until here may have repaired rows, which is no change of this call.
     cx.take_progress();
     let answer = match call.target() {

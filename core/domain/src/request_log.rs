@@ -81,6 +81,8 @@ pub struct RequestLog {
     pub method: String,
     /// As sent, but without the query: that of a presigned URL contains its signature.
     pub path: String,
+    /// Replaces the operation in the trace, if that of the metrics stands for several.
+    pub traced_operation: Option<&'static str>,
     /// The requested host, for APIs where it selects the resource.
     host: String,
     peer: String,
@@ -95,6 +97,7 @@ impl RequestLog {
             id: cx.request_id().to_text(),
             method: head.method.clone(),
             path: String::from_utf8_lossy(head.path_and_query().0).into_owned(),
+            traced_operation: None,
             host: String::new(),
             peer: head.peer.clone(),
             began: cx.now().mono,
@@ -128,7 +131,8 @@ impl RequestLog {
         {
             record_slow_request(cx, operation, status, elapsed);
         }
-        trace_request(cx, RequestOutcome { api, operation, status }, is_aborted);
+        let traced = self.traced_operation.unwrap_or(operation);
+        trace_request(cx, RequestOutcome { api, operation: traced, status }, is_aborted);
         let api = match api {
             Api::S3 => &view.metrics.s3,
             Api::Web => &view.metrics.web,

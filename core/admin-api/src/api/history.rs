@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ListHistoryRequest {
+    /// `deletion` also finds the deletions of buckets, whose entries have the kind `change`.
     #[cfg_attr(test, schemars(extend("enum" = ["change", "deletion", "object-setting", "slow", null])))]
     pub kind: Option<String>,
     /// A name or a full ID, also of a deleted bucket.
@@ -50,7 +51,7 @@ pub struct ListHistoryResponse {
     pub has_more: bool,
     /// The nodes whose entries are missing, with the reason.
     pub missing_nodes: BTreeMap<String, String>,
-    /// Sentences about entries that are dropped or damaged, and about the missing nodes.
+    /// Sentences about entries that are dropped or damaged, and about missing and removed nodes.
     pub warnings: Vec<String>,
     /// Only on request, and only from `ListHistory`: the three largest bursts, then the three newest of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -103,7 +104,7 @@ pub struct HistoryEntry {
     pub operation: String,
     /// `client`, `admin`, `token` (an admin token with a limited scope) or `lifecycle`.
     pub actor_kind: String,
-    /// The ID of the access key or admin token; `config` for the token of the configuration.
+    /// The ID of the access key or admin token; `config` for the token of the configuration. For a session, that of the token with which it ends.
     pub actor_id: Option<String>,
     pub actor_name: Option<String>,
     /// The client's IP address.

@@ -19,17 +19,21 @@ use mews_cluster::{
     node::Contact,
     task::Cx,
 };
-use mews_domain::request_log::record_change;
+use mews_domain::{bucket::find::RowSource, request_log::record_change};
 use mews_job::block::inspect;
+use mews_store::table::token::TokenParent;
 use serde_json::{Value, json};
 
 use super::names::read_bucket_name;
 use crate::{
-    authorize::{AdminPrincipal, is_token_id},
+    authorize::{AdminPrincipal, is_token_id, read_row},
     cluster,
     error::AdminError,
     query::AdminQuery,
 };
+
+/// The actor of requests with the admin token of the configuration.
+const CONFIG_ACTOR: &str = "config";
 
 /// Fields and parameters whose texts are no secret in any call.
 const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes choice domain errorDocument expiration \
@@ -37,15 +41,26 @@ const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes choice domain errorDoc
      prefixes primaryZone problem repairType scope scrub since tags to versionId versioning \
      warning zone zoneRedundancy";
 
-/// Names the token in the request's entries and log lines.
-pub(crate) fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
+/// Names the token in the request's entries and log lines. A session acts for the token that has
+/// created it, because all sessions of the console have the same name.
+pub(crate) async fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
     let kind = if principal.has_full_access() { ActorKind::Admin } else { ActorKind::Token };
-    match principal {
-        AdminPrincipal::ConfigToken => cx.set_actor(kind, "config", ""),
-        AdminPrincipal::StoredToken(id, row) => {
-            cx.set_actor(kind, id, &hide_secrets(&row.name.value, |_| false));
-        }
-    }
+    let AdminPrincipal::StoredToken(id, row) = principal else {
+        return cx.set_actor(kind, CONFIG_ACTOR, "");
+    };
+    let (id, name) = match &row.parent {
+        None => (id.as_str(), row.name.value.clone()),
+        Some(TokenParent::Configured(_)) => (CONFIG_ACTOR, String::new()),
+        Some(TokenParent::Stored(id)) => (id.as_str(), Box::pin(read_token_name(cx, id)).await),
+    };
+    cx.set_actor(kind, id, &hide_secrets(&name, |_| false));
+}
+
+/// Empty if this node cannot read the row. The ID then identifies the token.
+async fn read_token_name(cx: &Cx, id: &str) -> String {
+    let row = read_row(cx, id, RowSource::Local).await;
+    let row = row.inspect_err(|error| log::warn!("cannot read token {id}: {}", error.message));
+    row.ok().flatten().map(|row| row.name.value).unwrap_or_default()
 }
 
 /// A call that is about to change something.
@@ -66,6 +81,7 @@ impl PendingChange {
     pub(crate) async fn begin(
         cx: &Cx,
         call: Call,
+        principal: &AdminPrincipal,
         query: &AdminQuery,
         body: &[u8],
     ) -> Option<Self> {
@@ -97,6 +113,14 @@ impl PendingChange {
                 Ok(status) => details.extend(describe_step(&status, &body)),
                 Err(error) => log::warn!("cannot read the names of the nodes: {error}"),
             }
+        }
+        if call == Call::DeleteAdminToken
+            && let AdminPrincipal::StoredToken(id, row) = principal
+            && row.parent.is_some()
+            && query.get("id") == Some(id.as_str())
+        {
+            // Tells a sign-out from the deletion of another session of the same token.
+            details.push("session=true".to_owned());
         }
         if call == Call::ForgetNode {
             let names = NodeNames::from_status(&Box::pin(cluster::read_status(cx)).await);
@@ -202,6 +226,13 @@ fn describe_value(call: Call, path: &str, value: &Value, details: &mut Vec<Strin
     let text = match value {
         _ if details.len() >= DETAILS_MAX => return,
         Value::Null => return,
+        // The removal of a quota or of all CORS rules would otherwise leave no trace.
+        _ if matches!(call, Call::UpdateBucket | Call::UpdateKey)
+            && !path.is_empty()
+            && is_empty_setting(value) =>
+        {
+            "(none)".to_owned()
+        }
         Value::Array(items) => {
             return items.iter().for_each(|item| describe_value(call, path, item, details));
         }
@@ -218,6 +249,11 @@ fn describe_value(call: Call, path: &str, value: &Value, details: &mut Vec<Strin
         Value::String(_) | Value::Bool(_) | Value::Number(_) => value.to_string(),
     };
     details.push(if path.is_empty() { text } else { format!("{path}={text}") });
+}
+
+fn is_empty_setting(value: &Value) -> bool {
+    value.as_array().is_some_and(Vec::is_empty)
+        || value.as_object().is_some_and(|fields| fields.values().all(Value::is_null))
 }
 
 /// The length of the ID of a node. A longer text is probably an invitation.

@@ -5,7 +5,10 @@ pub(super) mod change;
 mod group;
 mod names;
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use mews_admin_api::{
     api::{self, ListHistoryRequest, ListHistoryResponse},
@@ -23,6 +26,7 @@ use mews_cluster::{
         ActorKind, EntryKind,
         search::{Entry, Filter, Grouping},
     },
+    node::status::Status,
     problem::format_id,
     rpc::RPC_TIMEOUT,
     task::{Cx, Reason},
@@ -225,7 +229,27 @@ async fn search_all_nodes(
     limit: usize,
 ) -> Result<ListHistoryResponse, AdminError> {
     let (answers, names) = ask_all_nodes(cx, body).await?;
-    Ok(merge_answers(answers, limit, &names))
+    let mut list = merge_answers(answers, limit, &names);
+    list.warnings.extend(describe_removed_nodes(&cluster::read_status(cx).await, &names));
+    Ok(list)
+}
+
+/// The history is not replicated, so the entries of a node leave the cluster with it. The kept
+/// layouts remember such a node for longer than the list of peers does.
+fn describe_removed_nodes(status: &Status, names: &NodeNames) -> Option<String> {
+    let layouts = status.lineage.active().chain(status.lineage.retired());
+    let members = layouts.flat_map(|layout| layout.roles.keys().copied());
+    let mut removed: BTreeSet<NodeId> =
+        members.chain(status.gone_nodes.iter().map(|node| node.id)).collect();
+    removed.retain(|id| status.find_node(*id).is_none() || status.is_locked_out(*id));
+    let removed: Vec<String> = removed.iter().map(|id| names.get(&id.to_string())).collect();
+    if removed.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "The entries of removed nodes are gone, because each node keeps its own: {}.",
+        removed.join(", ")
+    ))
 }
 
 async fn ask_all_nodes(

@@ -34,6 +34,9 @@ impl Grouping {
 /// The Admin call whose pages form groups, as deletions do.
 const UNDO_OPERATION: &str = "UndoDeletions";
 
+/// Its name in both the S3 API and the Admin API.
+const BUCKET_DELETION: &str = "DeleteBucket";
+
 /// Whether an entry joins the others of its kind, bucket and actor in a group.
 pub fn is_groupable(kind: &str, operation: &str, has_failed: bool) -> bool {
     let is_repeated = kind == EntryKind::Deletion.name() || operation == UNDO_OPERATION;
@@ -183,7 +186,16 @@ impl Search {
         if self.filter.grouping == Some(Grouping::Bursts) {
             return section.kind == EntryKind::Deletion;
         }
-        self.filter.kind.is_none_or(|kind| kind == section.kind)
+        self.filter.kind.is_none_or(|kind| {
+            kind == section.kind || (kind, section.kind) == (EntryKind::Deletion, EntryKind::Change)
+        })
+    }
+
+    /// A search for deletions also finds those of buckets, which are recorded as changes.
+    fn matches_kind(&self, entry: &Entry<&str>) -> bool {
+        self.filter.grouping == Some(Grouping::Bursts)
+            || self.filter.kind.is_none_or(|kind| kind == entry.section.kind)
+            || entry.operation == BUCKET_DELETION
     }
 
     /// Takes the lines of each needed section, oldest first. `is_rotated`: the section has filled a file.
@@ -292,6 +304,7 @@ impl Search {
         let before = self.filter.before_number.unwrap_or(u64::MAX);
         let is_wanted = until.is_none_or(|until| (entry.at, entry.number) < (until, before))
             && bucket.as_ref().is_none_or(|name| has_id || name == entry.bucket)
+            && self.matches_kind(entry)
             && key.as_ref().is_none_or(|key| key == entry.key)
             && prefix.as_ref().is_none_or(|prefix| entry.key.starts_with(prefix))
             && actor.as_ref().is_none_or(|it| it == entry.actor_id || it == entry.actor_name);

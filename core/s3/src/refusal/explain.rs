@@ -27,6 +27,13 @@ const COMMAND_BYTES_MAX: usize = 700;
 pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
     match refusal {
         Refusal::UnknownKey { id } => format!("No access key has the ID {id}"),
+        Refusal::DeletedKey => "The access key was deleted.".to_owned(),
+        Refusal::ConsoleSignature { .. } => {
+            "The signature of a request from the console does not match.".to_owned()
+        }
+        Refusal::WebsiteOff { bucket } => {
+            format!("The bucket {bucket} exists, but its website is off.")
+        }
         // The message repeats parts of the credential, which may be a secret in the wrong place.
         Refusal::MalformedCredential => {
             "The credential does not have the form KEY/DATE/REGION/s3/aws4_request.".to_owned()
@@ -120,6 +127,18 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
         Refusal::UnknownKey { .. } => "The client needs an ID from `mews key list`, not the key's \
              name. Check that ID and secret are not swapped."
             .to_owned(),
+        Refusal::DeletedKey => "A deleted key cannot be restored. If the client should have \
+             access, give it another key."
+            .to_owned(),
+        Refusal::ConsoleSignature { key_id } => format!(
+            "The secret that was entered at the sign-in is probably wrong, or was rotated. Compare \
+             it with `mews key info {} --show-secret`.",
+            quote(key_id)
+        ),
+        Refusal::WebsiteOff { bucket } => format!(
+            "If everybody should read its objects, run `mews bucket website {} --allow`.",
+            quote(bucket)
+        ),
         Refusal::MalformedCredential => {
             "Check that the client has a key ID and a region.".to_owned()
         }

@@ -25,6 +25,7 @@ pub(crate) enum Refusal {
     UnknownKey {
         id: String,
     },
+    DeletedKey,
     /// Another part than the credential is missing or invalid.
     MalformedSignature,
     MalformedCredential,
@@ -37,6 +38,10 @@ pub(crate) enum Refusal {
         host: Option<String>,
         proxy_sign: Option<&'static str>,
         hint: Option<String>,
+    },
+    /// The console has signed the request, and the signature does not match.
+    ConsoleSignature {
+        key_id: String,
     },
     /// The signature is valid for the host `signed`.
     HostChanged {
@@ -73,6 +78,10 @@ pub(crate) enum Refusal {
         host: String,
         bucket: String,
     },
+    /// The host names a bucket that has no website.
+    WebsiteOff {
+        bucket: String,
+    },
     MayNotCreateBuckets {
         key_id: String,
     },
@@ -107,10 +116,12 @@ impl Refusal {
     fn name(&self) -> &'static str {
         match self {
             Self::Unsigned => "Unsigned",
-            Self::UnknownKey { .. } => "UnknownKey",
+            Self::UnknownKey { .. } | Self::DeletedKey => "UnknownKey",
             Self::MalformedSignature | Self::MalformedCredential => "MalformedSignature",
             Self::UnsignedHeaders { .. } => "UnsignedHeaders",
-            Self::SignatureMismatch { proxy_sign: None, .. } => "SignatureMismatch",
+            Self::SignatureMismatch { proxy_sign: None, .. } | Self::ConsoleSignature { .. } => {
+                "SignatureMismatch"
+            }
             Self::SignatureMismatch { proxy_sign: Some(_), .. } => "SignatureMismatchViaProxy",
             Self::HostChanged { .. } => "HostChanged",
             Self::HeadAsGet => "HeadAsGet",
@@ -119,7 +130,7 @@ impl Refusal {
             Self::SignatureExpired { .. } => "SignatureExpired",
             Self::KeyExpired { .. } => "KeyExpired",
             Self::BucketInHost | Self::HostBeginsWithBucket { .. } => "AddressingStyle",
-            Self::HostTakenAsBucket { .. } => Code::NoSuchBucket.name(),
+            Self::HostTakenAsBucket { .. } | Self::WebsiteOff { .. } => Code::NoSuchBucket.name(),
             Self::MayNotCreateBuckets { .. } | Self::MissingPermission(_) => "MissingPermission",
             Self::ObjectAbsent => "ObjectAbsent",
             Self::PolicyDeny { .. } => "PolicyDeny",

@@ -107,13 +107,15 @@ async fn find_allow_headers(cx: &Cx, head: &RequestHead) -> Option<cors::CorsHea
 }
 
 /// Runs a request that the console has signed with an access key, like one of any other client. Refuses requests
-/// without a signature. Also returns the ID of the key.
-pub fn handle_signed_request(
-    cx: &Cx,
+/// without a signature. Also returns the ID of the key, and names the request in `operation`.
+pub fn handle_signed_request<'a>(
+    cx: &'a Cx,
     head: RequestHead,
-) -> BoxFuture<'_, Result<(String, Response), S3Error>> {
+    operation: &'a mut Option<&'static str>,
+) -> BoxFuture<'a, Result<(String, Response), S3Error>> {
     Box::pin(async move {
         let request = request::parse_unchecked(head.clone(), &cx.view().config)?;
+        *operation = Some(request.op.name());
         // These run without a check of the signature in their head.
         if matches!(request.op, Operation::PostObject | Operation::Options) {
             let message = format!("{} is not available here.", request.op.name());
@@ -123,8 +125,14 @@ pub fn handle_signed_request(
             auth::parse_claim(&request, cx.now().wall, &cx.view().config)?.key_id().to_owned();
         // CORS rules do not apply to the console.
         let mut context = RequestContext { cors_request: None, ..RequestContext::new(&head) };
-        let response = Box::pin(handle_request(cx, head, &mut context)).await?;
-        Ok((key_id, response))
+        match Box::pin(handle_request(cx, head, &mut context)).await {
+            Ok(response) => Ok((key_id, response)),
+            // The console signs a fixed host, so advice about proxies and Host would mislead.
+            Err(error) if error.code == Code::SignatureDoesNotMatch => {
+                Err(error.because(Refusal::ConsoleSignature { key_id }))
+            }
+            Err(error) => Err(error),
+        }
     })
 }
 

@@ -162,12 +162,12 @@ fn authenticate_request(
     claim: &SignatureClaim,
     row: Option<&Stored>,
 ) -> Result<Signer, S3Error> {
-    let key = decode_live_key(row)?.ok_or_else(|| {
+    let Some(key) = decode_live_key(row)? else {
         let message = "The AWS Access Key Id you provided does not exist in our records.";
-        S3Error::new(Code::InvalidAccessKeyId, message)
-            .detail("AWSAccessKeyId", claim.key_id())
-            .because(Refusal::UnknownKey { id: shorten_key_id(claim.key_id()) })
-    })?;
+        let error = S3Error::new(Code::InvalidAccessKeyId, message);
+        let refusal = explain_missing_key(cx, claim.key_id(), row)?;
+        return Err(error.detail("AWSAccessKeyId", claim.key_id()).because(refusal));
+    };
     // Not earlier: an unknown ID may be a secret in the wrong place.
     cx.set_actor(ActorKind::Client, claim.key_id(), &key.name.value);
     let verified = verify_with_any_secret(cx, request, claim, &key);
@@ -179,6 +179,16 @@ fn authenticate_request(
     access::check_expiration(&key, cx.now().wall)?;
     cx.set_tenant(Tenant::of(claim.key_id()));
     Ok(Signer { id: claim.key_id().to_owned(), verified, key })
+}
+
+/// The tombstone of a key keeps its name, by which the operator searches the trace.
+fn explain_missing_key(cx: &Cx, id: &str, tombstone: Option<&Stored>) -> Result<Refusal, S3Error> {
+    let Some(tombstone) = tombstone else {
+        return Ok(Refusal::UnknownKey { id: shorten_key_id(id) });
+    };
+    let key: AccessKeyRow = mews_store::table::decode(Table::AccessKey, tombstone)?;
+    cx.set_actor(ActorKind::Client, id, &key.name.value);
+    Ok(Refusal::DeletedKey)
 }
 
 fn verify_with_any_secret(

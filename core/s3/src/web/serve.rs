@@ -2,7 +2,11 @@
 
 use mews_base::api::Api;
 use mews_cluster::{task::Cx, view::Consistency};
-use mews_domain::{request_log::RequestLog, site::Site};
+use mews_domain::{
+    bucket::{find::find_bucket_locally, name},
+    request_log::RequestLog,
+    site::{Site, bucket_name_of_host},
+};
 use mews_http::{RequestHead, ResponseHead};
 
 use super::{
@@ -13,7 +17,7 @@ use crate::{
     call::{Body, Response},
     cors::{self, CorsRequest},
     error::{Code, S3Error},
-    refusal::cors::trace_blocked_response,
+    refusal::{Refusal, cors::trace_blocked_response},
     serve::answer::{log_error, send_response},
 };
 
@@ -97,7 +101,9 @@ async fn handle_request(
         }
     }
     let host = request_host(&head);
-    let site = Site::find(cx, &host).await?.ok_or_else(|| no_such_website(&host))?;
+    let Some(site) = Site::find(cx, &host).await? else {
+        return Err(Box::pin(explain_missing_website(cx, &host)).await);
+    };
     record_target(cx, &site, visit);
     let cors_request = CorsRequest::parse(&head);
     let fields = cors::response_headers(&site.bucket.row.cors.value, cors_request.as_ref());
@@ -143,6 +149,26 @@ async fn handle_preflight(
     let fields = cors::allow_headers(&site.bucket.row.cors.value, &cors_request);
     let fields = fields.ok_or_else(|| refuse(Some(&site.bucket)))?;
     Ok(Response::empty(200).headers(&fields))
+}
+
+/// Tells the trace, but not the visitor, if the host names a bucket whose website is off.
+async fn explain_missing_website(cx: &Cx, host: &str) -> S3Error {
+    let error = no_such_website(host);
+    let bucket = bucket_name_of_host(host, &cx.view().config.web);
+    if name::check(&bucket).is_err() {
+        return error;
+    }
+    match find_bucket_locally(cx, &bucket).await {
+        Ok(Some(found)) if found.row.website.value.is_none() => {
+            cx.with_facts(|facts| facts.bucket.clone_from(&bucket));
+            error.because(Refusal::WebsiteOff { bucket })
+        }
+        Ok(_) => error,
+        Err(failure) => {
+            log::debug!("cannot look for the bucket of a website: {failure}");
+            error
+        }
+    }
 }
 
 /// The 404 for a host without a website. It does not reveal whether a bucket of that name exists.

@@ -171,6 +171,12 @@ fn the_consoles_forms_take_what_people_type_or_say_why_not() {
 
 #[test]
 #[ignore = "needs Node and Chromium"]
+fn the_consoles_history_and_trace_name_the_real_cause() {
+    ClientScript::Browser("console_history.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
 fn the_console_ends_and_limits_sessions_with_a_clear_message() {
     ClientScript::Browser("console_sessions.mjs").run(&Daemon::start(programs::mewsd()));
 }
