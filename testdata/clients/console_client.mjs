@@ -517,33 +517,19 @@ await button("Undo deletions").click();
 equal(await dialog.getByLabel("Limit to prefix").inputValue(), "drafts/");
 await button("Show the plan").click();
 await page.getByText("To be restored: 1 object").waitFor();
-await dialog.getByText("drafts/<b>d.txt").waitFor();
+await dialog.getByRole("listitem").getByText("drafts/<b>d.txt").waitFor();
 await button("Restore objects").click();
 await button("<b>d.txt").waitFor();
 step("the undo beside the files lists and brings back only the open folder");
 
 await deleteAll();
 await page.locator(".toast").getByRole("button", { name: "Undo" }).last().click();
-equal(await dialog.getByLabel("Limit to prefix").inputValue(), "drafts/<b>d.txt");
+await dialog.getByText("Only this object: drafts/<b>d.txt").waitFor();
 equal(await dialog.getByLabel("Deleted since").isVisible(), false);
 await button("Show the plan").click();
 await button("Restore objects").click();
 await button("<b>d.txt").waitFor();
 step("the notice of a deletion offers its undo, with one choice of time");
-
-const draftUrl = `${ADMIN}s3/${undoneId}?key=${encodeURIComponent("drafts/<b>d.txt")}`;
-const authorization = { authorization: `Bearer ${ADMIN_TOKEN}` };
-check((await fetch(draftUrl, { method: "PUT", body: "ciphertext", headers: authorization })).ok, "the draft is overwritten");
-await button("Undo deletions").click();
-await dialog.getByText("--since 0s --prefix drafts/ --dry-run").waitFor();
-await button("Show the plan").click();
-await dialog.getByText("1 object will keep contents that replaced earlier ones").waitFor();
-const overwriteLine = await dialog.getByRole("listitem").filter({ hasText: "--overwrite" }).textContent();
-const [, overwrittenAt] = overwriteLine.match(/^1 object, drafts\/<b>d\.txt: mews undo undone-\d+ --since (\S+) --overwrite --prefix drafts\/$/);
-await close();
-const revertPlan = await callAdmin("POST", "UndoDeletions", { bucket: undone, since: overwrittenAt, overwrite: true, dryRun: true });
-equal(revertPlan.returning.map(({ key, size }) => `${key} ${size}`).join(), "drafts/<b>d.txt 5");
-step("the plan shows when an object was overwritten");
 
 await open("Nodes");
 await page.getByText("Change the layout by hand").click();

@@ -105,117 +105,20 @@ for (const count of [...COUNTS, 10 * PAGE, 10 * PAGE + 1]) {
 await page.unrouteAll();
 console.log("ok search a folder");
 
-// A real answer is the pattern of the pages. Each full page has a cursor, so the last page may be empty.
+// The node adds up the pages, and the cursor carries its sums.
 const since = new Date().toISOString();
-const emptyPlan = JSON.parse(await send("POST", "v2/UndoDeletions", JSON.stringify({ bucketId: files, since, prefix: "none/", dryRun: true })));
-for (const count of COUNTS) {
-  // The real history has lost the start of the deletions above, so the undo would end with a warning that waits for a click.
-  await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [{ entry: { time: since }, since, until: since }], warnings: [] } }));
-  await page.route(/UndoDeletions/, (route) => {
-    const { cursor = 0, dryRun } = route.request().postDataJSON();
-    const deleted = { objects: Math.min(PAGE, count - cursor), bytes: 0 };
-    const next = deleted.objects === PAGE ? String(Number(cursor) + PAGE) : null;
-    return route.fulfill({ json: { ...emptyPlan, deleted, restored: dryRun ? emptyPlan.restored : deleted, next } });
-  });
-  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
-  await page.getByText("Show the plan").click();
-  await page.getByText(`${count.toLocaleString("en")} objects (0 B) were deleted`).waitFor();
-  await page.getByText("Restore objects").click();
-  await page.getByText(`Restored ${count.toLocaleString("en")} objects.`).waitFor();
-  deepEqual(await undone, true);
-  await page.unrouteAll();
-}
-console.log("ok undo deletions");
-
-// The later deletions are five temporary files, which exceed the quota.
-const changes = [];
-await page.route(/UndoDeletions/, (route) => {
-  const { until, skipShortLived, dryRun } = route.request().postDataJSON();
-  if (!dryRun) changes.push({ until, skipShortLived });
-  const amount = (objects) => ({ objects, bytes: 0 });
-  let counts = { deleted: amount(7), growth: amount(7), shortLived: amount(5) };
-  if (until) counts = { deleted: amount(2), deletedLater: 5 };
-  if (skipShortLived) counts = { deleted: amount(2), restored: amount(2), skipped: amount(5) };
-  return route.fulfill({ json: { ...emptyPlan, ...counts, quotaRoom: { objects: 3 } } });
-});
-await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [{ entry: { time: since }, since, until: since }], warnings: [] } }));
-const widened = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
+const count = await operate("deleteEntries", files, folder);
+const burst = { entry: { time: since }, since };
+await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [burst], warnings: [] } }));
+const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
 await page.getByText("Show the plan").click();
-await page.getByText("Include the later deletions").click();
-await page.getByText("the undo skips 5 objects").waitFor();
+await page.getByText(`${count} objects (0 B) were deleted`).waitFor();
+await page.getByText("Showing the first 100.").waitFor({ state: "attached" });
 await page.getByText("Restore objects").click();
-await page.getByRole("button", { name: "Close" }).click();
-await widened;
-deepEqual(changes, [{ until: undefined, skipShortLived: true }]);
+await page.getByText(`Restored ${count.toLocaleString("en")} objects.`).waitFor();
+deepEqual(await undone, true);
 await page.unrouteAll();
-console.log("ok undo later deletions within a quota");
-
-// Ransomware has overwritten eleven objects, and the history has lost the start of their deletion.
-const minutesAgo = (minutes) => new Date(Date.parse(emptyPlan.time) - minutes * 60000).toISOString();
-const cutBurst = { entry: { time: since, bucketId: files, count: 35 }, since: minutesAgo(125), until: since, isStartUnknown: true };
-for (const { clicks, expected } of [
-  { clicks: ["Include the earlier deletions", "Use the contents as of"], expected: [minutesAgo(131), undefined] },
-  { clicks: ["The changes were harmless"], expected: [cutBurst.since, true] },
-]) {
-  const works = [];
-  await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [cutBurst], expiries: cutBurst, warnings: [] } }));
-  await page.route(/UndoDeletions/, (route) => {
-    const { since, asDeleted, dryRun, cursor } = route.request().postDataJSON();
-    const span = (first, last) => ({ first: minutesAgo(first), last: minutesAgo(last) });
-    if (!cursor) return route.fulfill({ json: { ...emptyPlan, earlierSpans: [span(127, 126)], next: "second" } });
-    if (!dryRun) works.push([since, asDeleted]);
-    const deleted = { objects: 11, bytes: 0 };
-    const returning = [{ key: "<b>thesis", size: 0, lastModified: since, isChanged: true }];
-    return route.fulfill({ json: { ...emptyPlan, deleted, restored: deleted, returning, changed: asDeleted ? 11 : 0, earlierSpans: [span(140, 132), span(130, 128)] } });
-  });
-  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
-  await page.getByText(/Expired by lifecycle rules: 35 objects.* --as-deleted/).waitFor();
-  await page.getByText("Show the plan").click();
-  await page.getByText(/were deleted between .*\(2 h 5 min ago\)/).waitFor();
-  await page.getByText("11 objects, such as <b>thesis").waitFor();
-  await page.getByText("Restore objects").click();
-  await page.getByText("Choose either the newest contents or the contents as of").waitFor();
-  for (const text of clicks) await page.locator("dialog[open]").getByText(text).click();
-  await page.getByRole("button", { name: "Restore objects" }).click();
-  if (expected[0] === cutBurst.since) {
-    await page.getByText("The undo may be incomplete").waitFor();
-    await page.getByRole("button", { name: "Close" }).click();
-  }
-  await undone;
-  deepEqual(works, [expected]);
-  await page.unrouteAll();
-}
-console.log("ok undo with a choice of contents and of the start");
-
-// Two pages have overwrites in eight hours, and the work creates the bucket again.
-const inHour = (hour, objects, key, minute = 30) => ({ objects, key, first: `2020-03-02T0${hour}:${minute}:00.250Z` });
-const busyHours = [inHour(1, 9, "<b>typical"), ...[2, 3, 4, 5, 6].map((hour) => inHour(hour, 2, "sync"))];
-const quietHours = [inHour(1, 1, "edit", 10), inHour(7, 1, "edit"), inHour(8, 1, "last")];
-{
-  await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [{ entry: { time: since }, since, until: since }], warnings: [] } }));
-  await page.route(/UndoDeletions/, (route) => {
-    const { dryRun, cursor } = route.request().postDataJSON();
-    const deleted = { objects: 1, bytes: 0 };
-    const target = { name: "files", state: "new", id: dryRun ? null : "ab" };
-    const ofPage = cursor ? { keptOverwrites: quietHours } : { keptOverwrites: busyHours, next: "second" };
-    return route.fulfill({ json: { ...emptyPlan, deleted, restored: deleted, target, ...ofPage } });
-  });
-  const listLines = () => page.locator("dialog[open] li").allTextContents();
-  const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
-  await page.getByText("Show the plan").click();
-  await page.getByText("22 objects will keep contents").waitFor();
-  const planned = await listLines();
-  await page.getByRole("button", { name: "Restore objects" }).click();
-  await page.getByText("Restored 2 objects.").waitFor();
-  const firstLine = `10 objects, such as <b>typical: mews undo ${files} --since 2020-03-02T01:10:00.250Z --overwrite`;
-  deepEqual([planned[0], planned.at(-1)], [firstLine, "and 2 more hours (use mews undo --dry-run to list them)"]);
-  deepEqual(planned.slice(0, -1).map((line) => line.match(/T0(\d):/)[1]).join(""), "123458");
-  await page.getByText(`${firstLine} --to files-20200302-011000-250`).waitFor();
-  await page.getByRole("button", { name: "Close" }).click();
-  await undone;
-  await page.unrouteAll();
-}
-console.log("ok undo shows the hours of overwrites");
+console.log("ok undo deletions");
 
 // Real parts would take 32 GiB. These are empty, so their checksum is zero.
 for (const count of COUNTS) {

@@ -1,42 +1,26 @@
-// The overwrites that an undo leaves in place, by the hour. `KeptOverwrites` in the Admin API's crate makes the same decisions for `mews undo`.
+// The overwrites that an undo leaves in place, each hour with a button that plans its reversal.
 
-const HOUR_MS = 60 * 60 * 1000;
+import { count, timeWithSeconds } from "./format.js";
+import { formatKey } from "./plan.js";
+import { button, h } from "./ui.js";
 
-/** The number of busiest hours that a plan lists. */
-const BUSIEST_HOURS = 5;
+const ADVICE = "Each button shows a plan for the contents as of just before that time, which also reverts later edits " +
+  "and deletions. If you suspect ransomware, open these objects and choose the first one that is damaged.";
 
-const BUCKET_NAME_MAX = 63;
+const LATER_OBJECTS = "An object that was created after the chosen time is left unchanged. The plan then lists a later time for it.";
 
-/** Adds the hours of a page to a map of the hours so far. */
-export function addHours(sums, hours) {
-  for (const { objects, first, key } of hours) {
-    const index = Math.floor(Date.parse(first) / HOUR_MS);
-    const sum = sums.get(index) ?? { objects: 0, first, key, keyWeight: 0 };
-    sum.objects += objects;
-    // The times have one format, so their texts sort like them.
-    if (first < sum.first) sum.first = first;
-    // The busiest page has the most typical key.
-    if (objects > sum.keyWeight) Object.assign(sum, { key, keyWeight: objects });
-    sums.set(index, sum);
-  }
-}
-
-export function countOverwrites(sums) {
-  return Array.from(sums.values()).reduce((total, { objects }) => total + objects, 0);
-}
-
-/** The busiest hours and the last one that begins before `since`, oldest first. */
-export function selectHours(sums, since) {
-  const hours = Array.from(sums.values()).sort((a, b) => Date.parse(a.first) - Date.parse(b.first));
-  const busiest = [...hours].sort((a, b) => b.objects - a.objects).slice(0, BUSIEST_HOURS);
-  const lastEarlier = hours.findLast(({ first }) => Date.parse(first) < Date.parse(since));
-  return hours.filter((hour) => busiest.includes(hour) || hour === lastEarlier);
-}
-
-/** The `--to` of an hour's command. An undo replaces no object in another bucket, or in one that it has created again. */
-export function chooseDestination({ first }, request, target) {
-  if (target.state === "same" || !target.id) return request.to;
-  const suffix = `-${first.slice(0, 23).replace(/[-:]/g, "").replace(/[T.]/g, "-")}`;
-  const stem = target.name.slice(0, BUCKET_NAME_MAX - suffix.length).replace(/[.-]+$/, "");
-  return stem + suffix;
+/** `choose` gets the request of the chosen hour. */
+export function listOverwrites({ overwrites, overwriteTotal }, { bucketId, prefix, key }, { isOpen, choose }) {
+  const offerHour = ({ hour: { objects, first, key: example }, to }) => {
+    const time = timeWithSeconds(first);
+    const plan = (event) => choose({ bucketId, prefix, key, to, since: first, overwrite: true }, event);
+    return h("li", {},
+      h("span", {}, `${time}: ${count(objects, "object")}`, objects === 1 ? ", " : ", such as ", formatKey(example)),
+      button("Plan the undo", plan, { class: "small", "aria-label": `Plan the undo of the overwrites from ${time}` }));
+  };
+  return overwrites.length > 0 && h("details", { class: "overwrites", open: isOpen },
+    h("summary", {}, overwriteTotal),
+    h("p", {}, ADVICE),
+    h("ul", {}, overwrites.map(offerHour)),
+    overwrites.some(({ hour }) => hour.objects > 1) && h("p", { class: "hint" }, LATER_OBJECTS));
 }

@@ -19,9 +19,9 @@ pub(super) use advice::{Accident, advise_after_history, advise_undo, describe_re
 pub use args::UndoArgs;
 pub(super) use deletions::subtract_margin;
 use deletions::{Period, UNKNOWN_START};
-use mews_admin_api::api::{UndoPage, UndoRequest, UndoTargetState};
+use mews_admin_api::api::{UndoFact, UndoPage, UndoRequest, UndoSums, UndoTargetState};
 use mews_base::{date, plural::format_count};
-use pages::{Printer, Sums, read_pages};
+use pages::{Printer, read_pages};
 pub(super) use pause::describe_pause;
 use question::{Answer, confirm_plan};
 use reversal::Reversal;
@@ -128,7 +128,7 @@ fn plan_and_undo(
 
     ask_about_access(client, &mut request, &mut plan, printer)?;
     let total = prepare_work(&mut request, &plan);
-    let has_work = total > 0 || plan::revives_bucket(&plan, &request);
+    let has_work = total > 0 || plan.revives_bucket(&request);
     match confirm_plan(&plan, &wanted, total, has_work, mode).map_err(|it| mode.add_caveat(it))? {
         Answer::Proceed => {}
         Answer::UseOriginals => {
@@ -178,7 +178,7 @@ fn show_plan(
     wanted: &UndoRequest,
     mode: Mode,
     printer: Printer,
-) -> Result<(UndoRequest, Sums), Failure> {
+) -> Result<(UndoRequest, UndoSums), Failure> {
     let mut notes = Page::new();
     let mut request = wanted.clone();
     let plan = make_plan(client, &mut request, mode.is_dry_run, printer)?;
@@ -194,7 +194,7 @@ fn show_plan(
     }
     printer.print(&notes)?;
     printer.print(&plan::describe_plan(&plan, &request, mode))?;
-    printer.print(&describe_missing_sources(client, &plan, &Sums::default()))?;
+    printer.print(&describe_missing_sources(client, &plan, &UndoSums::default()))?;
     Ok((request, plan))
 }
 
@@ -202,8 +202,8 @@ fn show_plan(
 fn report_outcome(
     client: &Client,
     request: &UndoRequest,
-    plan: &Sums,
-    work: Option<&Sums>,
+    plan: &UndoSums,
+    work: Option<&UndoSums>,
     total: u64,
     mode: Mode,
 ) -> Output {
@@ -230,7 +230,7 @@ fn make_plan(
     request: &mut UndoRequest,
     lists_keys: bool,
     printer: Printer,
-) -> Result<Sums, Failure> {
+) -> Result<UndoSums, Failure> {
     let print_keys = |page: &UndoPage| {
         if !lists_keys || page.returning.is_empty() {
             return Ok(());
@@ -246,10 +246,9 @@ fn make_plan(
         if !has_quota {
             print_keys(page)?;
         }
-        printer.print_exceptions(page, &Sums::default())
+        printer.print_exceptions(page, &UndoSums::default())
     })?;
-    let exceeds_quota = plan.quota_room.is_some_and(|room| !room.admits_growth(plan.growth));
-    let must_skip = exceeds_quota && plan.short_lived.objects > 0;
+    let must_skip = plan.should_skip_short_lived();
     request.skip_short_lived |= must_skip;
     if must_skip || (has_quota && lists_keys) {
         return sum_plan(client, request, print_keys);
@@ -261,9 +260,9 @@ fn sum_plan(
     client: &Client,
     request: &UndoRequest,
     mut visit: impl FnMut(&UndoPage) -> Result<(), Failure>,
-) -> Result<Sums, Failure> {
+) -> Result<UndoSums, Failure> {
     let status = StatusLine::new();
-    let mut plan = Sums::default();
+    let mut plan = UndoSums::default();
     read_pages(client, request, |page| {
         visit(&page)?;
         plan.add_page(page);
@@ -277,7 +276,7 @@ fn sum_plan(
 fn ask_about_access(
     client: &Client,
     request: &mut UndoRequest,
-    plan: &mut Sums,
+    plan: &mut UndoSums,
     printer: Printer,
 ) -> Result<(), Failure> {
     if plan.exposed + plan.public_acls == 0 || request.allow_access || !can_ask() {
@@ -288,17 +287,13 @@ fn ask_about_access(
     {
         // The first plan has not counted the exposed objects towards the quota, or as changed.
         *plan = make_plan(client, request, false, printer)?;
-        printer.print(
-            &Page::new()
-                .lines(plan::describe_changed(plan, request))
-                .lines(plan::describe_quota(plan)),
-        )?;
+        printer.print(&plan::describe_effects_of_access(plan, request))?;
     }
     Ok(())
 }
 
 /// Turns the request of the plan into that of the work. Returns the number of objects to bring back.
-fn prepare_work(request: &mut UndoRequest, plan: &Sums) -> u64 {
+fn prepare_work(request: &mut UndoRequest, plan: &UndoSums) -> u64 {
     let exposed = if request.allow_access { plan.exposed } else { 0 };
     let overwritten = if request.overwrite { plan.overwritten.objects } else { 0 };
     // A request with `overwrite` costs each node a snapshot. Exposed objects may be overwritten ones.
@@ -312,12 +307,12 @@ fn prepare_work(request: &mut UndoRequest, plan: &Sums) -> u64 {
 fn run_work(
     client: &Client,
     request: &UndoRequest,
-    plan: &Sums,
+    plan: &UndoSums,
     total: u64,
     printer: Printer,
-) -> Result<Sums, Failure> {
+) -> Result<UndoSums, Failure> {
     let status = StatusLine::new();
-    let mut done = Sums::default();
+    let mut done = UndoSums::default();
     let replaces_objects = request.overwrite && plan.target.state == UndoTargetState::Same;
     let mut reversal = None;
     let result = read_pages(client, request, |page| {
@@ -358,21 +353,20 @@ fn format_progress(done: u64, total: u64) -> String {
 }
 
 /// The gaps of the trash, and the missing nodes. Leaves out those that `known` has, too.
-fn describe_missing_sources(client: &Client, sums: &Sums, known: &Sums) -> Page {
+fn describe_missing_sources(client: &Client, sums: &UndoSums, known: &UndoSums) -> Page {
     let missing =
         sums.missing_nodes.iter().filter(|(id, _)| !known.missing_nodes.contains_key(*id));
     let gaps = gaps::describe_gaps(&sums.gaps, &known.gaps, sums.now);
     let page = Page::new().lines(gaps.iter().map(|line| client.name_nodes(line)));
     missing.fold(page, |page, (id, reason)| {
-        page.warning(client.name_nodes(&format!(
-            "warning: the snapshots or trash of {id} are unavailable ({reason}). They may contain \
-             additional or newer objects."
-        )))
+        let fact = UndoFact::describe_missing_node(id, reason);
+        let text = client.name_nodes(&plan::format_parts(&fact.parts, sums.now));
+        page.warning(format!("warning: {}", text.replacen("The", "the", 1)))
     })
 }
 
 /// A reason for an exit code of 1. `last` has the sums of the work, or else of the plan. `total` objects should be back.
-fn find_missing_objects(last: &Sums, total: u64) -> Option<String> {
+fn find_missing_objects(last: &UndoSums, total: u64) -> Option<String> {
     if last.omitted_objects > 0 {
         let objects = format_count(last.omitted_objects, "object is", "objects are");
         let may_be_older = last.has_trash && last.restored.objects > 0;
@@ -392,7 +386,7 @@ fn find_missing_objects(last: &Sums, total: u64) -> Option<String> {
 }
 
 /// Whether a node with data is missing in the plan or in the work.
-fn lacks_node_with_data(client: &Client, plan: &Sums, last: &Sums) -> bool {
+fn lacks_node_with_data(client: &Client, plan: &UndoSums, last: &UndoSums) -> bool {
     let is_missing =
         |id: &str| plan.missing_nodes.contains_key(id) || last.missing_nodes.contains_key(id);
     if plan.missing_nodes.is_empty() && last.missing_nodes.is_empty() {
@@ -406,7 +400,7 @@ fn lacks_node_with_data(client: &Client, plan: &Sums, last: &Sums) -> bool {
 }
 
 /// A reason for an exit code of 1. `times` are the flags for a repetition.
-fn describe_missing_snapshots(plan: &Sums, times: &str) -> String {
+fn describe_missing_snapshots(plan: &UndoSums, times: &str) -> String {
     let for_older_versions = if plan.target.state == UndoTargetState::Same {
         "You will then need --overwrite for objects that were restored in an older version. \
          Because that flag also replaces later uploads, limit it to those objects with --prefix"
@@ -443,7 +437,7 @@ mod tests {
         for (overwritten, is_wanted, expected) in
             [(0, true, (5, false)), (2, true, (7, true)), (2, false, (5, false))]
         {
-            let mut plan = Sums { bucket_id: "ab".to_owned(), ..Sums::default() };
+            let mut plan = UndoSums { bucket_id: "ab".to_owned(), ..UndoSums::default() };
             plan.deleted.objects = 5;
             plan.overwritten.objects = overwritten;
             let mut request =
@@ -456,7 +450,7 @@ mod tests {
 
     #[test]
     fn work_fails_if_it_brings_back_less_than_the_plan() {
-        let mut work = Sums::default();
+        let mut work = UndoSums::default();
         work.restored.objects = 5;
         assert_eq!([4, 5].map(|total| find_missing_objects(&work, total)), [None, None]);
         let failure = find_missing_objects(&work, 6).unwrap_or_default();
@@ -469,7 +463,7 @@ mod tests {
             (UndoTargetState::Same, "need --overwrite"),
             (UndoTargetState::New, "delete it from the bucket photos"),
         ] {
-            let mut plan = Sums::default();
+            let mut plan = UndoSums::default();
             plan.target.name = "photos".to_owned();
             plan.target.state = state;
             let reason = describe_missing_snapshots(&plan, "--since 2026-01-02T03:04:05Z");

@@ -1,9 +1,9 @@
 //! The lines about the overwrites that an undo leaves in place, and the commands that revert them.
 
-use mews_admin_api::api::{OverwriteHour, UndoRequest, UndoTargetState};
+use mews_admin_api::api::{OverwriteHour, UndoRequest, UndoSums, UndoTargetState};
 use mews_base::{plural::format_count, shell};
 
-use super::{advice::format_undo, pages::Sums};
+use super::advice::format_undo;
 
 const ADVICE: &str = "If you suspect ransomware, open the objects below and run the first command \
                       whose object is damaged, which also reverts later edits and deletions:";
@@ -22,7 +22,7 @@ pub(super) fn advise_on_overwrites(bucket: &str, prefix: Option<&str>) -> String
 
 /// The part of a plan. A dry run lists all hours, and also says if there are none.
 pub(super) fn describe_planned(
-    plan: &Sums,
+    plan: &UndoSums,
     request: &UndoRequest,
     is_dry_run: bool,
 ) -> Vec<String> {
@@ -30,15 +30,12 @@ pub(super) fn describe_planned(
     match kept.count_objects() {
         0 if is_dry_run => describe_absence(plan),
         0 => Vec::new(),
-        total => {
-            let objects = format_count(total, "object", "objects");
+        _ => {
             let hours =
                 if is_dry_run { kept.list_hours() } else { kept.select_hours(&request.since) };
             // Empty lines set this part off from the plan and from the question.
-            let mut lines = vec![
-                String::new(),
-                format!("{objects} will keep contents that replaced earlier ones."),
-            ];
+            let mut lines =
+                vec![String::new(), format!("{}.", plan.describe_kept_overwrites(true))];
             lines.extend(list_commands(plan, request, &hours));
             lines.push(String::new());
             lines
@@ -46,17 +43,16 @@ pub(super) fn describe_planned(
     }
 }
 
-/// A gap before `--since` costs the undo nothing, so the exit code ignores it.
-pub(super) fn describe_earlier_gap(plan: &Sums) -> Option<String> {
-    let until = plan.format_time(plan.earlier_gap_until.as_deref()?);
-    Some(format!("The trash has a gap up to {until}, so this plan may miss earlier overwrites."))
-}
-
 /// The total after the work. `request` is that of the plan.
-pub(super) fn describe_remaining(work: &Sums, plan: &Sums, request: &UndoRequest) -> Vec<String> {
-    let total @ 1.. = work.kept_overwrites.count_objects() else { return Vec::new() };
-    let objects = format_count(total, "object still has", "objects still have");
-    let sentence = format!("{objects} contents that replaced earlier ones");
+pub(super) fn describe_remaining(
+    work: &UndoSums,
+    plan: &UndoSums,
+    request: &UndoRequest,
+) -> Vec<String> {
+    if work.kept_overwrites.count_objects() == 0 {
+        return Vec::new();
+    }
+    let sentence = work.describe_kept_overwrites(false);
     // In a bucket that the work has created, the plan's commands could replace nothing. And the
     // plan has not counted the objects that waited for the question about access.
     let are_commands_outdated = plan.target.id.is_none() || plan.exposed > 0;
@@ -70,8 +66,8 @@ pub(super) fn describe_remaining(work: &Sums, plan: &Sums, request: &UndoRequest
 
 /// With a recent time, the name of a recreated bucket means the new one, which has no past. An
 /// empty plan must therefore not pass for proof that the objects are sound.
-fn describe_absence(plan: &Sums) -> Vec<String> {
-    let mut lines = vec!["No object will keep contents that replaced earlier ones.".to_owned()];
+fn describe_absence(plan: &UndoSums) -> Vec<String> {
+    let mut lines = vec![format!("{}.", plan.describe_kept_overwrites(true))];
     let changes = plan.deleted.objects + plan.overwritten.objects + plan.deleted_earlier;
     if changes == 0 && plan.target.state == UndoTargetState::Same {
         let line = "If an undo has recreated this bucket, omit --since and choose its deletion \
@@ -82,7 +78,7 @@ fn describe_absence(plan: &Sums) -> Vec<String> {
 }
 
 /// The advice, and a line for each of these hours.
-fn list_commands(sums: &Sums, request: &UndoRequest, hours: &[&OverwriteHour]) -> Vec<String> {
+fn list_commands(sums: &UndoSums, request: &UndoRequest, hours: &[&OverwriteHour]) -> Vec<String> {
     let bucket = request.bucket.as_deref().unwrap_or(&sums.bucket_id);
     let labels: Vec<String> = hours.iter().copied().map(format_label).collect();
     let lengths = labels.iter().map(|label| label.chars().count());
@@ -115,12 +111,12 @@ mod tests {
     use crate::admin::value::sample;
 
     /// One page with these numbers of objects in the hours from 01:00 on.
-    fn sum_hours(target: &Value, counts: &[u64]) -> Sums {
+    fn sum_hours(target: &Value, counts: &[u64]) -> UndoSums {
         let hours = counts.iter().zip(1..).map(|(objects, hour)| {
             let first = format!("2026-03-02T{hour:02}:00:00.250Z");
             json!({ "objects": objects, "first": first, "key": "a\"b" })
         });
-        let mut sums = Sums::default();
+        let mut sums = UndoSums::default();
         let hours = Vec::from_iter(hours);
         sums.add_page(sample(&json!({ "target": target, "keptOverwrites": hours })));
         sums
@@ -171,16 +167,5 @@ mod tests {
         assert!(before.ends_with("--overwrite\n"), "{before}");
         let after = describe_remaining(&work, &plan, &build_request()).join("\n");
         assert!(after.ends_with("--overwrite --to photos-20260302-010000-250"), "{after}");
-    }
-
-    #[test]
-    fn plan_reports_the_latest_gap_before_its_period() {
-        let mut plan = sum_hours(&json!({ "id": "ab", "state": "same" }), &[]);
-        assert_eq!(describe_earlier_gap(&plan), None);
-        for until in [Some("2026-03-02T05:00:00.000Z"), Some("2026-03-02T04:00:00.000Z"), None] {
-            plan.add_page(sample(&json!({ "earlierGapUntil": until })));
-        }
-        let line = describe_earlier_gap(&plan).unwrap();
-        assert!(line.contains("a gap up to 2026-03-02T05:00:00Z"), "{line}");
     }
 }

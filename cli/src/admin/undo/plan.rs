@@ -1,11 +1,11 @@
-//! The plan of an undo in sentences.
+//! Prints the plan of an undo: the facts of [`UndoSums`], with times in UTC and advice on flags.
 
 use mews_admin_api::api::{
-    ObjectCount, ReturningObject, UndoGapKind, UndoRequest, UndoTargetState,
+    ReturningObject, UndoFact, UndoFactKind, UndoFactPart, UndoPartKind, UndoRequest, UndoSums,
 };
 use mews_base::{plural::format_count, shell, size::BinarySize, time::Timestamp};
 
-use super::{Mode, advice::format_times, overwrites, pages::Sums};
+use super::{Mode, advice::format_times, overwrites};
 use crate::{admin::value::format_time, page::Page, times::format_with_age};
 
 const QUOTA_ADVICE: &str =
@@ -15,22 +15,84 @@ fn count_objects(number: u64) -> String {
     format_count(number, "object", "objects")
 }
 
-fn format_amount(count: ObjectCount) -> String {
-    format!("{} ({})", count_objects(count.objects), BinarySize(count.bytes))
+pub(super) fn describe_plan(plan: &UndoSums, request: &UndoRequest, mode: Mode) -> Page {
+    let mut page = Page::new();
+    for fact in plan.describe_plan(request) {
+        page = page.lines(format_fact(&fact, plan, request));
+        if fact.kind == UndoFactKind::ShortLived && request.until.is_none() && !mode.is_from_menu {
+            page = page.line(
+                "To undo a single burst of deletions, omit --since and choose it from the menu.",
+            );
+        }
+    }
+    page.lines(overwrites::describe_planned(plan, request, mode.is_dry_run))
+        // The question about access follows this line.
+        .lines(plan.describe_publication().map(|fact| format_parts(&fact.parts, plan.now)))
 }
 
-pub(super) fn describe_plan(plan: &Sums, request: &UndoRequest, mode: Mode) -> Page {
-    Page::new()
-        .lines(describe_changes(plan, request, mode.is_from_menu))
-        .lines(describe_changed(plan, request))
-        .lines(describe_exceptions(plan, request))
-        .lines(describe_quota(plan))
-        .lines(describe_limits(plan, request))
-        .lines(describe_fruitless_prefix(plan, request))
-        .lines(overwrites::describe_earlier_gap(plan))
-        .lines(overwrites::describe_planned(plan, request, mode.is_dry_run))
-        // The question about access follows this line.
-        .lines(describe_publication(plan))
+/// The lines that can change once the exposed objects are included.
+pub(super) fn describe_effects_of_access(plan: &UndoSums, request: &UndoRequest) -> Page {
+    let facts = plan.describe_changed(request).into_iter().chain(plan.describe_quota());
+    Page::new().lines(facts.flat_map(|fact| format_fact(&fact, plan, request)))
+}
+
+/// Nodes appear as their IDs, which the caller can replace with names.
+pub(super) fn format_parts(parts: &[UndoFactPart], now: Option<Timestamp>) -> String {
+    let format_part = |UndoFactPart { kind, value }: &UndoFactPart| match kind {
+        UndoPartKind::Text => value.clone(),
+        UndoPartKind::Key => format!("{value:?}"),
+        UndoPartKind::Time => format_with_age(value, now),
+        UndoPartKind::ExactTime => format_time(value),
+        UndoPartKind::Node => format!("{value:.16}"),
+    };
+    parts.iter().map(format_part).collect()
+}
+
+fn format_fact(fact: &UndoFact, plan: &UndoSums, request: &UndoRequest) -> Vec<String> {
+    let mut lines = vec![format_parts(&fact.parts, plan.now)];
+    if let Some(advice) = advise_on_fact(fact.kind, plan, request) {
+        lines[0] = format!("{} {advice}", lines[0]);
+    }
+    lines.extend(fact.items.iter().map(|item| format!("  {}", format_parts(item, plan.now))));
+    if !fact.items.is_empty() && fact.unlisted > 0 {
+        lines.push(format!("  and {} more (use --dry-run to list them)", fact.unlisted));
+    }
+    lines
+}
+
+fn advise_on_fact(kind: UndoFactKind, plan: &UndoSums, request: &UndoRequest) -> Option<String> {
+    let contents = name_contents_at_start(request);
+    let advice = match kind {
+        // Each object has its own time.
+        UndoFactKind::OverwrittenKept if request.as_deleted => {
+            "Add --overwrite to restore the earlier contents."
+        }
+        UndoFactKind::OverwrittenKept => &format!("Add --overwrite to restore the {contents}."),
+        UndoFactKind::ChangedNewest => &format!(
+            "If they were written by ransomware, omit --as-deleted to restore the {contents}."
+        ),
+        UndoFactKind::ChangedEarlier => "For the newest contents, add --as-deleted.",
+        UndoFactKind::TooNew => "See the lines marked `!`.",
+        UndoFactKind::DeletedEarlier => "Use an earlier --since to include more.",
+        UndoFactKind::AfterPeriod => "Use a later --until to include more.",
+        UndoFactKind::PublicAcls => "Add --allow-access to keep it.",
+        UndoFactKind::Exposed => {
+            "To restore such objects, add --allow-access, or use --to with a new bucket."
+        }
+        UndoFactKind::OverQuota => QUOTA_ADVICE,
+        UndoFactKind::UnmatchedPrefix => {
+            let bucket = request.bucket.as_deref().unwrap_or(&plan.bucket_id);
+            &advise_on_prefix(bucket, request.prefix.as_deref()?)
+        }
+        UndoFactKind::Remark
+        | UndoFactKind::Bucket
+        | UndoFactKind::ShortLived
+        | UndoFactKind::Skipped
+        | UndoFactKind::EarlierGap
+        | UndoFactKind::RecordsPurged
+        | UndoFactKind::MissingNode => return None,
+    };
+    Some(advice.to_owned())
 }
 
 /// A line of `--dry-run`.
@@ -47,7 +109,7 @@ pub(super) fn format_returning(object: &ReturningObject, now: Option<Timestamp>)
     format!("{sign} {} ({}, from {written}{remark})", object.key, BinarySize(object.size))
 }
 
-pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
+pub(super) fn describe_no_work(plan: &UndoSums) -> &'static str {
     if plan.overwritten.objects + plan.exposed > 0 {
         "Nothing to restore without the flags mentioned above."
     } else if plan.skipped.objects > 0 {
@@ -65,15 +127,6 @@ pub(super) fn describe_no_work(plan: &Sums) -> &'static str {
 /// Never "the original contents": an attack may have begun before the period.
 pub(super) fn name_contents_at_start(request: &UndoRequest) -> String {
     format!("contents as of {}", format_time(&request.since))
-}
-
-fn has_returning_objects(plan: &Sums, request: &UndoRequest) -> bool {
-    plan.deleted.objects > 0 || (request.overwrite && plan.overwritten.objects > 0)
-}
-
-/// A deleted bucket comes back even if all its objects were deleted after `--until`.
-pub(super) fn revives_bucket(plan: &Sums, request: &UndoRequest) -> bool {
-    request.until.is_some() && request.to.is_none() && plan.target.id.is_none()
 }
 
 /// Continues a sentence about deletions.
@@ -97,187 +150,8 @@ pub(super) fn advise_on_prefix(bucket: &str, prefix: &str) -> String {
     )
 }
 
-fn describe_fruitless_prefix(plan: &Sums, request: &UndoRequest) -> Option<String> {
-    let prefix = request.prefix.as_deref()?;
-    let changed = plan.deleted.objects + plan.overwritten.objects + plan.written;
-    let left_out = plan.omitted_objects + plan.skipped.objects + plan.expired;
-    let at_other_times = plan.deleted_earlier + plan.deleted_later + plan.overwritten_later;
-    if changed + left_out + at_other_times + plan.kept_overwrites.count_objects() > 0 {
-        return None;
-    }
-    Some(advise_on_prefix(request.bucket.as_deref().unwrap_or(&plan.bucket_id), prefix))
-}
-
-fn describe_deleted(plan: &Sums, request: &UndoRequest) -> String {
-    let since = plan.format_time(&request.since);
-    let period = match &request.until {
-        Some(until) => format!("between {since} and {}", plan.format_time(until)),
-        None => format!("since {since}"),
-    };
-    let prefix = describe_prefix(request.prefix.as_deref());
-    let amount = format_amount(plan.deleted);
-    match plan.deleted.objects {
-        0 => format!("Deleted {period}{prefix}: nothing to restore."),
-        1 => {
-            let object = plan.returning.iter().find(|object| !object.is_overwritten);
-            let name = object.map_or_default(|object| format!(": {:?}", object.key));
-            format!("{amount} was deleted {period} and will be restored{name}.")
-        }
-        _ => format!("{amount} were deleted {period} and will be restored."),
-    }
-}
-
-/// Objects that were created after `--since` are often temporary files, locks or withdrawn uploads.
-fn describe_short_lived(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> Vec<String> {
-    let is_named_already =
-        plan.deleted.objects == 1 && !plan.examples.iter().any(|object| object.is_public);
-    if plan.short_lived.objects == 0 || is_named_already {
-        return Vec::new();
-    }
-    let objects = format_count(plan.short_lived.objects, "object was", "objects were");
-    let mut lines = vec![format!(
-        "{objects} also created in this period and may have been deleted on purpose:"
-    )];
-    for object in &plan.examples {
-        let remark = if object.is_public { " (becomes public again)" } else { "" };
-        lines.push(format!("  {:?}{remark}", object.key));
-    }
-    let unnamed = plan.short_lived.objects.saturating_sub(plan.examples.len() as u64);
-    if unnamed > 0 {
-        lines.push(format!("  and {unnamed} more (use --dry-run to list them)"));
-    }
-    if request.until.is_none() && !is_from_menu {
-        let line = "To undo a single burst of deletions, omit --since and choose it from the menu.";
-        lines.push(line.to_owned());
-    }
-    lines
-}
-
-/// The objects that come back, and their bucket.
-fn describe_changes(plan: &Sums, request: &UndoRequest, is_from_menu: bool) -> Vec<String> {
-    let mut lines = vec![describe_deleted(plan, request)];
-    lines.extend(describe_short_lived(plan, request, is_from_menu));
-    if plan.overwritten.objects > 0 {
-        // With `as_deleted`, each object has its own time.
-        let contents = if request.as_deleted {
-            "earlier contents".to_owned()
-        } else {
-            name_contents_at_start(request)
-        };
-        let fate = if request.overwrite {
-            format!("The {contents} will be restored.")
-        } else {
-            format!("Add --overwrite to restore the {contents}.")
-        };
-        let amount = format_amount(plan.overwritten);
-        let also = if request.as_deleted { " or recreated after a deletion" } else { "" };
-        lines.push(format!("Overwritten in this period{also}: {amount}. {fate}"));
-    }
-    let name = &plan.target.name;
-    let has_objects = has_returning_objects(plan, request);
-    if has_objects && plan.target.state == UndoTargetState::Existing {
-        lines.push(format!(
-            "The objects will be restored into the bucket {name}. No existing objects will be \
-             replaced."
-        ));
-    }
-    if (has_objects && plan.target.id.is_none()) || revives_bucket(plan, request) {
-        lines.push(format!(
-            "The bucket {name} will be created as a private bucket with no permissions."
-        ));
-    }
-    lines
-}
-
-/// The objects that have two contents to choose from.
-pub(super) fn describe_changed(plan: &Sums, request: &UndoRequest) -> Vec<String> {
-    let contents = name_contents_at_start(request);
-    let fate = match (plan.changed, plan.outdated) {
-        (0, 0) => return Vec::new(),
-        (0, _) => {
-            format!("The {contents} will be restored. For the newest contents, add --as-deleted.")
-        }
-        (_, _) => format!(
-            "The newest contents will be restored. If they were written by ransomware, omit \
-             --as-deleted to restore the {contents}."
-        ),
-    };
-    let number = plan.changed + plan.outdated;
-    let objects = count_objects(number);
-    let mut lines = vec![format!("Modified in this period and then deleted: {objects}. {fate}")];
-    lines.extend(plan.changed_keys.iter().map(|key| format!("  {key:?}")));
-    let named = plan.changed_keys.len() as u64;
-    if (1..number).contains(&named) {
-        lines.push(format!("  and {} more (use --dry-run to list them)", number - named));
-    }
-    lines
-}
-
-/// The objects that do not come back.
-fn describe_exceptions(plan: &Sums, request: &UndoRequest) -> Vec<String> {
-    let last_deletion = match &plan.last_earlier_deletion {
-        Some(time) => format!("The last such deletion was at {}. ", plan.format_time(time)),
-        None => String::new(),
-    };
-    let earlier = format!("{last_deletion}Use an earlier --since to include more.");
-    let later = "Use a later --until to include more.";
-    // New objects and later edits are normal. They matter only if they may hide an overwrite.
-    let is_trash_complete = plan.has_trash && plan.gaps.is_empty();
-    let written = if is_trash_complete && !request.overwrite { 0 } else { plan.written };
-    let overwritten_later = if request.overwrite { plan.overwritten_later } else { 0 };
-    let fate_of_written = if plan.has_trash {
-        "New objects are left unchanged."
-    } else {
-        "New objects are left unchanged. If they replaced objects that were less than a day old, \
-         those cannot be restored."
-    };
-    let exceptions = [
-        (plan.too_new, "Not found in the trash or any snapshot", "See the lines marked `!`."),
-        (written, "Created since then", fate_of_written),
-        (plan.deleted_earlier, "Deleted earlier (not restored)", earlier.as_str()),
-        (plan.deleted_later, "Deleted later (not restored)", later),
-        (overwritten_later, "Overwritten later (not restored)", later),
-        (
-            plan.expired,
-            "Expired by a lifecycle rule (not restored)",
-            "If the rule is a mistake, remove it first.",
-        ),
-        (
-            plan.public_acls,
-            "To be restored without the public ACL",
-            "Add --allow-access to keep it.",
-        ),
-        (
-            plan.exposed,
-            "Would be exposed to new readers",
-            "To restore such objects, add --allow-access, or use --to with a new bucket.",
-        ),
-    ];
-    let mut lines = Vec::new();
-    for (number, label, consequence) in exceptions {
-        if number > 0 {
-            lines.push(format!("{label}: {}. {consequence}", count_objects(number)));
-        }
-    }
-    lines.extend(plan.public_settings.iter().map(|setting| format!("  Reason: {setting}.")));
-    lines
-}
-
-pub(super) fn describe_quota(plan: &Sums) -> Vec<String> {
-    let mut lines = Vec::new();
-    if plan.skipped.objects > 0 {
-        lines.push(format!(
-            "A quota is too small to restore everything, so the undo skips {} created after \
-             --since.",
-            format_amount(plan.skipped)
-        ));
-    }
-    lines.extend(describe_excess(plan));
-    lines
-}
-
 /// A reason for an exit code of 1.
-pub(super) fn describe_skipped(plan: &Sums, request: &UndoRequest) -> Option<String> {
+pub(super) fn describe_skipped(plan: &UndoSums, request: &UndoRequest) -> Option<String> {
     if plan.skipped.objects == 0 {
         return None;
     }
@@ -291,68 +165,7 @@ pub(super) fn describe_skipped(plan: &Sums, request: &UndoRequest) -> Option<Str
     ))
 }
 
-fn describe_excess(plan: &Sums) -> Option<String> {
-    let room = plan.quota_room?;
-    let mut lacking = Vec::new();
-    if let Some(objects) = room.objects.filter(|objects| *objects < plan.growth.objects) {
-        lacking.push(count_objects(plan.growth.objects - objects));
-    }
-    if let Some(bytes) = room.bytes.filter(|bytes| *bytes < plan.growth.bytes) {
-        lacking.push(BinarySize(plan.growth.bytes - bytes).to_string());
-    }
-    if lacking.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "A quota is too small by {}, so some objects will be rejected. {QUOTA_ADVICE}",
-        lacking.join(" and ")
-    ))
-}
-
-fn describe_limits(plan: &Sums, request: &UndoRequest) -> Vec<String> {
-    let since = request.since.as_str();
-    let mut lines = Vec::new();
-    if !plan.has_trash && has_returning_objects(plan, request) {
-        let line = "Objects modified after their last daily snapshot may be restored with their \
-                    earlier contents.";
-        lines.push(line.to_owned());
-    }
-    if plan.is_shortened {
-        let line = "A nearly full disk has shortened the undo period, so the data of some objects \
-                    may have been purged.";
-        lines.push(line.to_owned());
-    }
-    // The times have one format, so their texts sort like them.
-    if let Some(oldest) = plan.oldest_snapshot.as_deref().filter(|oldest| *oldest > since)
-        && !is_in_trash_before(plan, oldest)
-    {
-        let oldest = plan.format_time(oldest);
-        lines.push(format!(
-            "The oldest snapshot is from {oldest}. Earlier deletions cannot be undone."
-        ));
-    }
-    if plan.has_versions {
-        lines.push("Only the current version of each object will be restored.".to_owned());
-    }
-    lines
-}
-
-/// Whether the trash reaches further back than this time.
-fn is_in_trash_before(plan: &Sums, time: &str) -> bool {
-    let mut beginnings = plan.gaps.iter().filter(|gap| gap.kind == UndoGapKind::NotKept);
-    plan.has_trash && beginnings.all(|gap| gap.until.as_deref().is_some_and(|until| until < time))
-}
-
-/// By this time, operators can tell their own new website from the work of a thief.
-fn describe_publication(plan: &Sums) -> Option<String> {
-    if plan.exposed == 0 {
-        return None;
-    }
-    let time = plan.format_time(plan.public_since.as_deref()?);
-    Some(format!("The bucket became public with its current settings at {time}."))
-}
-
-pub(super) fn format_access_question(plan: &Sums) -> String {
+pub(super) fn format_access_question(plan: &UndoSums) -> String {
     let mut effects = Vec::new();
     if plan.public_acls > 0 {
         effects.push(format!("keep the public ACL of {}", count_objects(plan.public_acls)));
@@ -371,7 +184,7 @@ mod tests {
     use crate::{admin::value::sample, page::Screen};
 
     fn render_plan(page: &Value) -> String {
-        let mut plan = Sums::default();
+        let mut plan = UndoSums::default();
         plan.add_page(sample(page));
         let since = "2026-03-02T12:00:00.000Z".to_owned();
         describe_plan(&plan, &UndoRequest { since, ..UndoRequest::default() }, Mode::default())
@@ -382,14 +195,15 @@ mod tests {
     fn one_new_object_gets_one_sentence_unless_it_is_public() {
         let render = |is_public: bool| {
             render_plan(&json!({
-                "target": { "id": "ab", "state": "same" }, "hasTrash": true,
+                "target": { "name": "photos", "id": "ab", "state": "same" }, "hasTrash": true,
                 "deleted": { "objects": 1, "bytes": 6 }, "shortLived": { "objects": 1 },
                 "returning": [{ "key": "a", "isShortLived": true, "isPublic": is_public }],
             }))
         };
         assert_eq!(
             render(false),
-            "1 object (6 B) was deleted since 2026-03-02T12:00:00Z and will be restored: \"a\".\n"
+            "Bucket: photos\n\
+             1 object (6 B) was deleted since 2026-03-02T12:00:00Z and will be restored: \"a\".\n"
         );
         assert!(render(true).contains("\"a\" (becomes public again)\nTo undo a single burst"));
     }
@@ -405,7 +219,7 @@ mod tests {
             ("2062/", "Check the prefix"),
         ] {
             let request = sample(&json!({ "bucket": "photos", "prefix": prefix }));
-            let text = describe_plan(&Sums::default(), &request, Mode::default())
+            let text = describe_plan(&UndoSums::default(), &request, Mode::default())
                 .render(Screen::default());
             assert!(
                 text.contains(&format!("prefix {prefix:?}")) && text.contains(advice),
@@ -422,7 +236,8 @@ mod tests {
         }));
         assert_eq!(
             text,
-            "2 objects (2.0 KiB) were deleted since 2026-03-02T12:00:00Z and will be restored.\n\
+            "Bucket: photos\n\
+             2 objects (2.0 KiB) were deleted since 2026-03-02T12:00:00Z and will be restored.\n\
              Objects modified after their last daily snapshot may be restored with their \
              earlier contents.\n"
         );
@@ -437,8 +252,33 @@ mod tests {
         }));
         assert_eq!(
             text,
-            "2 objects (2.0 KiB) were deleted since 2026-03-02T12:00:00Z and will be restored.\n"
+            "Bucket: photos\n\
+             2 objects (2.0 KiB) were deleted since 2026-03-02T12:00:00Z and will be restored.\n"
         );
+    }
+
+    #[test]
+    fn plan_names_the_source_also_if_the_objects_go_to_another_bucket() {
+        let request = sample(&json!({ "bucket": "0123abcd", "to": "rescue" }));
+        for (name, expected) in [(Some("photos"), "photos"), (None, "0123abcdef")] {
+            let mut plan = UndoSums::default();
+            plan.add_page(sample(&json!({
+                "bucketId": "0123abcdef", "bucketName": name, "target": { "name": "rescue" },
+            })));
+            let text = describe_plan(&plan, &request, Mode::default()).render(Screen::default());
+            assert!(text.starts_with(&format!("Bucket: {expected}\n")), "{text}");
+        }
+    }
+
+    #[test]
+    fn plan_reports_the_latest_gap_before_its_period() {
+        let mut plan = UndoSums::default();
+        for until in [Some("2026-03-02T05:00:00.000Z"), Some("2026-03-02T04:00:00.000Z"), None] {
+            plan.add_page(sample(&json!({ "earlierGapUntil": until })));
+        }
+        let page = describe_plan(&plan, &UndoRequest::default(), Mode::default());
+        let text = page.render(Screen::default());
+        assert!(text.contains("a gap up to 2026-03-02T05:00:00Z"), "{text}");
     }
 
     #[test]
@@ -463,6 +303,7 @@ mod tests {
             "deletedLater": 10, "publicSince": "2026-03-02T12:30:00.000Z",
         }));
         let parts = [
+            "Bucket: photos",
             "2 objects (0 B) were deleted",
             "Add --overwrite to restore the contents as of 2026-03-02T12:00:00Z.",
             "The bucket photos will be created",

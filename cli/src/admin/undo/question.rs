@@ -1,9 +1,9 @@
 //! The question after a plan. A habitual `y` never widens the period, and never accepts the work of ransomware.
 
-use mews_admin_api::api::{HARMLESS_CHANGES_MAX, UndoRequest};
+use mews_admin_api::api::{HARMLESS_CHANGES_MAX, UndoRequest, UndoSums};
 use mews_base::plural::format_count;
 
-use super::{Mode, advice::format_undo, pages::Sums, plan::name_contents_at_start};
+use super::{Mode, advice::format_undo, plan::name_contents_at_start};
 use crate::{
     admin::{
         Failure,
@@ -30,7 +30,7 @@ struct Offer {
     answer: Answer,
 }
 
-fn list_offers(plan: &Sums, wanted: &UndoRequest, mode: Mode) -> Vec<Offer> {
+fn list_offers(plan: &UndoSums, wanted: &UndoRequest, mode: Mode) -> Vec<Offer> {
     let mut offers = Vec::new();
     let mut offer =
         |word, effect: &str, answer| offers.push(Offer { word, effect: effect.to_owned(), answer });
@@ -55,7 +55,7 @@ fn list_offers(plan: &Sums, wanted: &UndoRequest, mode: Mode) -> Vec<Offer> {
 
 /// `total` objects would come back.
 pub(super) fn confirm_plan(
-    plan: &Sums,
+    plan: &UndoSums,
     wanted: &UndoRequest,
     total: u64,
     has_work: bool,
@@ -89,7 +89,7 @@ pub(super) fn confirm_plan(
     }
 }
 
-fn demand_choice(plan: &Sums, wanted: &UndoRequest) -> Failure {
+fn demand_choice(plan: &UndoSums, wanted: &UndoRequest) -> Failure {
     let bucket = wanted.bucket.as_deref().unwrap_or(&plan.bucket_id);
     let original = UndoRequest { as_deleted: false, ..wanted.clone() };
     Failure::Unconfirmed(format!(

@@ -20,9 +20,11 @@ mod request;
 mod trace;
 mod trust;
 mod undo;
+mod undo_facts;
 mod undo_menu;
 mod undo_offers;
 mod undo_overwrites;
+mod undo_sums;
 mod words;
 
 use std::collections::BTreeMap;
@@ -32,7 +34,8 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     alert::*, backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*,
     key::*, layout::*, lenient::read_answer, node::*, record::*, remedy::*, request::*, trace::*,
-    trust::*, undo::*, undo_menu::*, undo_offers::*, undo_overwrites::*, words::*,
+    trust::*, undo::*, undo_facts::*, undo_menu::*, undo_offers::*, undo_overwrites::*,
+    undo_sums::*, words::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BucketRecord, DeletionSpan, OmissionReason, OverwriteHour, UndoGapKind, UndoTargetState,
+    BucketRecord, DeletionSpan, OmissionReason, OverwriteHour, UndoGapKind, UndoSummary,
+    UndoTargetState,
 };
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -25,6 +26,9 @@ pub struct UndoRequest {
     pub until: Option<String>,
     /// The beginning of keys.
     pub prefix: Option<String>,
+    /// The key of a single object, instead of `prefix`. Needs 0.11.0 on this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// The name of the bucket that gets the objects. It is created if the name is free.
     pub to: Option<String>,
     /// Also bring back the earlier contents of overwritten objects.
@@ -42,6 +46,9 @@ pub struct UndoRequest {
     /// Only count the objects.
     #[serde(default)]
     pub dry_run: bool,
+    /// Add a `summary` to each page. Set it for all pages or for none. Needs 0.11.0 on this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub summarize: bool,
     /// The value of `next` in the last answer.
     pub cursor: Option<String>,
 }
@@ -53,6 +60,8 @@ pub struct UndoRequest {
 pub struct UndoPage {
     /// The bucket whose deletions are undone.
     pub bucket_id: String,
+    /// Its first global alias, or the last one that it had before its deletion.
+    pub bucket_name: Option<String>,
     /// The clock of the node. In a change with `overwrite`, from the first page that is not waiting: the `since` of an undo that reverses this one.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub time: String,
@@ -147,6 +156,9 @@ pub struct UndoPage {
     pub gaps: Vec<UndoGap>,
     /// The nodes are still making the snapshots that `overwrite` needs. Nothing has changed; continue with `next`.
     pub is_waiting: bool,
+    /// Only with `summarize`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<UndoSummary>,
     /// The `cursor` for the next page. Null on the last page.
     pub next: Option<String>,
 }

@@ -94,11 +94,11 @@ impl OverwriteHour {
 #[derive(Clone, Debug, Default)]
 pub struct KeptOverwrites {
     /// By the date and the hour, such as `2026-01-31T12`.
-    hours: BTreeMap<String, HourSum>,
+    pub(super) hours: BTreeMap<String, HourSum>,
 }
 
-#[derive(Clone, Debug)]
-struct HourSum {
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct HourSum {
     hour: OverwriteHour,
     /// The objects that the page with the key had in this hour. The busiest page gives the key.
     key_weight: u64,
@@ -115,7 +115,7 @@ impl KeptOverwrites {
             hour: OverwriteHour { objects: 0, ..added.clone() },
             key_weight: 0,
         });
-        sum.hour.objects += added.objects;
+        sum.hour.objects = sum.hour.objects.saturating_add(added.objects);
         // The times have one format, so their texts sort like them.
         if added.first < sum.hour.first {
             sum.hour.first.clone_from(&added.first);
@@ -127,7 +127,7 @@ impl KeptOverwrites {
     }
 
     pub fn count_objects(&self) -> u64 {
-        self.hours.values().map(|sum| sum.hour.objects).sum()
+        self.hours.values().map(|sum| sum.hour.objects).fold(0, u64::saturating_add)
     }
 
     /// The lines of a dry run: all hours, oldest first.

@@ -525,3 +525,32 @@ fn quotas_and_lifecycle_rules_apply_to_returning_objects() {
     assert_eq!((page.restored.objects, page.expired, page.omitted.len()), (0, 1, 1));
     assert_eq!(page.omitted[0].reason, OmissionReason::Refused);
 }
+
+#[test]
+fn a_summary_counts_all_pages_so_far_and_a_repeated_page_once() {
+    let mut store = Store::new(1);
+    let keys: Vec<String> = (0..1002).map(|number| number.to_string()).collect();
+    keys.iter().for_each(|key| store.put(key, ""));
+    store.prepare_accident();
+    keys.iter().for_each(|key| store.delete(key));
+    let mut pages = store.run_pages(json!({ "dryRun": true, "summarize": true }));
+    let cursor = pages[0].next.clone();
+    pages.push(store.run_page(json!({ "dryRun": true, "summarize": true, "cursor": cursor })));
+    let planned = pages.into_iter().map(|page| page.summary.unwrap().planned);
+    assert_eq!(planned.collect::<Vec<_>>(), [1000, 1002, 1002]);
+    let forged = json!({ "dryRun": true, "summarize": true, "cursor": "7b7d.[]" });
+    assert_eq!(store.call_undo(forged).status, 400);
+}
+
+#[test]
+fn an_undo_of_one_key_leaves_longer_keys_deleted() {
+    let mut store = Store::new(1);
+    let keys = ["report.doc", "report.docx"];
+    keys.iter().for_each(|key| store.put(key, "text"));
+    store.prepare_accident();
+    keys.iter().for_each(|key| store.delete(key));
+    assert_eq!(store.call_undo(json!({ "key": "report.doc", "prefix": "r" })).status, 400);
+    assert_eq!(store.undo(json!({ "key": "report" })).0, 0);
+    assert_eq!(store.undo(json!({ "key": "report.doc" })).0, 1);
+    assert_eq!(store.get("/bucket/report.docx"), None);
+}

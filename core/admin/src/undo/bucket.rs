@@ -44,6 +44,14 @@ pub(super) struct UndoSource {
 }
 
 impl UndoSource {
+    pub(super) fn find_name(&self) -> Option<&str> {
+        if self.row.deleted {
+            find_former_name(&self.row)
+        } else {
+            self.row.global_aliases().next()
+        }
+    }
+
     /// The original shards, and those of a move. A key may have rows in both.
     pub(super) fn list_shard_groups(&self) -> Vec<Range<u16>> {
         let moved = self.row.reshard.as_ref().map(|reshard| reshard.new_shards());

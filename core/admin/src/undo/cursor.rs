@@ -43,13 +43,15 @@ impl UnfinishedUpload {
     }
 }
 
+pub(super) fn invalid_cursor() -> AdminError {
+    AdminError::invalid("cursor: expected the value of `next` from the previous response")
+}
+
 impl Cursor {
     pub(super) fn decode(text: Option<&str>) -> Result<Self, AdminError> {
         let Some(text) = text else { return Ok(Self::default()) };
         let cursor = hex::decode(text).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        cursor.ok_or_else(|| {
-            AdminError::invalid("cursor: expected the value of `next` from the previous response")
-        })
+        cursor.ok_or_else(invalid_cursor)
     }
 
     pub(super) fn encode(&self) -> String {

@@ -18,6 +18,7 @@ mod period;
 mod reach;
 mod rescue;
 mod snapshots;
+mod summary;
 
 use mews_admin_api::{
     api::{ErrorCode, Refusal, UndoPage, UndoRequest},
@@ -49,10 +50,18 @@ use crate::{authorize::AdminPrincipal, cluster, error::AdminError};
 pub(super) fn run_page<'a>(
     cx: &'a Cx,
     principal: &'a AdminPrincipal,
-    request: UndoRequest,
+    mut request: UndoRequest,
 ) -> BoxFuture<'a, Result<UndoPage, AdminError>> {
-    // In a weaker consistency mode, a read that misses a write would take an object for deleted.
-    Box::pin(async move { undo_page(&cx.for_deletion(), principal, &request).await })
+    Box::pin(async move {
+        let sums = summary::take_sums(&mut request)?.map(Box::new);
+        // In a weaker consistency mode, a read that misses a write would take an object for
+        // deleted.
+        let mut page = undo_page(&cx.for_deletion(), principal, &request).await?;
+        if let Some(sums) = sums {
+            summary::add_summary(&mut page, *sums, &request);
+        }
+        Ok(page)
+    })
 }
 
 async fn undo_page(
@@ -62,6 +71,9 @@ async fn undo_page(
 ) -> Result<UndoPage, AdminError> {
     let period = Period::parse(cx, request)?;
     let since = period.since;
+    if request.key.is_some() && request.prefix.is_some() {
+        return Err(AdminError::invalid("`key` and `prefix` are mutually exclusive"));
+    }
     let mut cursor = Cursor::decode(request.cursor.as_deref())?;
     if request.allow_access && !request.dry_run {
         principal.check_scope(Call::UpdateBucket.name())?;
@@ -72,13 +84,19 @@ async fn undo_page(
     let mut offers = offers?;
     let ring = &cx.view().ring;
     coverage::drop_superseded(ring, since, &mut offers.snapshots);
-    let prefix = request.prefix.as_deref().unwrap_or_default().as_bytes();
+    let prefix =
+        request.key.as_deref().or(request.prefix.as_deref()).unwrap_or_default().as_bytes();
     let after = cursor.after.as_deref();
     let listed = Box::pin(listing::read_keys(cx, &source, offers, period, prefix, after));
     let first_target_key = Box::pin(target.find_first_key(cx, prefix, after));
     let (listed, first_target_key) = flow::join(listed, first_target_key).await;
     let first_target_key = first_target_key?;
-    let listed = listed?;
+    let mut listed = listed?;
+    if request.key.is_some() {
+        // A key precedes all others that begin with it, so no further page can have it.
+        listed.records.retain(|record| record.key == prefix);
+        listed.last_key = None;
+    }
     let mut page = describe_sources(cx, &source, &listed, since)?;
     if !request.dry_run && cursor.after.is_some() {
         // The rows that this undo replaces may overflow the trash, which costs it nothing.
@@ -159,6 +177,7 @@ fn describe_sources(
     let ring = &cx.view().ring;
     let mut page = UndoPage {
         bucket_id: source.id.to_string(),
+        bucket_name: source.find_name().map(str::to_owned),
         missing_nodes: listed.missing_nodes.clone(),
         oldest_snapshot: find_oldest_time(snapshots).map(date::to_iso8601),
         has_versions: source.row.new_version_slot().is_some(),

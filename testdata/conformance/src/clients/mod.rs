@@ -183,6 +183,12 @@ fn the_console_ends_and_limits_sessions_with_a_clear_message() {
 
 #[test]
 #[ignore = "needs Node and Chromium"]
+fn the_console_undoes_deletions_and_overwrites_without_a_terminal() {
+    ClientScript::Browser("console_undo.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
 fn the_console_says_which_nodes_are_silent_or_gone() {
     run_with_own_daemons(ClientScript::Browser("console_outages.mjs"), &programs::mewsd());
 }
