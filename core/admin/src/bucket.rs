@@ -293,10 +293,13 @@ pub(super) async fn create(
     }
 }
 
-fn parse_public_read(public: NewPublicRead) -> Result<Option<PublicRead>, AdminError> {
-    public.check().map_err(AdminError::invalid)?;
-    let prefixes = public.prefixes.unwrap_or_default();
-    Ok(public.enabled.then(|| PublicRead { prefixes: prefixes.into_iter().collect() }))
+/// Omitted prefixes keep the stored ones. An empty list would make the whole bucket public.
+fn merge_public_read(change: &NewPublicRead, stored: Option<&PublicRead>) -> Option<PublicRead> {
+    let prefixes = match &change.prefixes {
+        Some(prefixes) => prefixes.iter().cloned().collect(),
+        None => stored.map(|public| public.prefixes.clone()).unwrap_or_default(),
+    };
+    change.enabled.then_some(PublicRead { prefixes })
 }
 
 /// Refuses rules that would have no effect.
@@ -346,16 +349,17 @@ pub(super) async fn update(
     let removes_rules = update.lifecycle_rules.is_some();
     check_no_rules(update.lifecycle_rules, "`lifecycleRules`")?;
     let site = update.website_access.map(website::parse_access).transpose()?;
-    let public = update.public_read.map(parse_public_read).transpose()?;
-    if matches!(public, Some(Some(_))) && !cx.view().config.allow_public_access {
+    let public = update.public_read;
+    public.iter().try_for_each(NewPublicRead::check).map_err(AdminError::invalid)?;
+    let opens = public.as_ref().is_some_and(|public| public.enabled);
+    if opens && !cx.view().config.allow_public_access {
         return Err(AdminError::invalid(
             "the configuration of this node has allow_public_access = false, so no bucket can be \
              public",
         ));
     }
     let closes = update.close_public_access == Some(true);
-    if closes && (matches!(public, Some(Some(_))) || matches!(site, Some(WebsiteChange::On { .. })))
-    {
+    if closes && (opens || matches!(site, Some(WebsiteChange::On { .. }))) {
         return Err(AdminError::invalid(
             "`closePublicAccess` contradicts an enabled `publicRead` or `websiteAccess`",
         ));
@@ -378,7 +382,10 @@ pub(super) async fn update(
             bucket.website.set(site, now);
         }
         quotas.iter().for_each(|quotas| bucket.quotas.set(*quotas, now));
-        public.iter().for_each(|public| bucket.public_read.set(public.clone(), now));
+        if let Some(public) = &public {
+            let public = merge_public_read(public, bucket.public_read.value.as_ref());
+            bucket.public_read.set(public, now);
+        }
         cors.iter().for_each(|cors| bucket.cors.set(cors.clone(), now));
         if let Some(versioning) = versioning {
             if !bucket::lock_allows_versioning(bucket, versioning) {

@@ -74,3 +74,17 @@ fn settings_without_an_effect_do_not_make_a_bucket_public() {
     host.view_mut().config.allow_public_access = false;
     assert_eq!(list_public_settings(&mut host), [""; 0]);
 }
+
+#[test]
+fn public_read_without_prefixes_keeps_the_present_ones() {
+    let mut host = Host::new();
+    for (change, prefixes) in [
+        (json!({ "enabled": true, "prefixes": ["open/"] }), json!(["open/"])),
+        (json!({ "enabled": true }), json!(["open/"])),
+        (json!({ "enabled": true, "prefixes": null }), json!(["open/"])),
+        (json!({ "enabled": true, "prefixes": [] }), json!([])),
+    ] {
+        let bucket = update_bucket(&mut host, json!({ "publicRead": change }));
+        assert_eq!(bucket["publicRead"], json!({ "enabled": true, "prefixes": prefixes }));
+    }
+}
