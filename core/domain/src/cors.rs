@@ -33,6 +33,7 @@ const ID_MAX: usize = 255;
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schemas", schemars(rename = "cors.Rule", extend("required" = ["AllowedOrigin", "AllowedMethod"])))]
 pub struct CorsRuleSpec {
+    /// By default, the rule has no ID.
     #[serde(rename = "ID", default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(length(max = ID_MAX), pattern("^[ -~]*$")))]
     pub id: Option<String>,
@@ -47,6 +48,7 @@ pub struct CorsRuleSpec {
     #[cfg_attr(feature = "schemas", schemars(length(min = 1, max = 100)))]
     #[cfg_attr(feature = "schemas", schemars(extend("items" = { "type": "string", "enum": ["GET", "PUT", "POST", "DELETE", "HEAD"] })))]
     pub methods: Vec<String>,
+    /// By default, no request header is allowed.
     #[serde(rename = "AllowedHeader", default)]
     #[cfg_attr(feature = "schemas", schemars(length(max = 100)))]
     #[cfg_attr(
@@ -54,12 +56,14 @@ pub struct CorsRuleSpec {
         schemars(inner(length(max = 128), pattern("^[a-zA-Z0-9-]*[a-zA-Z0-9*-][a-zA-Z0-9-]*$")))
     )]
     pub headers: Vec<String>,
+    /// By default, no response header is exposed.
     #[serde(rename = "ExposeHeader", default)]
     #[cfg_attr(
         feature = "schemas",
         schemars(length(max = 100), inner(length(max = 128), pattern("^[a-zA-Z0-9-]+$")))
     )]
     pub expose: Vec<String>,
+    /// By default, the browser decides how long it caches a preflight response.
     #[serde(rename = "MaxAgeSeconds", default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(range(min = 0, max = i32::MAX)))]
     pub max_age: Option<i64>,

@@ -45,6 +45,7 @@ pub fn is_valid_index(text: &str) -> bool {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 #[cfg_attr(feature = "schemas", schemars(rename = "website.RoutingRule"))]
 pub struct WebsiteRule {
+    /// By default, the rule applies to all requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub condition: Option<Condition>,
     pub redirect: Redirect,
@@ -55,9 +56,11 @@ pub struct WebsiteRule {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 #[cfg_attr(feature = "schemas", schemars(rename = "website.Condition"))]
 pub struct Condition {
+    /// By default, the rule applies whether or not the object exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(range(min = 400, max = 499)))]
     pub http_error_code_returned_equals: Option<i64>,
+    /// By default, the rule applies to all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(length(max = KEY_MAX)))]
     pub key_prefix_equals: Option<String>,
@@ -68,18 +71,23 @@ pub struct Condition {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 #[cfg_attr(feature = "schemas", schemars(rename = "website.Redirect"))]
 pub struct Redirect {
+    /// By default, the host of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(length(min = 1, max = HOST_MAX), pattern(HOST_PATTERN)))]
     pub host_name: Option<String>,
+    /// 302 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(with = "Option<i32>", extend("enum" = [200, 301, 302, 303, 307, 308, 404, null])))]
     pub http_redirect_code: Option<i64>,
+    /// By default, the protocol of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(extend("enum" = ["http", "https", null])))]
     pub protocol: Option<String>,
+    /// By default, the prefix stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(length(max = KEY_MAX)))]
     pub replace_key_prefix_with: Option<String>,
+    /// By default, the key stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(length(max = KEY_MAX)))]
     pub replace_key_with: Option<String>,
@@ -93,6 +101,7 @@ pub struct Redirect {
 pub struct RedirectTarget {
     #[cfg_attr(feature = "schemas", schemars(length(min = 1, max = HOST_MAX), pattern(HOST_PATTERN)))]
     pub host_name: String,
+    /// By default, the protocol of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schemas", schemars(extend("enum" = ["http", "https", null])))]
     pub protocol: Option<String>,

@@ -143,8 +143,11 @@ pub struct GetBucketInfoKeyPrefix {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ApiBucketKeyPerm"))]
 #[serde(default, deny_unknown_fields)]
 pub struct PermissionFlags {
+    /// In a request, this permission stays unchanged if false or omitted.
     pub read: bool,
+    /// In a request, this permission stays unchanged if false or omitted.
     pub write: bool,
+    /// In a request, this permission stays unchanged if false or omitted.
     pub owner: bool,
 }
 
@@ -152,7 +155,9 @@ pub struct PermissionFlags {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ApiBucketQuotas"))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewQuotas {
+    /// In bytes. If null or omitted, there is no limit: a request removes the present one.
     pub max_size: Option<u64>,
+    /// If null or omitted, there is no limit: a request removes the present one.
     pub max_objects: Option<u64>,
 }
 

@@ -19,8 +19,10 @@ pub struct ListHistoryRequest {
     pub prefix: Option<String>,
     /// The name or the full ID of an access key or an admin token, or `lifecycle`.
     pub actor: Option<String>,
+    /// The earliest time. By default, there is no limit.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub since: Option<String>,
+    /// The latest time. By default, there is no limit.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: Option<String>,
     /// The `cursor` of an entry: only earlier entries match.

@@ -90,6 +90,7 @@ pub struct KeyInfoBucketResponse {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "KeyPerm"))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct KeyFlags {
+    /// In a request, this permission stays unchanged if false or omitted.
     pub create_bucket: bool,
 }
 

@@ -29,9 +29,11 @@ pub struct NodeRequest {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(test, schemars(rename = "UpdateClusterLayoutRequest"))]
 pub struct UpdateLayoutRequest {
+    /// The roles to stage. Those of other nodes stay unchanged.
     pub roles: Vec<RoleChange>,
+    /// If omitted, they stay unchanged.
     pub parameters: Option<ParametersChange>,
-    // Accepts roles of nodes that this node does not know. Not in Garage's API.
+    /// Accept roles of nodes that this node does not know. False by default. Not in Garage.
     pub force: bool,
 }
 
@@ -40,10 +42,14 @@ pub struct UpdateLayoutRequest {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RoleChange {
     pub id: String,
+    /// Remove the role, instead of replacing it. False by default.
     #[serde(default)]
     pub remove: bool,
+    /// Required unless `remove` is set.
     pub zone: Option<String>,
+    /// In bytes. If omitted, the node becomes a gateway, and stores no data.
     pub capacity: Option<u64>,
+    /// If omitted, the present tags are removed.
     #[serde(default)]
     pub tags: Vec<String>,
 }
@@ -52,15 +58,16 @@ pub struct RoleChange {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LayoutParametersChange"))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ParametersChange {
+    /// If omitted, it stays unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone_redundancy: Option<ZoneRedundancy>,
-    // Not in Garage's API, because it cannot be changed there.
+    /// If omitted, it stays unchanged. Not in Garage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<u16>,
-    // From 256 to 4096, and only before the first layout. Not in Garage's API.
+    /// From 256 to 4096, and only before the first layout. If omitted, unchanged. Not in Garage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u16>,
-    // `null` removes it. Not in Garage's API.
+    /// Null removes it. If omitted, it stays unchanged. Not in Garage.
     #[serde(default, deserialize_with = "read_nullable")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub primary_zone: Option<Option<String>>,
@@ -87,9 +94,10 @@ pub struct ApplyLayoutRequest {
 #[cfg_attr(test, schemars(rename = "ClusterLayoutSkipDeadNodesRequest"))]
 pub struct SkipDeadRequest {
     pub version: u64,
+    /// Also skip nodes whose data has not been copied. False by default.
     #[serde(default)]
     pub allow_missing_data: bool,
-    // The permanently lost nodes; by default, all that have been down for a minute. Not in Garage's API.
+    /// The permanently lost nodes; by default, all that have been down for a minute. Not in Garage.
     #[serde(default)]
     pub nodes: Vec<String>,
 }
@@ -107,7 +115,7 @@ fn read_nullable<'de, D: serde::Deserializer<'de>>(
 #[cfg_attr(test, schemars(rename = "RecoverClusterLayoutRequest"))]
 pub struct RecoverRequest {
     pub lost_nodes: Vec<String>,
-    // The layout version to create. Without it, the call is a dry run.
+    /// The layout version to create. Without it, the call is a dry run.
     pub version: Option<u64>,
 }
 
@@ -128,10 +136,14 @@ pub struct ContinueRequest {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(test, schemars(rename = "UpdateAdminTokenRequestBody"))]
 pub struct TokenChange {
+    /// If omitted, it stays unchanged. A new token is named `Unnamed token`.
     pub name: Option<String>,
+    /// If omitted, it stays unchanged. A new token never expires.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub expiration: Option<String>,
+    /// Remove the expiration. False by default.
     pub never_expires: Option<bool>,
+    /// The permitted calls. If omitted, they stay unchanged, and a new token gets `*`, all calls.
     pub scope: Option<Vec<String>>,
     /// For a new token: it ends with the token of this request, and never permits more. Not in Garage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -143,14 +155,19 @@ pub struct TokenChange {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UpdateKeyRequestBody"))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UpdateKeyRequest {
+    /// If omitted, it stays unchanged. A new key has an empty name.
     pub name: Option<String>,
+    /// If omitted, it stays unchanged. A new key never expires.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub expiration: Option<String>,
+    /// Remove the expiration. False by default.
     #[serde(default)]
     pub never_expires: bool,
+    /// The permissions to grant. By default, none.
     pub allow: Option<KeyFlags>,
+    /// The permissions to revoke. By default, none.
     pub deny: Option<KeyFlags>,
-    /// The quotas of all buckets that the key owns together. Replaces both.
+    /// Replaces both quotas of the buckets that the key owns. If omitted, they stay unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quotas: Option<super::NewQuotas>,
 }
@@ -161,6 +178,7 @@ pub struct UpdateKeyRequest {
 pub struct ImportKeyRequest {
     pub access_key_id: String,
     pub secret_access_key: String,
+    /// Empty by default.
     pub name: Option<String>,
 }
 
@@ -168,7 +186,9 @@ pub struct ImportKeyRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreateBucketRequest {
+    /// If omitted, the bucket has no global name.
     pub global_alias: Option<String>,
+    /// If omitted, the bucket has no local alias.
     pub local_alias: Option<LocalAliasRequest>,
 }
 
@@ -178,6 +198,7 @@ pub struct CreateBucketRequest {
 pub struct LocalAliasRequest {
     pub access_key_id: String,
     pub alias: String,
+    /// The permissions of that key. By default, it gets none.
     pub allow: Option<PermissionFlags>,
 }
 
@@ -186,21 +207,27 @@ pub struct LocalAliasRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UpdateBucketRequestBody"))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UpdateBucketRequest {
+    /// If omitted, the website stays unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub website_access: Option<WebsiteAccess>,
+    /// Replaces both quotas. If omitted, they stay unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quotas: Option<NewQuotas>,
+    /// If omitted, public read access stays unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public_read: Option<NewPublicRead>,
+    /// Replaces all CORS rules. If omitted, they stay unchanged.
     #[cfg_attr(test, schemars(length(max = 100)))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cors_rules: Option<Vec<CorsRuleSpec>>,
+    /// Only an empty list is accepted, which removes all rules. If omitted, they stay unchanged.
     #[cfg_attr(
         test,
         schemars(with = "Option<Vec<serde_json::Map<String, Value>>>", length(max = 0))
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifecycle_rules: Option<Vec<Value>>,
+    /// If omitted, it stays unchanged.
     #[cfg_attr(test, schemars(extend("enum" = ["Enabled", "Suspended", null])))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versioning: Option<String>,
@@ -230,6 +257,8 @@ pub struct NewCreator {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewPublicRead {
     pub enabled: bool,
+    /// The public key prefixes. An empty list makes all objects public. If omitted, the present
+    /// prefixes stay, and a bucket that has none becomes public as a whole.
     #[cfg_attr(test, schemars(length(max = PREFIXES_MAX), inner(length(min = 1, max = KEY_MAX))))]
     pub prefixes: Option<Vec<String>>,
 }
@@ -260,11 +289,15 @@ impl NewPublicRead {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct WebsiteAccess {
     pub enabled: bool,
+    /// If omitted, it is reset to `index` from the node's configuration.
     pub index_document: Option<String>,
+    /// If omitted, the present one is removed.
     pub error_document: Option<String>,
+    /// If omitted, the present rules stay unless the website is disabled.
     #[cfg_attr(test, schemars(length(max = mews_domain::website::RULES_MAX)))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routing_rules: Option<Vec<WebsiteRule>>,
+    /// Excludes documents and rules. If omitted, the website serves its objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redirect_all_requests_to: Option<RedirectTarget>,
 }
@@ -277,7 +310,7 @@ pub struct PermissionChange {
     pub bucket_id: String,
     pub access_key_id: String,
     pub permissions: PermissionFlags,
-    // Limits the permissions to the objects with this prefix.
+    /// Limits the change to this key prefix. If omitted, it applies to the whole bucket.
     #[cfg_attr(test, schemars(length(min = 1, max = KEY_MAX)))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
@@ -289,8 +322,11 @@ pub struct PermissionChange {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AliasRequest {
     pub bucket_id: String,
+    /// Set either this, or `localAlias` and `accessKeyId`.
     pub global_alias: Option<String>,
+    /// Omitted for a global alias.
     pub local_alias: Option<String>,
+    /// The key that has the local alias. Omitted for a global alias.
     pub access_key_id: Option<String>,
 }
 
@@ -309,10 +345,10 @@ pub struct CleanupRequest {
 #[cfg_attr(test, schemars(rename = "LocalLaunchRepairOperationRequest"))]
 pub struct RepairRequest {
     pub repair_type: RepairType,
-    // Cancels the repair instead. Not in Garage's API.
+    /// Cancel the repair instead of starting it. False by default. Not in Garage.
     #[serde(default)]
     pub cancel: bool,
-    // The length of a pause of the scrub, by default a day. Not in Garage's API.
+    /// The length of a pause of the scrub, by default a day. Not in Garage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_secs: Option<u64>,
     /// Whether `versions`, `multipartUploads` or `blockRefs` frees unclaimed data, or only counts it. By default, it frees the
@@ -368,7 +404,9 @@ pub enum ScrubAction {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LocalListWorkersRequest"))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct WorkerFilter {
+    /// List only busy workers.
     pub busy_only: bool,
+    /// List only workers with errors.
     pub error_only: bool,
 }
 
@@ -385,6 +423,7 @@ pub struct WorkerRequest {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, schemars(rename = "LocalGetWorkerVariableRequest"))]
 pub struct GetVariableRequest {
+    /// By default, all variables.
     pub variable: Option<String>,
 }
 
@@ -433,7 +472,7 @@ pub enum Warning {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, schemars(rename = "LocalListHeldObjectsRequest"))]
 pub struct HeldListRequest {
-    // The value of `next` in the last answer.
+    /// The value of `next` in the last answer.
     pub after: Option<String>,
 }
 
@@ -442,7 +481,7 @@ pub struct HeldListRequest {
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, schemars(rename = "LocalListObjectsWithOldKeyRequest"))]
 pub struct OldKeyListRequest {
-    // The value of `next` in the last answer.
+    /// The value of `next` in the last answer.
     pub after: Option<String>,
 }
 
@@ -466,7 +505,9 @@ pub struct BlockRequest {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(test, schemars(rename = "LocalRetryBlockResyncRequest"))]
 pub struct RetryRequest {
+    /// Retry all blocks. Set either this or `blockHashes`.
     pub all: bool,
+    /// The blocks to retry. Omitted with `all`.
     pub block_hashes: Vec<String>,
 }
 
@@ -489,6 +530,7 @@ pub struct RenewCertificateRequest {
 pub struct ShareLinkRequest {
     pub bucket_id: String,
     pub key: String,
+    /// By default, the current version.
     pub version_id: Option<String>,
     // The key that signs the link. The link ends with it, or with its permission.
     pub access_key_id: String,
@@ -504,6 +546,7 @@ pub struct ShareLinkRequest {
 pub struct TicketRequest {
     pub bucket_id: String,
     pub key: String,
+    /// By default, the current version.
     pub version_id: Option<String>,
 }
 

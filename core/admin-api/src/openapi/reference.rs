@@ -1,10 +1,10 @@
 //! The page `core/docs/admin-api.md`, from the OpenAPI document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::openapi;
+use crate::openapi::{self, tests::collect_schema_refs};
 
 const INTRODUCTION: &str = r#"# Admin API
 
@@ -23,6 +23,8 @@ mews token create monitoring --scope GetClusterHealth,Metrics
   `/backup/BUCKET_ID?key=KEY`. The scope `*` permits the other operations on a bucket and its objects there. The bucket's policy does not apply to
   this path. There, a PutObject with the header `x-mews-etag` stores that multipart ETag, and answers with the MD5 of its body.
 * **Bodies and answers** are JSON. A `?` marks a parameter or field that may be absent. Unknown parameters and fields are refused.
+* **Omitted fields** of a request mean what their [type](#types) says. Otherwise, an omitted flag is false, an omitted filter matches everything, and a
+  list without a cursor or an offset begins with its first page. Where a field may be `null`, that counts as omitted, except for `primaryZone`.
 * **Errors** have a status of 400 or above, and an [Error](#error) as their body.
 * **Calls with the parameter `node`** go to the nodes that it selects: an ID prefix, `self`, or `*` for all. They answer
   `{"success": {ID: ANSWER}, "error": {ID: MESSAGE}}`.
@@ -126,17 +128,43 @@ fn format_calls(document: &Value) -> String {
 
 fn format_types(document: &Value) -> String {
     let mut text = "\n## Types\n".to_owned();
+    let request_types = list_request_types(document);
     for (title, schema) in document["components"]["schemas"].as_object().expect("schemas") {
         text += &format!("\n### {title}\n\n");
         let fields = list_fields(schema);
         if fields.is_empty() {
             text += &format!("{}\n", format_type(schema));
         }
-        for (name, kind) in fields {
-            text += &format!("* {name}: {kind}\n");
+        let properties = schema["properties"].as_object().into_iter().flatten();
+        for ((name, kind), (_, field)) in fields.into_iter().zip(properties) {
+            text += &format!("* {name}: {kind}");
+            if name.ends_with('?') && request_types.contains(title) {
+                let meaning = field["description"].as_str();
+                let meaning =
+                    meaning.unwrap_or_else(|| panic!("say what {title} means without {name}"));
+                text += &format!(". {}", meaning.replace('\n', " "));
+            }
+            text.push('\n');
         }
     }
     text
+}
+
+/// The names of the types that occur in the body of a request, at any depth.
+fn list_request_types(document: &Value) -> BTreeSet<String> {
+    let paths = document["paths"].as_object().expect("paths").values();
+    let calls = paths.flat_map(|methods| methods.as_object().expect("methods").values());
+    let mut names = BTreeSet::new();
+    calls.for_each(|call| collect_schema_refs(&call["requestBody"], &mut names));
+    loop {
+        let known = names.clone();
+        for name in &known {
+            collect_schema_refs(&document["components"]["schemas"][name], &mut names);
+        }
+        if names == known {
+            return names;
+        }
+    }
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn openapi_describes_method_and_parameters_of_every_call() {
 }
 
 /// The names of all schemas that something refers to.
-fn collect_schema_refs(value: &Value, found: &mut BTreeSet<String>) {
+pub(super) fn collect_schema_refs(value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
             let name = fields.get("$ref").and_then(Value::as_str);
