@@ -64,7 +64,7 @@ struct KeyList {}
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "info")]
 struct KeyInfo {
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// show the secret key
@@ -115,7 +115,7 @@ struct KeyImport {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "rename")]
 struct KeyRename {
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// new name
@@ -127,7 +127,7 @@ struct KeyRename {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "set")]
 struct KeySet {
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// lifetime from now: 12h, 30d, 1y
@@ -148,7 +148,7 @@ struct KeySet {
             expires. If the secret was stolen, do not use --overlap."
 )]
 struct KeyRotate {
-    /// key ID, a unique prefix of the ID, or the full name
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// how long the old secret remains valid: 12h, 30d (default: it expires immediately)
@@ -163,7 +163,7 @@ struct KeyRotate {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "delete")]
 struct KeyDelete {
-    /// key ID, a unique prefix of the ID, or the full name
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// skip the confirmation
@@ -175,7 +175,7 @@ struct KeyDelete {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "allow")]
 struct KeyAllow {
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// permission to create buckets
@@ -187,7 +187,7 @@ struct KeyAllow {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "deny")]
 struct KeyDeny {
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// permission to create buckets
@@ -200,7 +200,7 @@ struct KeyDeny {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "set-quotas", example = "  {command_name} family --max-size 200G")]
 struct KeySetQuotas {
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(positional)]
     key: String,
     /// maximum size: 500M, 10G, 1TiB, or none
@@ -263,7 +263,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
                 return Err(Failure::usage("missing --expires-in or --never-expires"));
             }
             let change = UpdateKeyRequest { expiration, never_expires, ..Default::default() };
-            let id = find::key_id_for_grant(client, &args.key)?;
+            let id = find::key_id(client, &args.key)?;
             let json = update_key(client, &id, &change)?;
             Output::parse(json, |key: GetKeyInfoResponse| {
                 let expiry = format_expiry(&key.expiration, key.expired);
@@ -271,8 +271,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             })
         }
         KeyCommand::Rotate(args) => {
-            let all = find::search_keys(client, &args.key)?;
-            let id = &find::by_full_name(find::KEYS, &all, &args.key)?.id;
+            let id = &find::key_id(client, &args.key)?;
             let body =
                 RotateKeyRequest { overlap_secs: args.overlap.unwrap_or_default().as_secs() };
             let json = client.post_with_query(call::RotateKey, &[("id", id)], &body)?;
@@ -280,8 +279,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             Output::parse(json, if args.env { show_shell_exports } else { show_rotated_key })
         }
         KeyCommand::Delete(args) => {
-            let all = find::search_keys(client, &args.key)?;
-            let key = find::by_full_name(find::KEYS, &all, &args.key)?;
+            let key = &find::search_key(client, &args.key)?;
             let output = find::delete_item(client, find::KEYS, call::DeleteKey, key, args.yes)?;
             saved_key::remove_key(client, &key.id);
             Ok(output)
@@ -289,7 +287,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
         KeyCommand::Allow(args) => set_create_bucket(client, &args.key, true, args.create_bucket),
         KeyCommand::Deny(args) => set_create_bucket(client, &args.key, false, args.create_bucket),
         KeyCommand::SetQuotas(KeySetQuotas { key, max_size, max_objects }) => {
-            let find_id = || find::key_id_for_grant(client, &key);
+            let find_id = || find::key_id(client, &key);
             let calls = (call::GetKeyInfo, call::UpdateKey);
             let json =
                 update_quotas(client, calls, find_id, max_size.as_deref(), max_objects.as_deref())?;
@@ -405,8 +403,7 @@ fn set_create_bucket(
                 .to_owned(),
         ));
     }
-    let id =
-        if is_allowed { find::key_id_for_grant(client, key)? } else { find::key_id(client, key)? };
+    let id = find::key_id(client, key)?;
     let json = update_key(client, &id, &build_create_bucket_change(is_allowed))?;
     Output::parse(json, |key: GetKeyInfoResponse| {
         let may = if key.permissions.create_bucket { "may" } else { "may not" };

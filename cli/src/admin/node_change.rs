@@ -108,7 +108,7 @@ pub(super) fn replace_node(client: &Client, args: NodeReplace) -> Result<Output,
         return show_staged_layout(client.post(call::ReplaceNode, &request)?);
     }
     let status = find::fetch_status(client)?;
-    let node = find::node_id_for_removal(&status, &args.old)?;
+    let node = find::node_id_in_status(&status, &args.old)?;
     let plan = plan_removal(&name_node(&status, &node), args.destroyed, |is_destroyed| {
         let action = Action::RemoveNode { node: node.clone(), is_destroyed, is_replaced: true };
         Plan::show(client, action, args.address.clone())
@@ -119,7 +119,7 @@ pub(super) fn replace_node(client: &Client, args: NodeReplace) -> Result<Output,
 
 pub(super) fn remove_node(client: &Client, args: &NodeRemove) -> Result<Output, Failure> {
     let status = find::fetch_status(client)?;
-    let node = find::node_id_for_removal(&status, &args.node)?;
+    let node = find::node_id_in_status(&status, &args.node)?;
     let name = name_node(&status, &node);
     let plan = plan_removal(&name, args.destroyed, |is_destroyed| {
         let action = Action::RemoveNode { node: node.clone(), is_destroyed, is_replaced: false };

@@ -200,13 +200,14 @@ Conflict: two different layouts were applied as version 2. One is active; apply 
 #[test]
 fn nodes_are_found_by_id_prefix_or_hostname() {
     let nodes = find::list_nodes(sample(&sample_status()));
-    let pick = |name: &str| find::by_prefix(find::NODES, &nodes, name).map(|node| node.id.clone());
+    let pick =
+        |name: &str| find::select_item(find::NODES, &nodes, name).map(|node| node.id.clone());
     for (name, id) in
-        [("111", NODE_ONE), ("112", NODE_TWO), ("attic", NODE_ONE), ("cellar", NODE_TWO)]
+        [("1111", NODE_ONE), ("1122", NODE_TWO), ("attic", NODE_ONE), ("cellar", NODE_TWO)]
     {
         assert_eq!(pick(name).ok().as_deref(), Some(id), "{name}");
     }
-    for (name, reason) in [("11", "2 nodes"), ("9", "no node"), ("", "no node")] {
+    for (name, reason) in [("112", "no node"), ("att", "Did you mean attic?"), ("", "no node")] {
         let Err(Failure::Failed(text)) = pick(name) else { panic!("{name} is one") };
         assert!(text.contains(reason), "{text}");
     }
@@ -218,7 +219,7 @@ fn a_name_of_two_nodes_is_refused_with_their_states() {
     status["nodes"][0]["displayName"] = json!("the new attic");
     status["nodes"][1]["hostname"] = json!("attic");
     status["nodes"][1]["displayName"] = json!("the old attic");
-    let text = find::node_id_for_removal(&sample(&status), "attic").unwrap_err().to_string();
+    let text = find::node_id_in_status(&sample(&status), "attic").unwrap_err().to_string();
     let ids = "\n  the new attic (1111111111111111): up\
                \n  the old attic (1122222222222222): down for 2 h, leaving";
     assert!(text.ends_with(ids), "{text}");
@@ -228,9 +229,9 @@ fn a_name_of_two_nodes_is_refused_with_their_states() {
 fn a_gone_node_is_found_by_its_name_unless_another_has_it() {
     let mut status = sample_status();
     status["goneNodes"] = json!([{ "id": "33aa", "hostname": "attic", "displayName": "attic" }, { "id": "44bb", "hostname": "cell", "displayName": "cell" }]);
-    let pick = |name| find::node_id_for_removal(&sample(&status), name).ok();
+    let pick = |name| find::node_id_in_status(&sample(&status), name).ok();
     assert_eq!(pick("attic").as_deref(), Some(NODE_ONE));
-    assert_eq!(pick("33").as_deref(), Some("33aa"));
+    assert_eq!(pick("33aa").as_deref(), Some("33aa"));
     assert_eq!(pick("cell").as_deref(), Some("44bb"), "it is no prefix of cellar");
     assert_eq!(pick("att"), None);
 }

@@ -46,7 +46,7 @@ struct TokenList {}
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "info")]
 struct TokenInfo {
-    /// token ID or name, or a unique prefix (default: the current token)
+    /// token ID or name (default: the current token)
     #[argh(positional)]
     token: Option<String>,
 }
@@ -74,7 +74,7 @@ struct TokenCreate {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "set")]
 struct TokenSet {
-    /// token ID or name, or a unique prefix
+    /// token ID or name
     #[argh(positional)]
     token: String,
     /// new name
@@ -95,7 +95,7 @@ struct TokenSet {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "delete")]
 struct TokenDelete {
-    /// token ID, a unique prefix of the ID, or the full name
+    /// token ID or name
     #[argh(positional)]
     token: String,
     /// skip the confirmation
@@ -112,7 +112,7 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
         TokenCommand::Info(args) => {
             let json = match args.token {
                 Some(token) => {
-                    let id = find_token_id(client, &token)?;
+                    let id = find::search_token(client, &token)?.id;
                     client.call(call::GetAdminTokenInfo, &[("id", &id)])?
                 }
                 None => client.call(call::GetCurrentAdminTokenInfo, &[])?,
@@ -131,21 +131,15 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
         }
         TokenCommand::Set(args) => {
             let body = build_update(&args)?;
-            let all = find::search_tokens(client, &args.token)?;
-            let id = find::by_confirmed_prefix(find::TOKENS, &all, &args.token)?.id.clone();
+            let id = find::search_token(client, &args.token)?.id;
             let json = client.post_with_query(call::UpdateAdminToken, &[("id", &id)], &body)?;
             Output::parse(json, show_token)
         }
         TokenCommand::Delete(args) => {
-            let all = find::search_tokens(client, &args.token)?;
-            let token = find::by_full_name(find::TOKENS, &all, &args.token)?;
+            let token = &find::search_token(client, &args.token)?;
             find::delete_item(client, find::TOKENS, call::DeleteAdminToken, token, args.yes)
         }
     }
-}
-
-fn find_token_id(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(find::by_prefix(find::TOKENS, &find::search_tokens(client, wanted)?, wanted)?.id.clone())
 }
 
 /// Calls that grant more access than their names suggest.

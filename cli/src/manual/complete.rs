@@ -145,7 +145,7 @@ fn fetch_names(kind: NameKind, options: AdminOptions) -> Vec<(String, String)> {
 /// Each name of an item, with the item's id.
 fn list_item_completions(
     kind: NameKind,
-    NamedItem { id, names }: NamedItem,
+    NamedItem { id, names, .. }: NamedItem,
 ) -> Vec<(String, String)> {
     if kind == NameKind::Node || names.is_empty() {
         // A host may run several nodes, so its name may be ambiguous.

@@ -12,7 +12,8 @@ const INTRODUCTION: &str = "\
 `mews` manages a cluster through its [Admin API](admin-api.md), and [`mewsd`](#mewsd) runs a node. This page is generated from their `--help` output.
 
 * `mews --help` shows the everyday commands. This page covers all of them, like `mews help all`.
-* `mews` accepts any unique prefix of a name or ID. A command that grants access based on a prefix asks for confirmation in a terminal, and prints a warning otherwise.
+* Write the name of a bucket, key, token or node in full, with its exact case. You can abbreviate a generated ID to its first eight digits (after `GK` for a key), or four for a node.
+* A bucket without a global name is also found by a local alias, but commands that delete or overwrite its data need its ID.
 * `--json` prints the Admin API's response.
 * Destructive commands ask for confirmation; `--yes` skips it.
 * `mewsd-smol` has the same commands as `mewsd`.

@@ -5,6 +5,7 @@
 pub mod advice;
 pub mod api;
 pub mod call;
+pub mod lookup;
 pub mod node_names;
 #[cfg(test)]
 mod openapi;

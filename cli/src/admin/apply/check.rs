@@ -276,7 +276,7 @@ mod tests {
             ("[layout]\nreplication_factor = 3", "[layout] the replication factor 3 needs 3"),
             ("[layout]\nprimary_zone = 'moon'", "`moon` cannot be the primary zone"),
             ("[layout.nodes.attic]\nzone = 'a'\ncapacity = 5", "invalid capacity of 5 bytes"),
-            (&format!("[layout.nodes.attic]\n{role}\n[layout.nodes.1f]\n{role}"), "two entries"),
+            (&format!("[layout.nodes.attic]\n{role}\n[layout.nodes.1f1f]\n{role}"), "two entries"),
         ] {
             let found = find_mistakes(text, |_| ());
             assert!(found.contains(mistake), "{text}: {found}");

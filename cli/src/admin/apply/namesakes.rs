@@ -29,7 +29,7 @@ pub fn resolve_name(current: &CurrentState, name: &str) -> Result<NamedNodes, Fa
     let (id, successor) = match (&members[..], &others[..]) {
         (&[old], &[new]) if current.down_nodes.contains(old) => (old, Some(new.clone())),
         (&[id], _) => (id, None),
-        _ => (&find::by_prefix(find::NODES, &current.nodes, name)?.id, None),
+        _ => (&find::select_item(find::NODES, &current.nodes, name)?.id, None),
     };
     Ok(NamedNodes { id: id.clone(), successor })
 }

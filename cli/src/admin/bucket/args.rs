@@ -49,7 +49,7 @@ pub struct BucketList {}
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "info")]
 pub struct BucketInfo {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
 }
@@ -70,7 +70,7 @@ pub struct BucketCreate {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "delete")]
 pub struct BucketDelete {
-    /// full bucket name, bucket ID, or a unique prefix of the ID
+    /// global name or ID of the bucket
     #[argh(positional)]
     pub bucket: String,
     /// delete all objects and their versions first; refused if any is protected by object lock
@@ -89,7 +89,7 @@ pub struct BucketDelete {
     example = "  {command_name} photos pictures\n  {command_name} photos mine --local phone"
 )]
 pub struct BucketAlias {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
     /// new alias
@@ -116,10 +116,10 @@ pub struct BucketUnalias {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "allow", example = "  {command_name} photos --key phone --read --write")]
 pub struct BucketAllow {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(option)]
     pub key: String,
     /// permission to read and list objects
@@ -140,10 +140,10 @@ pub struct BucketAllow {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "deny", example = "  {command_name} photos --key phone --write")]
 pub struct BucketDeny {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
-    /// key ID or name, or a unique prefix
+    /// key ID or name
     #[argh(option)]
     pub key: String,
     /// permission to read and list objects
@@ -169,7 +169,7 @@ pub struct BucketDeny {
     example = "  {command_name} blog --allow --error 404.html\n  {command_name} blog --deny"
 )]
 pub struct BucketWebsite {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
     /// enable website hosting
@@ -196,7 +196,7 @@ pub struct BucketWebsite {
             public."
 )]
 pub struct BucketCors {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
     /// allow scripts from this origin to use all methods and headers; give the site's address as
@@ -252,7 +252,7 @@ pub struct BucketExpire {
     example = "  {command_name} photos --max-size 200G --max-objects none"
 )]
 pub struct BucketSetQuotas {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
     /// maximum size: 500M, 10G, 1TiB, or none
@@ -271,7 +271,7 @@ pub struct BucketSetQuotas {
     example = "  {command_name} photos --enable\n  {command_name} photos --suspend"
 )]
 pub struct BucketVersioning {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
     /// keep the previous version whenever an object is overwritten or deleted
@@ -290,7 +290,7 @@ pub struct BucketVersioning {
     example = "  {command_name} photos --read --prefix shared/\n  {command_name} photos --off --all"
 )]
 pub struct BucketPublic {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
     /// enable public read access
@@ -311,7 +311,7 @@ pub struct BucketPublic {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "cleanup-incomplete-uploads")]
 pub struct BucketCleanup {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: Vec<String>,
     /// abort only uploads at least this old: 12h, 1d (default), 2w
@@ -328,7 +328,7 @@ pub struct BucketCleanup {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "inspect-object")]
 pub struct BucketInspect {
-    /// bucket name or ID, or a unique prefix
+    /// bucket name or ID
     #[argh(positional)]
     pub bucket: String,
     /// object key

@@ -58,7 +58,7 @@ fn allow_origin(client: &Client, bucket: &str, address: &str) -> Result<Output, 
     let added = build_rule(vec![origin.clone()]);
     // A stored rule for this origin that exposes only the ETag would hide the new one behind it.
     let outdated = CorsRuleSpec { expose: vec!["ETag".to_owned()], ..added.clone() };
-    let json = edit_rules(client, &find::bucket_id_for_grant(client, bucket)?, |bucket| {
+    let json = edit_rules(client, &find::bucket_id(client, bucket)?, |bucket| {
         let mut rules = list_rules(bucket);
         match rules.iter_mut().find(|rule| **rule == added || **rule == outdated) {
             Some(rule) => rule.clone_from(&added),
@@ -102,7 +102,7 @@ fn describe_hidden_headers(
 fn remove_origin(client: &Client, bucket: &str, address: &str) -> Result<Output, Failure> {
     // Only the first attempt must find the origin, because a later one may meet its own removal.
     let mut removed = None;
-    let json = edit_rules(client, &find::bucket_id_for_grant(client, bucket)?, |bucket| {
+    let json = edit_rules(client, &find::bucket_id(client, bucket)?, |bucket| {
         if removed.is_none() {
             removed = Some(find_listed_origin(bucket, address)?);
         }

@@ -32,7 +32,6 @@ pub use show::{format_grant, format_quotas};
 use super::{
     Client, Failure, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
     confirm::require_confirmation, endpoints, find, prefix::warn_of_odd_prefixes, undo,
-    value::shorten_id,
 };
 use crate::{client::wall_clock, page::Page, terminal};
 
@@ -96,7 +95,7 @@ fn create_for_keys(
     BucketCreate { name, key }: &BucketCreate,
 ) -> Result<Output, Failure> {
     // A mistyped key must not leave a bucket behind.
-    let keys = key.iter().map(|key| find::key_id_for_grant(client, key));
+    let keys = key.iter().map(|key| find::key_id(client, key));
     let keys: Vec<String> = keys.collect::<Result<_, _>>()?;
     let mut json = create_bucket(client, name.clone(), None)?;
     let hint = format!("Grant access to it: mews bucket allow {name} --key KEY --read --write");
@@ -149,8 +148,7 @@ pub fn build_alias_request(bucket_id: &str, alias: &str, key_id: Option<String>)
 }
 
 fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure> {
-    let all = find::search_buckets(client, &args.bucket)?;
-    let bucket = find::by_full_name(find::BUCKETS, &all, &args.bucket)?;
+    let bucket = find::search_bucket_for_deletion(client, &args.bucket)?;
     let shown = match &bucket.names[..] {
         [] => bucket.id.clone(),
         names => names.join(", aliases: "),
@@ -158,7 +156,6 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
     let mut effect = format!("this permanently deletes the bucket {shown}");
     let mut has_object_lock = false;
     if args.force {
-        refuse_short_id(bucket, &args.bucket, "--force")?;
         let info = fetch_bucket(client, &bucket.id)?;
         let usage = show::format_usage(&info);
         effect = format!("this deletes the bucket {shown} with all its contents ({usage})");
@@ -190,18 +187,6 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         other => other?,
     };
     Ok(Output::with_page(json, Page::new().line(format!("Deleted bucket {shown}.")).lines(advice)))
-}
-
-/// For options that delete objects. A mistyped name such as `cafe` may be the beginning of another bucket's ID.
-fn refuse_short_id(bucket: &find::NamedItem, wanted: &str, option: &str) -> Result<(), Failure> {
-    let is_name = bucket.names.iter().any(|name| name == wanted);
-    if is_name || wanted.len() >= shorten_id(&bucket.id).len() {
-        return Ok(());
-    }
-    Err(Failure::Failed(format!(
-        "no bucket is named {wanted}; {option} needs the full name, or the ID as `mews bucket \
-         list` shows it"
-    )))
 }
 
 fn add_alias(client: &Client, args: &BucketAlias) -> Result<Output, Failure> {
@@ -248,10 +233,8 @@ fn change_permissions<
     }
     warn_of_odd_prefixes(bucket, &prefix);
     let is_grant = C::CALL == Call::AllowBucketKey;
-    let (bucket, key) = match is_grant {
-        true => (find::bucket_id_for_grant(client, bucket)?, find::key_id_for_grant(client, key)?),
-        false => (find::bucket_id(client, bucket)?, find::key_id(client, key)?),
-    };
+    let bucket = find::bucket_id(client, bucket)?;
+    let key = find::key_id(client, key)?;
     let body = api::PermissionChange {
         bucket_id: bucket,
         access_key_id: key.clone(),
@@ -289,8 +272,7 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
         let reason = "use either --allow, with optional --index and --error, or --deny";
         return Err(Failure::Usage(reason.to_owned()));
     }
-    let resolve = if args.allow { find::bucket_id_for_grant } else { find::bucket_id };
-    let id = resolve(client, &args.bucket)?;
+    let id = find::bucket_id(client, &args.bucket)?;
     let mut rules_before = 0;
     let json = edit::edit_bucket(client, &id, |before| {
         if let Some(host) = site::find_redirect_all(before).filter(|_| args.allow) {
@@ -414,10 +396,7 @@ fn abort_old_uploads(client: &Client, args: &BucketCleanup) -> Result<Output, Fa
     if args.bucket.is_empty() {
         return Err(Failure::Usage("missing bucket".to_owned()));
     }
-    let named = |wanted: &String| {
-        find::by_confirmed_prefix(find::BUCKETS, &find::search_buckets(client, wanted)?, wanted)
-            .cloned()
-    };
+    let named = |wanted: &String| find::search_bucket_for_deletion(client, wanted);
     let buckets = args.bucket.iter().map(named).collect::<Result<Vec<_>, _>>()?;
     let mut page = Page::new();
     let mut answers = Map::new();

@@ -13,14 +13,10 @@ use crate::{
 const OBJECT_ACL_NOTE: &str = "objects with a public ACL of their own are readable";
 
 pub fn change_public_access(client: &Client, args: &BucketPublic) -> Result<Output, Failure> {
-    let resolve = match (args.read, args.off, args.all) {
-        (true, false, false) => find::bucket_id_for_grant,
-        (false, true, _) if args.prefix.is_empty() => find::bucket_id,
-        _ => {
-            let reason = "use either --read, with optional --prefix, or --off, with optional --all";
-            return Err(Failure::Usage(reason.to_owned()));
-        }
-    };
+    if args.read == args.off || (args.read && args.all) || (args.off && !args.prefix.is_empty()) {
+        let reason = "use either --read, with optional --prefix, or --off, with optional --all";
+        return Err(Failure::usage(reason));
+    }
     if args.all {
         return close_public_access(client, &args.bucket);
     }
@@ -28,7 +24,7 @@ pub fn change_public_access(client: &Client, args: &BucketPublic) -> Result<Outp
     let public_read =
         Some(NewPublicRead { enabled: args.read, prefixes: Some(args.prefix.clone()) });
     let change = UpdateBucketRequest { public_read, ..Default::default() };
-    let json = update_bucket(client, &resolve(client, &args.bucket)?, &change)?;
+    let json = update_bucket(client, &find::bucket_id(client, &args.bucket)?, &change)?;
     Output::parse(json, |bucket| describe_change(&bucket, args.off))
 }
 
@@ -53,11 +49,8 @@ fn describe_change(bucket: &GetBucketInfoResponse, is_off: bool) -> Page {
     }
 }
 
-/// This deletes settings, so it needs the full name.
 fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure> {
-    let id = find::by_full_name(find::BUCKETS, &find::search_buckets(client, wanted)?, wanted)?
-        .id
-        .clone();
+    let id = find::bucket_id(client, wanted)?;
     let before = fetch_bucket(client, &id)?;
     let change = UpdateBucketRequest { close_public_access: Some(true), ..Default::default() };
     let json = update_bucket(client, &id, &change)?;

@@ -384,6 +384,20 @@ fn invalid_requests_are_refused() {
 }
 
 #[test]
+fn source_needs_its_exact_name_or_eight_digits_of_its_id() {
+    let mut store = Store::new(1);
+    store.prepare_accident();
+    let id = store.id.clone();
+    for name in ["bucket", &id, &id[..8]] {
+        assert_eq!(store.run_page(json!({ "bucket": name, "dryRun": true })).bucket_id, id);
+    }
+    for name in ["", "buck", &id[..2], &id[..7]] {
+        let refusal = store.call_undo(json!({ "bucket": name, "dryRun": true }));
+        assert_eq!(refusal.error(), "404 NoSuchBucket", "{name}");
+    }
+}
+
+#[test]
 fn a_version_below_a_marker_returns_unless_it_was_purged() {
     let mut store = Store::new(3);
     store.put("null", "before versioning");

@@ -3,9 +3,17 @@
 //! A deleted bucket comes back as a new one: private, and without permissions. The undo never changes the settings of any
 //! other bucket.
 
-use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    slice,
+};
 
-use mews_admin_api::api::{self, ErrorCode, Refusal, UndoRequest, UndoTargetState};
+use mews_admin_api::{
+    api::{self, ErrorCode, Refusal, UndoRequest, UndoTargetState},
+    lookup::{IdFormat, LookupError, NamedItem, find_item},
+};
 use mews_base::{
     id::{BucketId, Position},
     time::{Instant, Timestamp},
@@ -84,7 +92,10 @@ pub(super) async fn find_source_and_target(
     let read_at = cx.now().mono;
     let id = match (&request.bucket_id, &request.bucket) {
         (Some(id), None) => parse_bucket_id(id)?,
-        (None, Some(text)) if request.dry_run => find_by_name(cx, text, since).await?,
+        (None, Some(text)) if request.dry_run => {
+            let replaces_objects = request.overwrite && request.to.is_none();
+            find_by_name(cx, text, since, replaces_objects).await?
+        }
         (None, Some(_)) => {
             return Err(AdminError::invalid(
                 "`bucketId` is required except in a dry run; use the ID that the dry run returned",
@@ -109,6 +120,7 @@ pub(super) async fn find_by_name(
     cx: &Cx,
     text: &str,
     since: Timestamp,
+    replaces_objects: bool,
 ) -> Result<BucketId, AdminError> {
     if let Some(id) = BucketId::from_hex(text)
         && read_row(cx, id).await?.is_some()
@@ -129,16 +141,50 @@ pub(super) async fn find_by_name(
     if let Some(id) = oldest.and_then(|(id, _)| BucketId::from_slice(&id)) {
         return Ok(id);
     }
-    match bucket::find(cx, text).await {
-        Err(Error::NoSuchBucket(_)) => {
+    if let Some((id, _)) = live {
+        return Ok(id);
+    }
+    let candidates = list_candidates(cx, text).await?;
+    match find_item(IdFormat::BUCKET, &candidates, text) {
+        Ok(found) if replaces_objects && found.has_local_name(text) => {
+            Err(AdminError::invalid(format!(
+                "no bucket has the global name `{text}`. It is a local alias of the bucket {}; to \
+                 overwrite objects there, use that ID",
+                found.id
+            )))
+        }
+        Ok(found) => parse_bucket_id(&found.id),
+        Err(LookupError::Ambiguous(all)) => {
+            Err(Error::Ambiguous(text.to_owned(), [0, 1].map(|at| all[at].id.clone())).into())
+        }
+        Err(LookupError::Unknown(meant)) => {
+            let meant = meant.map_or_default(|name| format!("; did you mean `{name}`?"));
             let message = format!(
                 "bucket `{text}` does not exist, and no bucket with that name has been deleted \
-                 since the given time"
+                 since the given time{meant}"
             );
             Err(AdminError::not_found(ErrorCode::NoSuchBucket, message))
         }
-        found => Ok(found?),
     }
+}
+
+/// The live buckets that `text` selects or resembles. The others are left out to bound the memory.
+async fn list_candidates(cx: &Cx, text: &str) -> Result<Vec<NamedItem>, PeerError> {
+    let mut aliased = BTreeSet::new();
+    mews_domain::key::visit_all(cx, &mut |_, key| aliased.extend(key.resolve_local_alias(text)))
+        .await?;
+    let mut candidates = Vec::new();
+    bucket::visit_all(cx, &mut |id, row| {
+        let global = row.global_aliases().map(str::to_owned).collect();
+        let local = Vec::from_iter(aliased.contains(&id).then(|| text.to_owned()));
+        let item = NamedItem::from_bucket(id.to_string(), global, local);
+        let found = find_item(IdFormat::BUCKET, slice::from_ref(&item), text);
+        if found != Err(LookupError::Unknown(None)) {
+            candidates.push(item);
+        }
+    })
+    .await?;
+    Ok(candidates)
 }
 
 async fn find_live(cx: &Cx, name: &str) -> Result<Option<(BucketId, BucketRow)>, AdminError> {

@@ -68,7 +68,7 @@ pub(crate) fn find_offers<'a>(
 }
 
 async fn find_offer(cx: &Cx, name: &VersionName) -> Result<Option<UndoOffer>, AdminError> {
-    let id = Box::pin(bucket::find_by_name(cx, &name.bucket, cx.now().wall)).await?;
+    let id = Box::pin(bucket::find_by_name(cx, &name.bucket, cx.now().wall, false)).await?;
     let Some(row) = bucket::read_row(cx, id).await? else { return Ok(None) };
     let source = UndoSource { id, row };
     let key = name.key.as_bytes();

@@ -397,7 +397,7 @@ fn answer_to_a_fork_returns_once_the_hand_over_has_begun() {
 fn running_node_is_removed_by_one_command() {
     let [home, parents, mut office] = start_three_homes();
     home.expect_err(&["node", "remove", "office"], 2, "copies");
-    home.expect_err(&["node", "remove", "off", "--yes"], 1, "did you mean office?");
+    home.expect_err(&["node", "remove", "off", "--yes"], 1, "Did you mean office?");
     assert!(!home.output(&["node", "remove", "office", "--destroyed", "--yes"]).status.success());
     let (code, shown) = home.answer_at_terminal(&["node", "remove", "office"], &[]);
     assert!(code == Some(0) && shown.trim_end().ends_with("office: switch it off."), "{shown}");

@@ -28,7 +28,7 @@ fn buckets_are_created_and_aliased(binary: &Path) {
     cli.expect(&["bucket", "create", "photos"], "mews bucket allow photos --key KEY");
     cli.expect_err(&["bucket", "create", "photos"], 1, "photos");
     cli.expect(&["bucket", "list"], "photos");
-    cli.expect(&["bucket", "info", "pho"], "usage       0 objects");
+    cli.expect(&["bucket", "info", "photos"], "usage       0 objects");
     cli.expect(
         &["bucket", "alias", "photos", "pictures"],
         "Added alias pictures to bucket photos.",
@@ -208,7 +208,7 @@ fn only_empty_buckets_are_deleted_after_confirmation(binary: &Path) {
         assert_eq!(signed::put(&cli.daemon, key, b"x").status, 200);
     }
     cli.expect_err(&["bucket", "delete", "photos"], 2, "permanently deletes the bucket photos");
-    cli.expect_err(&["bucket", "delete", "phot", "--yes"], 1, "need the full name");
+    cli.expect_err(&["bucket", "delete", "phot", "--yes"], 1, "Did you mean photos?");
     cli.expect_err(&["bucket", "delete", BUCKET, "--yes"], 1, "2 objects");
     cli.expect(&["bucket", "delete", "photos", "--yes"], "Deleted bucket photos.");
     cli.expect_err(&["bucket", "info", "photos"], 1, "no bucket matches photos");
@@ -243,7 +243,7 @@ fn forced_deletion_removes_versions_markers_and_uploads(binary: &Path) {
     cli.expect_err(&["bucket", "delete", BUCKET, "--yes"], 1, "add --force");
     cli.expect_err(&["bucket", "delete", BUCKET, "--force"], 2, "with all its contents (");
     let id = cli.json(&["bucket", "info", BUCKET])["id"].as_str().expect("an ID")[..6].to_owned();
-    cli.expect_err(&["bucket", "delete", &id, "--force", "--yes"], 1, "needs the full name");
+    cli.expect_err(&["bucket", "delete", &id, "--force", "--yes"], 1, "no bucket matches");
     assert_eq!(signed::get(&cli.daemon, "unversioned").status, 200);
     cli.expect(&["bucket", "rm", BUCKET, "--force", "--yes"], "Deleted bucket");
     cli.expect(&["bucket", "list"], "No buckets.");

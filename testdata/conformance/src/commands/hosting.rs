@@ -61,7 +61,7 @@ fn expiry_needs_a_scope_a_full_name_and_a_confirmation() {
         cli.expect_err(
             &["bucket", "expire", short, "--all", "--days", "1", "--yes"],
             1,
-            "full name",
+            "no bucket matches",
         );
     }
     let decline = |text: &str| text.ends_with("[y/N] ").then(|| "n".to_owned());

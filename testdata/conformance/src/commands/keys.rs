@@ -20,7 +20,7 @@ fn keys_are_created_and_shown(binary: &Path) {
     let secret = created["secretAccessKey"].as_str().expect("a secret");
     cli.expect(&["key", "list"], id);
     cli.expect(&["key", "list"], "phone");
-    for name in [id, &id[..10], "phone", "pho"] {
+    for name in [id, &id[..10], "phone"] {
         let info = cli.run_ok(&["key", "info", name]);
         assert!(info.contains(id) && !info.contains(secret), "{name}: {info}");
     }
@@ -70,9 +70,7 @@ fn import_minio_needs_both_credentials(binary: &Path) {
 fn keys_are_deleted_permanently_after_confirmation(binary: &Path) {
     let cli = &CliRunner::start(binary);
     cli.run_ok(&["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret", "--name", "foreign"]);
-    let whole = "no access key has the exact name fore. Destructive commands need the full name; \
-                 did you mean foreign?";
-    cli.expect_err(&["key", "delete", "fore", "--yes"], 1, whole);
+    cli.expect_err(&["key", "delete", "fore", "--yes"], 1, "Did you mean foreign?");
     cli.expect_err(&["key", "delete", "foreign"], 2, "add --yes to confirm");
     cli.expect(&["key", "delete", "foreign", "--yes"], "(foreign).");
     cli.expect_err(&["key", "info", "foreign"], 1, "no access key matches foreign");

@@ -6,6 +6,7 @@ mod bad_days;
 mod buckets;
 mod cluster;
 mod disks;
+mod every_command;
 mod held;
 mod history;
 mod hosting;

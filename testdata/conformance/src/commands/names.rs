@@ -39,3 +39,43 @@ fn new_alias_does_not_rename_a_bucket_in_lists() {
     assert_eq!(cli.json(&["bucket", "list"])[0]["globalAliases"], json!([BUCKET, "a.example"]));
     cli.expect(&["bucket", "cors", "a.example"], &format!("Bucket {BUCKET} "));
 }
+
+#[test]
+fn local_alias_finds_a_bucket_but_deletes_nothing() {
+    let cli = &CliRunner::start(&programs::mewsd());
+    let key = cli.json(&["key", "create", "tenant"])["accessKeyId"].take();
+    let request = json!({ "localAlias": { "accessKeyId": key, "alias": "cache" } });
+    let id = cli.json(&["json-api", "CreateBucket", &request.to_string()])["id"].take();
+    let operators_id = cli.json(&["bucket", "create", "cache"])["id"].take();
+    assert_eq!(cli.json(&["bucket", "info", "cache"])["id"], operators_id);
+    cli.run_ok(&["bucket", "alias", "cache", "renamed"]);
+    cli.run_ok(&["bucket", "unalias", "cache"]);
+
+    let id = id.as_str().expect("an ID");
+    let narrow = cli.json(&["token", "create", "t", "--scope", "GetBucketInfo,DeleteBucket"]);
+    let narrow = narrow["secretToken"].as_str().expect("a token");
+    cli.expect(&["bucket", "info", "cache"], id);
+    cli.expect(&["bucket", "info", "cache", "--token", narrow], id);
+    for command in [
+        &["bucket", "delete", "cache", "--force", "--yes"][..],
+        &["bucket", "delete", "cache", "--yes", "--token", narrow],
+        &["bucket", "expire", "cache", "--all", "--days", "1", "--yes"],
+        &["bucket", "cleanup-incomplete-uploads", "cache"],
+        &["undo", "cache", "--since", "1h", "--overwrite", "--yes"],
+    ] {
+        cli.expect_err(command, 1, &format!("local alias of the bucket {id}"));
+    }
+    cli.expect(&["bucket", "delete", id, "--yes"], "Deleted bucket");
+}
+
+#[test]
+fn search_of_a_narrow_token_abbreviates_nothing() {
+    let cli = &CliRunner::start(&programs::mewsd());
+    cli.run_ok(&["key", "import", "user12", "an-imported-secret", "--name", "Alice"]);
+    let narrow = cli.json(&["token", "create", "t", "--scope", "GetKeyInfo"]);
+    let narrow = narrow["secretToken"].as_str().expect("a token");
+    cli.expect(&["key", "info", "Alice", "--token", narrow], "user12");
+    for name in ["user1", "alice"] {
+        cli.expect_err(&["key", "info", name, "--token", narrow], 1, "no access key matches");
+    }
+}

@@ -24,7 +24,6 @@ const CONTROL_D: &str = "\x04";
 
 test_both_daemons! {
     destructive_commands_ask_for_confirmation,
-    public_access_by_abbreviated_bucket_name_asks_or_warns,
     control_characters_in_names_are_shown_as_text,
 }
 
@@ -52,22 +51,6 @@ fn destructive_commands_ask_for_confirmation(binary: &Path) {
     let purge = ["block", "purge", &"ab".repeat(32)];
     assert_eq!(run_in_terminal(cli, &purge, "n\n").0, Some(1));
     assert_eq!(run_in_terminal(cli, &purge, "Y\n").0, Some(0));
-}
-
-fn public_access_by_abbreviated_bucket_name_asks_or_warns(binary: &Path) {
-    let cli = &CliRunner::start(binary);
-    cli.run_ok(&["bucket", "create", "logs-archive"]);
-    let is_public = || cli.json(&["bucket", "info", "logs"])["publicAccess"]["isPublic"] == true;
-    let open = ["bucket", "public", "logs", "--read"];
-    let (code, shown) = run_in_terminal(cli, &open, "n\n");
-    assert!(code == Some(1) && shown.contains("this applies to logs-archive"), "{shown}");
-    assert!(!is_public());
-    let output = cli.output(&open);
-    let warning = String::from_utf8_lossy(&output.stderr);
-    assert!(warning.contains("warning: no bucket is named logs"), "{warning}");
-    assert!(output.status.success() && is_public());
-    let (code, shown) = run_in_terminal(cli, &["bucket", "public", "logs-archive", "--read"], "");
-    assert!(code == Some(0) && !shown.contains("Continue?"), "{shown}");
 }
 
 #[test]

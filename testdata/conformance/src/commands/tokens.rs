@@ -16,7 +16,7 @@ fn tokens_are_created_changed_and_deleted(binary: &Path) {
     let id = created["id"].as_str().expect("an id").to_owned();
     cli.expect(&["token", "list"], "monitoring");
     cli.expect(&["console"], "/console/#token=");
-    for name in [&id[..], &id[..6], "monitoring", "moni"] {
+    for name in [&id[..], &id[..8], "monitoring"] {
         let info = cli.run_ok(&["token", "info", name]);
         assert!(info.contains("GetClusterHealth") && !info.contains(&secret), "{info}");
     }

@@ -12,9 +12,7 @@ use mews_store::table::lifecycle::LifecycleRule;
 use rules::{Scope, describe_rule, format_days, has_tag_filter};
 use serde_json::{Value, json};
 
-use super::{
-    args::BucketExpire, fetch_bucket, refuse_short_id, requests::for_each_page, show::display_name,
-};
+use super::{args::BucketExpire, fetch_bucket, requests::for_each_page, show::display_name};
 use crate::{
     admin::{
         Client, Failure, Output, confirm::require_confirmation, find, prefix::warn_of_odd_prefixes,
@@ -82,9 +80,7 @@ fn set_expiry(
     scope: &Scope,
     days: u32,
 ) -> Result<Output, Failure> {
-    let all = find::search_buckets(client, &args.bucket)?;
-    let found = find::by_full_name(find::BUCKETS, &all, &args.bucket)?;
-    refuse_short_id(found, &args.bucket, "--days")?;
+    let found = find::search_bucket_for_deletion(client, &args.bucket)?;
     warn_of_odd_prefixes(&args.bucket, &args.prefix);
     let bucket = fetch_bucket(client, &found.id)?;
     let StoredRules { rules, now, .. } = fetch_rules(client, &bucket.id)?;
@@ -127,7 +123,7 @@ fn warn_of_shorter_rules(shorter: &[LifecycleRule], days: u32) -> Page {
 }
 
 fn remove_expiry(client: &Client, wanted: &str, scope: &Scope) -> Result<Output, Failure> {
-    let id = find::bucket_id_for_grant(client, wanted)?;
+    let id = find::bucket_id(client, wanted)?;
     let rules = fetch_rules(client, &id)?.rules;
     if scope.edit_rules(&rules, None) == rules {
         return Err(Failure::Failed(format!(
