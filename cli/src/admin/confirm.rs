@@ -36,15 +36,6 @@ pub(super) fn ask_for_line(question: &str) -> Option<String> {
     Some(answer.trim().to_owned()).filter(|answer| !answer.is_empty())
 }
 
-/// Asks at a terminal, and only warns elsewhere, because these commands have no `--yes`.
-pub fn confirm_or_warn(effect: &str) -> Result<(), Failure> {
-    if can_ask() {
-        return require_confirmation(false, effect);
-    }
-    terminal::print_warning(effect);
-    Ok(())
-}
-
 pub fn can_ask() -> bool {
     stdin().is_terminal() && terminal::is_interactive()
 }

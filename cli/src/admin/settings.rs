@@ -1,6 +1,6 @@
 //! `mews settings`.
 
-mod undo;
+pub(super) mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{
     Client, Failure, Output,
-    confirm::confirm_or_warn,
+    confirm::require_confirmation,
     value::{format_time, or_dash},
 };
 use crate::{page::Page, terminal};
@@ -70,6 +70,9 @@ struct TlsRenew {
     /// a theft
     #[argh(switch)]
     new_keys: bool,
+    /// skip the confirmation of --new-keys
+    #[argh(switch)]
+    yes: bool,
 }
 
 /// `mews tls`.
@@ -80,7 +83,7 @@ pub fn run_tls(client: &Client, args: TlsArgs) -> Result<Output, Failure> {
         }
         TlsCommand::Renew(args) => match (args.domain, args.new_keys) {
             (Some(domain), false) => renew_certificate(client, &domain),
-            (None, true) => replace_keys(client),
+            (None, true) => replace_keys(client, args.yes),
             _ => Err(Failure::usage("expected either a domain, or --new-keys for all domains")),
         },
     }
@@ -121,8 +124,9 @@ fn format_renewal(item: &ListCertificatesResponseItem) -> String {
     format!("{} has a new certificate. It expires {expires}.", item.domain)
 }
 
-fn replace_keys(client: &Client) -> Result<Output, Failure> {
-    confirm_or_warn(
+fn replace_keys(client: &Client, yes: bool) -> Result<Output, Failure> {
+    require_confirmation(
+        yes,
         "this revokes all certificates; clients may refuse a domain until it has its new one",
     )?;
     let json = client.call(call::ReplaceCertificateKeys, &[])?;

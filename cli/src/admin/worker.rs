@@ -7,12 +7,13 @@ use mews_admin_api::{
     api::{self, LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp},
     call,
 };
-use mews_base::span::format_seconds;
+use mews_base::span::{self, format_seconds};
 
 use super::{
     Client, Failure, Output,
-    confirm::{confirm_or_warn, require_confirmation},
+    confirm::require_confirmation,
     find,
+    settings::undo,
     value::{labelled_row, or_dash},
 };
 use crate::{page::Page, times};
@@ -91,7 +92,7 @@ struct WorkerSet {
     /// target node: a host name, an ID prefix, self, or * for all nodes
     #[argh(option, default = "String::from(\"self\")")]
     node: String,
-    /// skip the confirmation before removing snapshots
+    /// skip the confirmation before removing snapshots or shortening the undo
     #[argh(switch)]
     yes: bool,
 }
@@ -122,7 +123,9 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
         }
         WorkerCommand::Set(args) => {
             times::check_variable(&args.variable, &args.value).map_err(Failure::Usage)?;
-            confirm_removal(client, &args)?;
+            if !args.yes {
+                confirm_shorter_undo(client, &args)?;
+            }
             let body = api::SetVariableRequest { variable: args.variable, value: args.value };
             let json = find::call_nodes(client, call::SetWorkerVariable, &args.node, &body)?;
             Output::per_node(json, |set: LocalSetWorkerVariableResponse| {
@@ -134,30 +137,46 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
     }
 }
 
-/// Asks before a lower number of snapshots removes some. They may be the only way to undo a deletion.
-fn confirm_removal(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
-    if args.variable == "metadata-daily-snapshot" && args.value == "off" {
-        let effect = "this removes the daily snapshots, which may be the only copy of the \
-                      metadata, and empties the trash. `mews undo` needs both";
-        return require_confirmation(args.yes, effect);
-    }
-    let is_count = args.variable == "metadata-snapshots-kept";
-    let Some(kept) = args.value.parse::<u32>().ok().filter(|_| is_count && !args.yes) else {
-        return Ok(());
-    };
-    let body = api::GetVariableRequest { variable: Some(args.variable.clone()) };
-    // A token that may only set variables cannot tell, so it is asked in any case.
-    if let Ok(json) = find::call_nodes(client, call::GetWorkerVariable, &args.node, &body) {
-        let present = json.parse()?;
-        let mut values = present.success.values().flat_map(BTreeMap::values);
-        if values.all(|value| value.parse().is_ok_and(|before: u32| before <= kept)) {
-            return Ok(());
+/// Asks before a new value removes snapshots, or the data that they keep. These may be the only way
+/// to undo a deletion. An invalid value passes, because the node refuses it.
+fn confirm_shorter_undo(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
+    match args.variable.as_str() {
+        "metadata-daily-snapshot" if args.value == "off" => require_confirmation(
+            false,
+            "this removes the daily snapshots, which may be the only copy of the metadata, and \
+             empties the trash. `mews undo` needs both",
+        ),
+        "metadata-snapshots-kept" if let Ok(kept) = args.value.parse() => {
+            confirm_fewer_snapshots(client, args, kept)
         }
+        undo::HOLD if let Some(hold) = span::parse(&args.value) => {
+            undo::confirm_hold(client, &args.node, hold)
+        }
+        _ => Ok(()),
     }
-    confirm_or_warn(&match kept {
+}
+
+fn confirm_fewer_snapshots(client: &Client, args: &WorkerSet, kept: u32) -> Result<(), Failure> {
+    let body = api::GetVariableRequest { variable: Some(args.variable.clone()) };
+    match find::call_nodes(client, call::GetWorkerVariable, &args.node, &body) {
+        Ok(json) => {
+            let present = json.parse()?;
+            let mut values = present.success.values().flat_map(BTreeMap::values);
+            let is_enough = |value: &String| value.parse().is_ok_and(|before: u32| before <= kept);
+            // A node that is down may keep more, and adopts the value later.
+            if present.error.is_empty() && values.all(is_enough) {
+                return Ok(());
+            }
+        }
+        // A token that may only set variables cannot tell, so it is asked in any case.
+        Err(failure) if failure.is_refusal(api::Refusal::OutOfScope) => {}
+        Err(failure) => return Err(failure),
+    }
+    let effect = match kept {
         0 => "this removes the snapshots of the metadata, also the daily one".to_owned(),
         _ => format!("this removes all snapshots of the metadata but the newest {kept}"),
-    })
+    };
+    require_confirmation(false, &effect)
 }
 
 pub(super) type WorkersByNode = PerNode<Vec<WorkerInfoResp>>;

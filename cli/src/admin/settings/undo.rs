@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mews_admin_api::{api::PerNode, call};
+use mews_admin_api::{
+    api::{PerNode, Refusal},
+    call,
+};
 use mews_base::{size::BinarySize, span};
 use mews_cluster::view::Tuning;
 
@@ -20,7 +23,7 @@ use crate::{
 pub(super) const NAME: &str = "undo";
 
 const OFF: &str = "off";
-const HOLD: &str = "metadata-snapshot-hold";
+pub(in crate::admin) const HOLD: &str = "metadata-snapshot-hold";
 const DAY: Duration = Duration::from_hours(24);
 
 /// Nodes accept a hold of up to 366 days.
@@ -106,6 +109,24 @@ pub(super) fn set_undo(
         page = page.lines(describe_side_effect(hold));
     }
     Ok(Output::with_page(json, page).with_failure(format_node_errors(&answers)))
+}
+
+/// Asks before `mews worker set` shortens the hold.
+pub(in crate::admin) fn confirm_hold(
+    client: &Client,
+    node: &str,
+    hold: Duration,
+) -> Result<(), Failure> {
+    let effect = match fetch_variables(client, node) {
+        Ok(before) => describe_shortening(&before, hold),
+        Err(failure) if failure.is_refusal(Refusal::OutOfScope) => {
+            Some("This token may not read the current value, so this may shorten the undo".into())
+        }
+        Err(failure) => return Err(failure),
+    };
+    let Some(effect) = effect else { return Ok(()) };
+    let pause = find::fetch_status(client).map(|status| describe_pause(&status));
+    require_confirmation(false, &client.name_nodes(&(warn_of_pause(&pause) + &effect)))
 }
 
 /// The sentences that begin the plan of a shorter undo.

@@ -165,7 +165,7 @@ fn nodes_share_their_acme_certificates() {
 
     cluster.run_cli(0, &["tls", "renew", DOMAIN]);
     assert_ne!(peer_certificate(&connect(0, DOMAIN).expect("a new one")), certificates[0]);
-    cluster.run_cli(0, &["tls", "renew", "--new-keys"]);
+    cluster.run_cli(0, &["tls", "renew", "--new-keys", "--yes"]);
     assert_ne!(peer_certificate(&connect(0, &public).expect("a new one")), certificate);
 
     let mut plain = TcpStream::connect((cluster.nodes[0].s3().ip(), port)).expect("it listens");

@@ -164,6 +164,25 @@ fn deleted_data_has_one_figure_and_one_setting(binary: &Path) {
     cli.expect_err(&["settings", "undo", "7d"], 1, "metadata-daily-snapshot on");
 }
 
+#[test]
+fn each_variable_that_shortens_the_undo_needs_a_confirmation() {
+    let cli = &CliRunner::start(&crate::programs::mewsd());
+    let before = cli.json(&["worker", "get"]);
+    for (variable, value) in [
+        ("metadata-daily-snapshot", "off"),
+        ("metadata-snapshots-kept", "0"),
+        ("metadata-snapshots-kept", "1"),
+        ("metadata-snapshot-hold", "0"),
+        ("metadata-snapshot-hold", "2d"),
+    ] {
+        cli.expect_err(&["worker", "set", variable, value], 2, "add --yes to confirm");
+    }
+    assert_eq!(cli.json(&["worker", "get"]), before);
+    cli.run_ok(&["worker", "set", "metadata-snapshots-kept", "3"]);
+    cli.run_ok(&["worker", "set", "metadata-snapshot-hold", "9d"]);
+    cli.expect(&["worker", "set", "metadata-snapshot-hold", "0", "--yes"], "to 0.");
+}
+
 fn workers_and_repairs_are_controlled(binary: &Path) {
     let cli = &CliRunner::start(binary);
     cli.expect(&["worker", "list"], "scrub");
@@ -179,7 +198,7 @@ fn workers_and_repairs_are_controlled(binary: &Path) {
     cli.expect_err(&["worker", "set", "pace", "breakneck"], 1, "idle, normal, fast");
     cli.expect(&["meta", "snapshot"], "snapshot");
     cli.expect(&["meta", "snapshot", "--all"], "Created snapshot");
-    cli.expect(&["worker", "set", "metadata-snapshots-kept", "1"], "Removed snapshot 2");
+    cli.expect(&["worker", "set", "metadata-snapshots-kept", "1", "--yes"], "Removed snapshot 2");
     // Before there is other work that it would wait for.
     cli.expect(&["repair", "uploads", "--node", "*", "--wait"], "Repair complete.");
     for what in ["tables", "blocks", "versions", "block-refs", "counters", "rebalance"] {

@@ -71,7 +71,7 @@ fn duration_needs_its_unit_at_a_terminal_and_gets_a_warning_in_a_script() {
     for command in [
         &["key", "rotate", "app", "--overlap", "7"][..],
         &["bucket", "cleanup-incomplete-uploads", BUCKET, "--older-than", "7"],
-        &["worker", "set", "metadata-snapshot-hold", "7"],
+        &["worker", "set", "metadata-snapshot-hold", "7", "--yes"],
         &["history", "--since", "7"],
     ] {
         let (code, shown) = run_in_terminal(cli, command, "");
