@@ -123,6 +123,11 @@ pub fn run_node(client: &Client, NodeArgs { command }: NodeArgs) -> Result<Outpu
         // Here, the ID is part of an address, or has its own column.
         return run_node_command(client, command);
     }
+    if matches!(command, NodeCommand::Ban(_)) {
+        // Its advice needs the IDs, so only an error gets names here.
+        let output = run_node_command(client, command);
+        return output.map_err(|failure| failure.map_reason(|reason| client.name_nodes(reason)));
+    }
     run_with_node_names(client, run_node_command, command)
 }
 

@@ -188,6 +188,7 @@ pub fn ban_nodes(client: &Client, args: &NodeBan) -> Result<Output, Failure> {
         args.yes,
         "A thief can add nodes, so check that each one with the new secret is yours",
     )?;
+    let banned = request.nodes.clone();
     // The confirmed list: a node that got a role meanwhile is not in it.
     let json = client.post(
         call::BanNodes,
@@ -198,15 +199,18 @@ pub fn ban_nodes(client: &Client, args: &NodeBan) -> Result<Output, Failure> {
         .lines(holds.then_some(
             "The ban holds. The cluster has a new secret, and all invitations are revoked.",
         ))
-        .lines(message)
+        .lines(message.iter().map(|line| client.name_nodes(line)))
         .blank_line()
-        .append(list_exposed_secrets(client));
+        .append(list_exposed_secrets(client, &banned));
     let failure = "this node enforces the ban, but no majority has stored it yet. It spreads by \
          itself; see `mews status`";
     Ok(Output::with_page(json, page).with_failure((!holds).then(|| failure.to_owned())))
 }
 
-pub(super) fn list_exposed_secrets(client: &Client) -> Page {
+/// `banned` are the IDs of the stolen nodes. The command to repeat the ban must keep these IDs,
+/// because a replacement inherits the name.
+pub(super) fn list_exposed_secrets(client: &Client, banned: &[String]) -> Page {
+    let nodes = if banned.is_empty() { "--unknown".to_owned() } else { banned.join(" ") };
     let list_commands = |command: &str, items: Result<Vec<NamedItem>, Failure>| match items {
         Ok(items) => Vec::from_iter(items.iter().map(|it| {
             format!(
@@ -229,9 +233,10 @@ pub(super) fn list_exposed_secrets(client: &Client) -> Page {
         .line("  mews token list")
         .lines(list_commands("mews token delete", find::list_tokens(client)))
         .line(
-            "If the thief can reach an Admin API, repeat the ban after that: an admin token can \
-             invite nodes.",
+            "If the thief can reach an Admin API, repeat the ban after that, because an admin \
+             token can invite nodes:",
         )
+        .line(format!("  mews node ban {nodes}"))
         .line(
             "Access keys. Delete those that you do not know, and give your applications the new \
              secrets:",

@@ -210,5 +210,5 @@ fn show_outcome(client: &Client, choice: &ChoiceResp, step: StepResp) -> Page {
     if choice.kind != ChoiceKind::Ban {
         return page;
     }
-    page.blank_line().append(trust::list_exposed_secrets(client))
+    page.blank_line().append(trust::list_exposed_secrets(client, &choice.nodes))
 }

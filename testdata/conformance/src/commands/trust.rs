@@ -94,7 +94,10 @@ fn two_joins_give_three_copies_and_a_ban_locks_one_out() {
     parents.daemon.start_again();
     parents.wait_for_object("rotated");
     assert_eq!(home.json(&["status"])["layoutVersion"], 2, "a repeated join changes nothing");
-    home.expect(&["node", "ban", "office", "--yes"], "mews key rotate conformance-key");
+    let advice = home.run_ok(&["node", "ban", "office", "--yes"]);
+    assert!(advice.contains("mews key rotate conformance-key"), "{advice}");
+    let repeated = advice.lines().find_map(|line| line.strip_prefix("  mews node ban "));
+    assert_eq!(repeated.map(str::len), Some(64), "a replacement inherits the name: {advice}");
 
     let secret = home.json(&["key", "create", "later"])["secretAccessKey"].clone();
     office.daemon.set_env(&[("MEWS_JOIN", &parents.create_token())]);
