@@ -1,7 +1,8 @@
 //! Preprocesses command-line arguments for `argh`.
 
-use argh::{ArgsInfo, CommandInfoWithArgs, EarlyExit, FlagInfo, FlagInfoKind, FromArgs};
+use argh::{ArgsInfo, CommandInfoWithArgs, EarlyExit, FlagInfo, FromArgs};
 use mews_base::spelling;
+use mews_daemon::args::values::{check_values, find_flag, takes_value};
 
 use crate::{command::TopLevel, help};
 
@@ -25,9 +26,9 @@ pub struct CommandPath<'a> {
 }
 
 /// Parses a command line. `Err` contains a text to print, and whether the user has requested it.
-pub fn parse_args(program: &str, words: Vec<String>) -> Result<TopLevel, EarlyExit> {
+pub fn parse_args(program: &str, given: Vec<String>) -> Result<TopLevel, EarlyExit> {
     let top = TopLevel::get_args_info();
-    let mut words = split_assignments(words);
+    let mut words = split_assignments(given.clone());
     // `help` may also precede its command.
     let topic: Vec<String> = words.iter().filter(|word| !is_help(word)).cloned().collect();
     let topic = resolve_command(&top, &topic);
@@ -40,6 +41,8 @@ pub fn parse_args(program: &str, words: Vec<String>) -> Result<TopLevel, EarlyEx
     if let Some(word) = &path.unknown_command {
         return Err(EarlyExit::from(unknown_command_error(program, &path, word)));
     }
+    // Only the given words tell `--prefix=--diff` from `--prefix --diff`.
+    check_values(&given, path.command.flags, top.flags)?;
     for (name, at) in path.names.iter().zip(&path.positions) {
         words[*at] = (*name).to_owned();
     }
@@ -85,15 +88,6 @@ fn split_assignments(words: Vec<String>) -> Vec<String> {
     separated
 }
 
-fn find_flag<'a>(command: &'a CommandInfoWithArgs, word: &str) -> Option<&'a FlagInfo<'static>> {
-    let short = |flag: &FlagInfo<'_>| flag.short.is_some_and(|short| word == format!("-{short}"));
-    command.flags.iter().find(|flag| flag.long == word || short(flag))
-}
-
-fn takes_value(flag: &FlagInfo<'_>) -> bool {
-    matches!(flag.kind, FlagInfoKind::Option { .. })
-}
-
 /// Whether a word that is no subcommand may follow, as in `mews backup DIR`.
 fn takes_positionals(command: &CommandInfoWithArgs) -> bool {
     command.commands.is_empty() || !command.positionals.is_empty()
@@ -116,7 +110,7 @@ pub fn resolve_command<'a>(top: &'a CommandInfoWithArgs, words: &[String]) -> Co
         }
         if !ended && word.len() > 1 && word.starts_with('-') {
             ended = word == "--";
-            let known = find_flag(path.command, word).or_else(|| find_flag(top, word));
+            let known = find_flag(path.command.flags, word).or_else(|| find_flag(top.flags, word));
             path.pending_option = known.filter(|flag| takes_value(flag));
             continue;
         }
@@ -212,7 +206,7 @@ fn move_globals_first(
         } else {
             rest.push(word.clone());
             // The value of an option is no option.
-            if find_flag(command, word).is_some_and(takes_value) {
+            if find_flag(command.flags, word).is_some_and(takes_value) {
                 rest.extend(words.next().cloned());
             }
         }
@@ -313,5 +307,26 @@ mod tests {
         assert_eq!(parse("layout rm attic"), parse("layout remove attic"));
         let hint = parse_line("ls").expect_err("no command").output;
         assert!(hint.contains("did you mean `mews bucket ls`?"), "{hint}");
+    }
+
+    #[test]
+    fn no_option_takes_a_flag_of_its_command_unless_it_is_assigned() {
+        let top = TopLevel::get_args_info();
+        let mut commands = vec![(String::new(), &top)];
+        while let Some((names, command)) = commands.pop() {
+            let children = command.commands.iter();
+            commands.extend(children.map(|it| (format!("{names}{} ", it.name), &it.command)));
+            let options = command.flags.iter().chain(top.flags).filter(|flag| takes_value(flag));
+            for (option, flag) in options.flat_map(|it| command.flags.iter().map(move |f| (it, f)))
+            {
+                let line = format!("{names}{} {}", option.long, flag.long);
+                let exit = parse_line(&line).expect_err(&line);
+                assert!(exit.output.contains("followed by the option"), "{line}: {}", exit.output);
+            }
+        }
+        let command = parse_line("restore d --prefix=--diff --exclude --x").expect("valid").command;
+        let Some(crate::command::Command::Restore(args)) = command else { panic!("{command:?}") };
+        assert_eq!((args.prefix.as_deref(), args.diff), (Some("--diff"), false));
+        assert!(parse_line("restore d --prefix=").expect_err("empty").output.contains("is empty"));
     }
 }

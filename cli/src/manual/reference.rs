@@ -14,6 +14,7 @@ const INTRODUCTION: &str = "\
 * `mews --help` shows the everyday commands. This page covers all of them, like `mews help all`.
 * Write the name of a bucket, key, token or node in full, with its exact case. You can abbreviate a generated ID to its first eight digits (after `GK` for a key), or four for a node.
 * A bucket without a global name is also found by a local alias, but commands that delete or overwrite its data need its ID.
+* An empty argument is a usage error, and so is an option that is followed by another option of its command. To pass such a value to `mews`, write `--prefix=--diff`.
 * `--json` prints the Admin API's response.
 * Destructive commands ask for confirmation; `--yes` skips it.
 * `mewsd-smol` has the same commands as `mewsd`.

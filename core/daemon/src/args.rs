@@ -2,10 +2,11 @@
 
 #[cfg(test)]
 mod tests;
+pub mod values;
 
 use core::net::{Ipv4Addr, SocketAddr};
 
-use argh::FromArgs;
+use argh::{ArgsInfo, FromArgs};
 use mews_domain::{bucket::name, key};
 
 use crate::{
@@ -121,7 +122,7 @@ pub const EXIT_USAGE: u8 = 2;
 
 /// Run a node of Mews, a lightweight, geo-distributed, S3-compatible object store.
 /// Without a command, start the node in the data directory on the addresses it last used.
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     example = "Start a store in ./mews-data:\n  {command_name} quickstart",
     example = "Restart it, even after joining a cluster:\n  {command_name}",
@@ -160,7 +161,7 @@ struct DaemonArgs {
     command: Option<DaemonCommand>,
 }
 
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand)]
 enum DaemonCommand {
     Quickstart(Quickstart),
@@ -175,7 +176,7 @@ enum DaemonCommand {
 }
 
 /// Prepare a data directory on a new or replacement disk. Nothing is deleted.
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "init-disk", example = "  {command_name} /mnt/disk2/mews")]
 struct InitDiskArgs {
     /// directory, as listed in data_dir
@@ -187,7 +188,7 @@ struct InitDiskArgs {
 }
 
 /// Restore the metadata database from a snapshot. Stop the daemon first. The current database is kept as a backup.
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
     name = "restore",
@@ -216,7 +217,7 @@ struct RestoreArgs {
 
 /// Copy all readable data from a damaged metadata database into a new one. Stop the daemon first.
 /// The damaged file is kept.
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "salvage", example = "  {command_name} --dir /srv/mews")]
 struct SalvageArgs {
     /// configuration file of the node
@@ -228,12 +229,12 @@ struct SalvageArgs {
 }
 
 /// Print the configuration reference (Markdown).
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "config-reference")]
 struct ReferenceArgs {}
 
 /// Start a node with a configuration file.
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "serve", example = "  {command_name} --config /etc/mews.toml")]
 struct ServeArgs {
     /// configuration file (default: mews.toml)
@@ -246,7 +247,7 @@ struct ServeArgs {
 }
 
 /// Validate a configuration file and the files it references.
-#[derive(FromArgs, Debug)]
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "check", example = "  {command_name} --config /etc/mews.toml")]
 struct CheckArgs {
     /// configuration file (default: mews.toml, then the file of the node on this machine)
@@ -260,7 +261,7 @@ const fn localhost_address(port: u16) -> SocketAddr {
 
 /// Start a single-node S3 store with a bucket and an access key.
 /// The command is idempotent: an existing store is served unchanged.
-#[derive(FromArgs, Debug, Clone, PartialEq, Eq)]
+#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(
     subcommand,
     name = "quickstart",
@@ -325,22 +326,31 @@ pub fn parse_with_default_dir(
     default_dir: &str,
 ) -> Invocation {
     let program = program.rsplit('/').next().unwrap_or(program);
+    let checked_values = check_values(args);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     // `-h` asks for help, unless it is the value of an option.
     let help_args: Vec<&str> =
         args.iter().map(|arg| if *arg == "-h" { "--help" } else { arg }).collect();
     let parse_words = |words: &[&str]| DaemonArgs::from_args(&[program], words);
-    let parsed = match parse_words(&args).or_else(|_| parse_words(&help_args)) {
-        Err(exit) if exit.status.is_ok() => Ok(Invocation::Print(exit.output)),
-        Err(_) if args.first() == Some(&"server") => Err(MINIO_COMMAND.to_owned()),
-        Err(exit) => Err(exit.output),
-        Ok(DaemonArgs { version: true, .. }) => Ok(Invocation::Version),
-        Ok(args) => check_args(args, environment, default_dir),
-    };
+    let parsed = checked_values.and_then(|()| {
+        match parse_words(&args).or_else(|_| parse_words(&help_args)) {
+            Err(exit) if exit.status.is_ok() => Ok(Invocation::Print(exit.output)),
+            Err(_) if args.first() == Some(&"server") => Err(MINIO_COMMAND.to_owned()),
+            Err(exit) => Err(exit.output),
+            Ok(DaemonArgs { version: true, .. }) => Ok(Invocation::Version),
+            Ok(args) => check_args(args, environment, default_dir),
+        }
+    });
     parsed.unwrap_or_else(|reason| {
         let reason = reason.trim_end();
         Invocation::UsageError(format!("{program}: {reason}\nSee `{program} --help`.\n"))
     })
+}
+
+fn check_values(args: &[String]) -> Result<(), String> {
+    let top = DaemonArgs::get_args_info();
+    let command = top.commands.iter().find(|it| args.first().is_some_and(|word| word == it.name));
+    values::check_values(args, command.map_or(top.flags, |it| it.command.flags), &[])
 }
 
 /// Fails with the reason for a usage error.
@@ -356,7 +366,6 @@ fn check_args(
             Err("options must follow the command".to_owned())
         }
         Some(command) => check_command(command, environment, default_dir),
-        None if dir.as_deref() == Some("") => Err("--dir is empty".to_owned()),
         None => {
             let dir = dir.unwrap_or_else(|| default_dir.to_owned());
             let args = StartArgs { dir, s3_addr, rpc_addr, web_addr, admin_addr, adopt_data };
@@ -457,9 +466,6 @@ impl Quickstart {
     ) -> Result<Self, String> {
         // An empty variable counts as unset, because Compose files pass unset variables as empty.
         let variable = |name| environment(name).filter(|value| !value.is_empty());
-        if self.dir.is_empty() {
-            return Err("--dir is empty".to_owned());
-        }
         self.check_addresses()?;
         let mut names = ["--access-key", "--secret-key", "--bucket"];
         if self.access_key.is_none() && self.secret_key.is_none() {

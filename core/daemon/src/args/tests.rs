@@ -181,3 +181,25 @@ fn container_of_a_cluster_never_creates_a_store() {
     );
     assert_matches!(start("no"), Invocation::UsageError(text) if text.contains("true or false"));
 }
+
+#[test]
+fn no_option_takes_an_empty_value_or_another_option() {
+    let refuse = |words: &[&str], reason: &str| {
+        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+        let parsed = parse("mewsd", &words, |_| None);
+        let is_refused = matches!(&parsed, Invocation::UsageError(text) if text.contains(reason));
+        assert!(is_refused, "{words:?}: {parsed:?}");
+    };
+    let top = DaemonArgs::get_args_info();
+    let commands = top.commands.iter().map(|it| (vec![it.name], it.command.flags));
+    for (command, flags) in commands.chain([(Vec::new(), top.flags)]) {
+        for option in flags.iter().filter(|flag| values::takes_value(flag)).map(|flag| flag.long) {
+            refuse(&[&command[..], &[option, ""]].concat(), &format!("{option} is empty"));
+            for other in flags {
+                refuse(&[&command[..], &[option, other.long]].concat(), "followed by the option");
+            }
+        }
+    }
+    refuse(&["init-disk", ""], "an argument is empty");
+    refuse(&["export", "", "--at", "2h"], "an argument is empty");
+}

@@ -1,12 +1,12 @@
 //! The arguments of `mewsd export`.
 
-use argh::FromArgs;
+use argh::{ArgsInfo, FromArgs};
 
 use crate::moment::{Moment, parse_moment};
 
 /// Export objects from snapshots or stopped nodes to a folder, as plain files in the `mews backup`
 /// format. Works without a cluster and never writes to its sources.
-#[derive(FromArgs, Debug, PartialEq, Eq)]
+#[derive(FromArgs, ArgsInfo, Debug, PartialEq, Eq)]
 #[argh(
     subcommand,
     name = "export",
@@ -69,12 +69,8 @@ impl ExportArgs {
         if self.at.is_some() && self.dir.is_empty() && self.config.is_empty() {
             self.dir.push(default_dir.to_owned());
         }
-        let sources = [&self.dir, &self.config, &self.metadata, &self.data];
-        if sources[..3].iter().all(|paths| paths.is_empty()) {
+        if self.dir.is_empty() && self.config.is_empty() && self.metadata.is_empty() {
             return Err("missing --at, --dir, --config or --metadata".to_owned());
-        }
-        if sources.into_iter().flatten().chain([&self.target]).any(String::is_empty) {
-            return Err("a path is empty".to_owned());
         }
         Ok(self)
     }

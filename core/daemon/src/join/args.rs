@@ -2,7 +2,7 @@
 
 use core::net::SocketAddr;
 
-use argh::FromArgs;
+use argh::{ArgsInfo, FromArgs};
 use mews_base::size;
 use mews_cluster::{placement::layout::Role, trust::check_node_name};
 
@@ -16,7 +16,7 @@ type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Join a cluster using a token from `mews node invite` or `mews node replace`, then run the node.
 /// The command is idempotent: a node that has already joined starts unchanged.
-#[derive(FromArgs, Debug, Default)]
+#[derive(FromArgs, ArgsInfo, Debug, Default)]
 #[argh(
     subcommand,
     name = "join",

@@ -195,3 +195,27 @@ fn beginning_of_another_name_or_id_fails_and_changes_nothing() {
     later.retain(|operation| operation != "ReportBackup");
     assert_eq!(later, [""; 0]);
 }
+
+#[test]
+fn empty_value_of_any_argument_is_a_usage_error_and_changes_nothing() {
+    let cli = &CliRunner::start(&programs::mewsd());
+    let items = Items::create(cli);
+    let changes = read_changes(cli);
+    let mut mistakes = Vec::new();
+    let mut tried = 0;
+    for usage in list_usages() {
+        for (position, argument) in usage.arguments.iter().enumerate() {
+            let line = usage.build_line(position, "", &items);
+            let output = cli.command(&[]).args(&line).output().expect("mews runs");
+            let error = String::from_utf8_lossy(&output.stderr);
+            let name = argument.option.as_deref().unwrap_or("an argument");
+            if output.status.code() != Some(2) || !error.contains(&format!("{name} is empty")) {
+                mistakes.push(format!("{line:?}: {}: {error}", output.status));
+            }
+            tried += 1;
+        }
+    }
+    assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
+    assert!(tried > 200, "only {tried} command lines were tried");
+    assert_eq!(read_changes(cli), changes);
+}

@@ -33,8 +33,6 @@ pub fn run_expire(client: &Client, args: &BucketExpire) -> Result<Output, Failur
 
 fn parse_scope(args: &BucketExpire) -> Result<Scope, Failure> {
     let prefix = match (args.prefix.as_deref(), args.all) {
-        // An unset variable of a script must not select the whole bucket.
-        (Some(""), _) => Err("--prefix is empty; for the whole bucket, use --all instead"),
         // The printed command for its removal would not work.
         (Some(prefix), _) if !args.remove && prefix.contains(terminal::is_control) => {
             Err("--prefix has a control character, such as a line end; remove it")
