@@ -59,6 +59,8 @@ pub fn parse_args(program: &str, given: Vec<String>) -> Result<TopLevel, EarlyEx
                 true => exit.output,
                 false => help::shorten(exit.output, program, &topic.names),
             };
+            let is_final = topic.command.commands.is_empty();
+            let text = if is_final { text.replace("--help, help", "--help      ") } else { text };
             EarlyExit { output: text + &global_options_help(&top, &path), status: Ok(()) }
         }
         Err(()) => exit,
@@ -179,8 +181,15 @@ fn global_options_help(top: &CommandInfoWithArgs, path: &CommandPath<'_>) -> Str
     format!("\nGlobal options (see `mews --help`): {}\n", names.join(", "))
 }
 
-/// Moves global options to the front, where `argh` expects them, because people write them anywhere. A lone `-`, which
-/// `argh` would take for an option, goes to the end after a `--`.
+/// Whether no subcommand can follow these words, so that `help` is a name like any other.
+fn expects_argument(top: &CommandInfoWithArgs, words: &[String]) -> bool {
+    let path = resolve_command(top, words);
+    path.command.commands.is_empty() || path.positionals > 0
+}
+
+/// Moves global options to the front, where `argh` expects them, because people write them
+/// anywhere. Arguments that `argh` would take for an option, a lone `-` and `help`, go to the end
+/// after a `--`.
 fn move_globals_first(
     top: &CommandInfoWithArgs,
     command: &CommandInfoWithArgs,
@@ -190,6 +199,10 @@ fn move_globals_first(
     let mut front = Vec::new();
     let mut rest = Vec::new();
     let mut last = Vec::new();
+    let is_argument = |word: &str, remaining: usize| {
+        word == "-"
+            || (word == "help" && expects_argument(top, &words[..words.len() - remaining - 1]))
+    };
     let mut words = words.iter();
     while let Some(word) = words.next() {
         if word == "--" {
@@ -201,7 +214,7 @@ fn move_globals_first(
             }
         } else if word == "-h" {
             rest.push("--help".to_owned());
-        } else if word == "-" || (!last.is_empty() && !word.starts_with('-')) {
+        } else if is_argument(word, words.len()) || (!last.is_empty() && !word.starts_with('-')) {
             last.push(word.clone());
         } else {
             rest.push(word.clone());
@@ -328,5 +341,19 @@ mod tests {
         let Some(crate::command::Command::Restore(args)) = command else { panic!("{command:?}") };
         assert_eq!((args.prefix.as_deref(), args.diff), (Some("--diff"), false));
         assert!(parse_line("restore d --prefix=").expect_err("empty").output.contains("is empty"));
+    }
+
+    #[test]
+    fn help_after_a_final_command_is_an_argument() {
+        for line in ["key create help", "key rename app help", "key rename help app --json"] {
+            let parsed = format!("{:?}", parse_line(line).expect(line));
+            assert!(parsed.contains("\"help\""), "{parsed}");
+        }
+        for line in ["status help", "backup usb help"] {
+            assert!(parse_line(line).expect_err(line).status.is_err(), "{line}");
+        }
+        for line in ["help key create", "key help create", "backup help", "backup help verify"] {
+            assert!(parse_line(line).expect_err(line).status.is_ok(), "{line}");
+        }
     }
 }

@@ -50,8 +50,7 @@ fn split_off_commands(help: &str) -> (String, Vec<&str>) {
 /// Links replace the list of subcommands, because the section of each has its description.
 fn format_section(program: &str, names: &[&str], help: &str) -> String {
     let (help, subcommands) = split_off_commands(help);
-    let is_shared =
-        |line: &str| line.contains("--help, help") || line.starts_with("Global options");
+    let is_shared = |line: &str| line.starts_with("  --help") || line.starts_with("Global options");
     let lines = help.lines().filter(|line| names.is_empty() || !is_shared(line));
     let text = lines.collect::<Vec<_>>().join("\n") + "\n\n";
     let text = text.replace("Options:\n\n", "");
