@@ -36,7 +36,8 @@ pub struct TopLevel {
     /// admin token (default: MEWS_ADMIN_TOKEN, or the token from --dir or --config)
     #[argh(option)]
     pub token: Option<String>,
-    /// data directory of `mewsd quickstart` (default: ./mews-data, then /var/lib/mews)
+    /// data directory of `mewsd quickstart` (default: ./mews-data, then /var/lib/mews); takes
+    /// precedence if both MEWS_ADMIN_URL and MEWS_ADMIN_TOKEN are set
     #[argh(option)]
     pub dir: Option<String>,
     /// configuration file of a node on this machine; an alternative to --dir

@@ -94,8 +94,17 @@ pub fn locate_api(options: AdminOptions) -> Result<UrlAndToken, Failure> {
 
 fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let dir = &PathBuf::from(options.select_dir());
-    let token = options.token.or_else(|| read_env("MEWS_ADMIN_TOKEN"));
-    let url = parse_url(match options.url.or_else(|| read_env("MEWS_ADMIN_URL")) {
+    let mut url_variable = read_env("MEWS_ADMIN_URL");
+    let mut token_variable = read_env("MEWS_ADMIN_TOKEN");
+    // Together, the variables name a store, and `--dir` names another one. Either variable alone
+    // only completes `--dir`.
+    if options.dir.is_some() && url_variable.is_some() && token_variable.is_some() {
+        url_variable = None;
+        // A node that takes its own token from the variable, as in a container, has no file.
+        token_variable.take_if(|_| mews_local::may_exist(&find_token_file(dir)));
+    }
+    let token = options.token.or(token_variable);
+    let url = parse_url(match options.url.or(url_variable) {
         Some(url) => Sourced::given(url),
         // A token given by the user must not go to an address that was merely found in the current folder.
         None if token.is_some() && options.dir.is_none() => {
@@ -116,10 +125,14 @@ pub fn describe_stopped_node(dir: &str) -> String {
     format!("the node in {dir} does not run, or does not answer. Start it with `{command}`.")
 }
 
-fn read_token_in_dir(dir: &Path) -> Result<Sourced<String>, Failure> {
+fn find_token_file(dir: &Path) -> PathBuf {
     // `serve` creates it beside the metadata.
     let beside = dir.join(plan::META_DIR).join(plan::ADMIN_TOKEN);
-    read_token(&if mews_local::may_exist(&beside) { beside } else { dir.join(plan::ADMIN_TOKEN) })
+    if mews_local::may_exist(&beside) { beside } else { dir.join(plan::ADMIN_TOKEN) }
+}
+
+fn read_token_in_dir(dir: &Path) -> Result<Sourced<String>, Failure> {
+    read_token(&find_token_file(dir))
 }
 
 /// Beside `MEWS_ADMIN_URL`, the variable has the token for that address.

@@ -54,3 +54,26 @@ fn mews_uses_the_saved_admin_address(binary: &Path) {
     assert!(!url_file.exists(), "there is no Admin API any more");
     cli.expect_err(&["status"], 1, "admin.url does not exist");
 }
+
+#[test]
+fn dir_beats_a_store_that_the_environment_names() {
+    let [real, test] = [(); 2].map(|()| CliRunner::start(&programs::mewsd()));
+    let token_file = |cli: &CliRunner| cli.daemon.dir().join("admin.token");
+    let read_token = |cli| fs::read_to_string(token_file(cli)).expect("a token");
+    let real_url = format!("http://{}", real.daemon.admin());
+    let create_bucket = |name: &str, token: &str| {
+        let mut command = test.command(&["bucket", "create", name]);
+        command.env("MEWS_ADMIN_URL", &real_url).env("MEWS_ADMIN_TOKEN", token);
+        let output = command.output().expect("mews runs");
+        assert!(output.status.success(), "{output:?}");
+    };
+    create_bucket("photos", &read_token(&real));
+    test.expect(&["bucket", "list"], "photos");
+
+    // The health check of a container whose node has its token in the variable.
+    let own_token = read_token(&test);
+    fs::remove_file(token_file(&test)).expect("it exists");
+    create_bucket("music", &own_token);
+    test.expect(&["bucket", "list", "--token", &own_token], "music");
+    assert_eq!(real.json(&["bucket", "list"]).as_array().map(Vec::len), Some(1));
+}
