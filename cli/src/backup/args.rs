@@ -33,8 +33,8 @@ pub struct BackupArgs {
     /// all buckets)
     #[argh(option)]
     pub bucket: Vec<String>,
-    /// exclude buckets or objects (BUCKET/KEY) matching this pattern, with * and ? as wildcards;
-    /// can be repeated. Copies from earlier runs are treated as deleted
+    /// exclude buckets or objects (BUCKET/KEY) matching this pattern, with * and ? as wildcards and
+    /// a final / for a folder; can be repeated. Copies from earlier runs are treated as deleted
     #[argh(option, arg_name = "pattern")]
     pub exclude: Vec<String>,
     /// how long to retain deleted and replaced objects; remembered for later runs (default: 30d)

@@ -5,7 +5,7 @@
 //! down, which ends the run, or whether only one object is unreadable, which the run then skips.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     io::Write,
     sync::atomic::{AtomicBool, Ordering},
 };
@@ -23,7 +23,10 @@ use crate::{
     client::{ATTEMPTS_MAX, HttpResponse, S3Bucket, S3Connection, S3Request, back_off},
     failure::Failure,
     terminal,
-    transfer::{model::glob, read::inspect::select_version},
+    transfer::{
+        model::exclusion::{BucketName, Exclusions},
+        read::inspect::select_version,
+    },
 };
 
 /// How often an object is tried if the cluster says that its data is lost. Once one object has
@@ -139,19 +142,29 @@ pub fn fetch_keys(client: &Client) -> Result<Vec<KeyRecord>, Failure> {
 
 pub struct ClusterSource<'a> {
     client: &'a Client,
-    /// The patterns of `--exclude`. They match the name of a bucket, or `BUCKET/KEY`.
-    exclude: &'a [String],
+    exclude: &'a Exclusions,
+    /// The global aliases of all buckets. In a pattern, they hide equal local aliases.
+    global_aliases: BTreeSet<String>,
     /// Whether some object has stayed unreadable although the cluster was up.
     has_seen_lost_object: AtomicBool,
 }
 
 impl<'a> ClusterSource<'a> {
-    pub fn new(client: &'a Client, exclude: &'a [String]) -> Self {
-        Self { client, exclude, has_seen_lost_object: AtomicBool::new(false) }
+    pub fn new(client: &'a Client, exclude: &'a Exclusions, buckets: &[BucketRecord]) -> Self {
+        let global_aliases = buckets.iter().flat_map(|it| it.global_aliases.clone()).collect();
+        Self { client, exclude, global_aliases, has_seen_lost_object: AtomicBool::new(false) }
     }
 
-    fn excludes_path(&self, path: &str) -> bool {
-        self.exclude.iter().any(|pattern| glob::matches(pattern, path))
+    /// The names by which a pattern can mean a bucket: its ID, and its global aliases. Without a
+    /// global alias, its local aliases count instead.
+    fn list_pattern_names(&self, bucket: &BucketRecord) -> Vec<BucketName> {
+        let mut aliases = Vec::from_iter(&bucket.global_aliases);
+        if aliases.is_empty() {
+            let local = bucket.grants.iter().flat_map(|grant| &grant.local_aliases);
+            aliases.extend(local.filter(|alias| !self.global_aliases.contains(*alias)));
+        }
+        let names = aliases.into_iter().map(|alias| BucketName::from_alias(alias));
+        names.chain([BucketName::from_id(&bucket.id)]).collect()
     }
 
     /// Decides what it means that an object has failed for `reason`. If its bucket can still be
@@ -164,18 +177,6 @@ impl<'a> ClusterSource<'a> {
         self.has_seen_lost_object.store(true, Ordering::Relaxed);
         ReadError::Failed(reason)
     }
-}
-
-/// The names by which a pattern can mean a bucket: its ID, and its global aliases. Without a global
-/// alias, its local aliases count instead.
-fn list_bucket_names(bucket: &BucketRecord) -> Vec<&String> {
-    let mut names = vec![&bucket.id];
-    if bucket.global_aliases.is_empty() {
-        names.extend(bucket.grants.iter().flat_map(|grant| &grant.local_aliases));
-    } else {
-        names.extend(&bucket.global_aliases);
-    }
-    names
 }
 
 impl Source for ClusterSource<'_> {
@@ -191,16 +192,18 @@ impl Source for ClusterSource<'_> {
 
     /// Whether `--exclude` matches a whole bucket.
     fn excludes_bucket(&self, bucket: &BucketRecord) -> bool {
-        list_bucket_names(bucket).into_iter().any(|name| self.excludes_path(name))
+        let local = bucket.grants.iter().flat_map(|grant| &grant.local_aliases).next();
+        let shown = match (bucket.global_aliases.first(), local) {
+            (Some(global), _) => global.clone(),
+            (None, Some(local)) => format!("{} (local alias {local})", bucket.id),
+            (None, None) => bucket.id.clone(),
+        };
+        self.exclude.excludes_bucket(&shown, &self.list_pattern_names(bucket))
     }
 
     /// Whether `--exclude` matches an object, under any name of its bucket.
     fn excludes_key(&self, bucket: &BucketRecord, key: &str) -> bool {
-        if self.exclude.is_empty() {
-            return false;
-        }
-        let names = list_bucket_names(bucket);
-        names.into_iter().any(|name| self.excludes_path(&format!("{name}/{key}")))
+        !self.exclude.is_empty() && self.exclude.excludes_key(&self.list_pattern_names(bucket), key)
     }
 
     fn open_reader(&self) -> Box<dyn ObjectReader + '_> {
@@ -461,7 +464,8 @@ mod tests {
         let lost = "HTTP/1.1 500 Internal Server Error\r\nconnection: close\r\n\
                     content-length: 0\r\n\r\n";
         let client = connect_to(vec![lost; 3]);
-        let source = ClusterSource::new(&client, &[]);
+        let exclude = Exclusions::default();
+        let source = ClusterSource::new(&client, &exclude, &[]);
         let bucket = BucketRecord { id: "1".to_owned(), ..BucketRecord::default() };
         let version = ObjectRecord { key: "a".to_owned(), size: 1, ..ObjectRecord::default() };
         let read = source.open_reader().read_content(&bucket, &version, &mut Vec::new());
@@ -473,7 +477,8 @@ mod tests {
         let mut answers = vec![response_with_body(r#"{"versions":[]}"#); 20];
         answers.push(FORBIDDEN);
         let client = connect_to(answers);
-        let source = ClusterSource::new(&client, &[]);
+        let exclude = Exclusions::default();
+        let source = ClusterSource::new(&client, &exclude, &[]);
         let judge = || source.judge_failure(&BucketRecord::default(), "lost".to_owned());
         for _ in 0..20 {
             assert_eq!(judge(), ReadError::Failed("lost".to_owned()));

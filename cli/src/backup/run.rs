@@ -28,6 +28,7 @@ use crate::{
     failure::Failure,
     page::Screen,
     terminal::{self, StatusLine},
+    transfer::model::exclusion::Exclusions,
 };
 
 const DEFAULT_CONNECTIONS: usize = 8;
@@ -207,7 +208,8 @@ impl<'a> Backup<'a> {
         let problem_codes = store.doubts.unwrap_or_default();
         let mut clocks = vec![wall_clock()];
         clocks.extend(date::parse_iso8601(store.time.as_bytes()));
-        let source = ClusterSource::new(client, &args.exclude);
+        let exclude = Exclusions::new(&args.exclude);
+        let source = ClusterSource::new(client, &exclude, &store.buckets);
         let mut buckets = store.buckets;
         buckets.retain(|bucket| !source.excludes_bucket(bucket));
         let options = RunOptions {
@@ -229,7 +231,10 @@ impl<'a> Backup<'a> {
         let operator = TerminalOperator { dir, status: StatusLine::new(), begun: Instant::now() };
         let report = mews_backup::run_backup(&mut folder, &source, options, &operator);
         terminal::clear_status_line();
-        report.map_err(Failure::failed)
+        let mut report = report.map_err(Failure::failed)?;
+        let remarks = exclude.describe(report.abort.is_none());
+        report.notes.extend(remarks.into_iter().map(|remark| remark + "."));
+        Ok(report)
     }
 
     /// Fetches the access keys if the command has `--keys`. A failure then prevents the run.

@@ -2,7 +2,10 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::{failure::Failure, transfer::model::options::TransferOptions};
+use crate::{
+    failure::Failure,
+    transfer::model::{exclusion::Exclusions, options::TransferOptions},
+};
 
 /// Import keys, buckets and objects from another S3 store. Later runs are incremental and copy only
 /// changes.
@@ -69,7 +72,7 @@ macro_rules! source {
             #[argh(option)]
             pub bucket: Vec<String>,
             /// skip buckets or objects (BUCKET/KEY) matching this pattern, with * and ? as
-            /// wildcards; can be repeated
+            /// wildcards and a final / for a folder; can be repeated
             #[argh(option, arg_name = "pattern")]
             pub exclude: Vec<String>,
             /// S3 endpoint of the cluster (default: that of the node serving the Admin API)
@@ -102,7 +105,7 @@ macro_rules! source {
             /// The options that all kinds of sources have.
             pub fn to_options(&self) -> TransferOptions {
                 TransferOptions {
-                    exclude: self.exclude.clone(),
+                    exclude: Exclusions::new(&self.exclude).into(),
                     verify: self.verify,
                     bucket: self.bucket.clone(),
                     endpoint: self.endpoint.clone(),

@@ -24,6 +24,7 @@ use crate::{
         model::{
             grant::{Grant, Permissions},
             inventory::{Inventory, InventoryBucket, KeyStatement},
+            options::TransferOptions,
             setting::{CORS, LIFECYCLE, SettingKind, WEBSITE, list_imported_kinds},
             source::ObjectSource,
             statement::ARN_PREFIX,
@@ -61,8 +62,7 @@ const OWNER_ACTIONS: [&str; 6] = [
 
 /// Reads all access keys, and the selected buckets. An access key or a bucket that cannot be read
 /// is reported and skipped.
-pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
-    let options = args.to_options();
+pub fn read_source(args: Garage, options: &TransferOptions) -> Result<Inventory, Failure> {
     let token = args.token.or_else(|| read_env("GARAGE_ADMIN_TOKEN")).ok_or_else(|| {
         Failure::usage("missing admin token of Garage. Set --token or GARAGE_ADMIN_TOKEN")
     })?;

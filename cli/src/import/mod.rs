@@ -34,9 +34,9 @@ pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
     // bucket that it opens.
     let cluster = S3Store::resolve(&endpoint, DEFAULT_REGION)?;
     let source = match args.source {
-        Source::Garage(args) => garage::read_source(args)?,
-        Source::Minio(args) => minio::read_source(args)?,
-        Source::S3(args) => s3::read_source(args)?,
+        Source::Garage(args) => garage::read_source(args, &options)?,
+        Source::Minio(args) => minio::read_source(args, &options)?,
+        Source::S3(args) => s3::read_source(args, &options)?,
     };
     let target = fetch_inventory(&client, &cluster)?;
     let mut session = Session::new(&client, cluster, source, target, options);

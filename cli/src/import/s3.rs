@@ -14,6 +14,7 @@ use crate::{
     transfer::{
         model::{
             inventory::{Inventory, InventoryBucket},
+            options::TransferOptions,
             setting::list_imported_kinds,
             source::ObjectSource,
         },
@@ -23,8 +24,7 @@ use crate::{
 };
 
 /// Reads the selected buckets. With `--bucket`, the key need not be allowed to list all buckets.
-pub fn read_source(args: S3) -> Result<Inventory, Failure> {
-    let options = args.to_options();
+pub fn read_source(args: S3, options: &TransferOptions) -> Result<Inventory, Failure> {
     let key =
         Credentials::find(args.access_key, args.secret_key, args.session_token, args.import_key)?;
     let store = key.open_store(&args.url, args.region.or_else(|| read_env("AWS_REGION")))?;

@@ -8,7 +8,11 @@ use mews_domain::bucket::name;
 use crate::{
     backup,
     failure::Failure,
-    transfer::model::{options::TransferOptions, scope::RestoreScope},
+    transfer::model::{
+        exclusion::{Exclusions, expand_folder},
+        options::TransferOptions,
+        scope::RestoreScope,
+    },
 };
 
 pub const DEFAULT_CONNECTIONS: usize = 16;
@@ -65,8 +69,8 @@ pub struct RestoreArgs {
     /// restore only objects whose data the cluster has lost, using any run
     #[argh(switch)]
     pub lost: bool,
-    /// skip buckets or objects (BUCKET/KEY) matching this pattern, with * and ? as wildcards; can
-    /// be repeated
+    /// skip buckets or objects (BUCKET/KEY) matching this pattern, with * and ? as wildcards and a
+    /// final / for a folder; can be repeated
     #[argh(option, arg_name = "pattern")]
     pub exclude: Vec<String>,
     /// number of objects to copy in parallel (default: 16)
@@ -110,7 +114,7 @@ impl RestoreArgs {
     /// Which objects of each bucket the restore copies. `only_missing` is that of the options.
     pub fn to_scope(&self, only_missing: bool) -> RestoreScope {
         // A pattern without a slash or a wildcard can only exclude a whole bucket.
-        let mut parts = self.exclude.clone();
+        let mut parts: Vec<String> = self.exclude.iter().map(|it| expand_folder(it)).collect();
         parts.retain(|pattern| pattern.contains(['/', '*', '?']));
         parts.sort();
         parts.extend(self.prefix.iter().map(|prefix| format!("--prefix {prefix}")));
@@ -126,16 +130,8 @@ impl RestoreArgs {
     /// The options for the transfer. `--bucket` is not among these options, because it refers to
     /// the names in the backup. The restore selects those buckets before the transfer begins.
     pub fn to_options(&self) -> TransferOptions {
-        let mut exclude = self.exclude.clone();
-        // With `--bucket old --to new`, the transfer knows the objects as `new/KEY`. A pattern for
-        // `old/KEY` must exclude them, too.
-        if let ([old], Some(new)) = (&self.bucket[..], &self.to) {
-            let old_prefix = format!("{old}/");
-            let keys = self.exclude.iter().filter_map(|pattern| pattern.strip_prefix(&old_prefix));
-            exclude.extend(keys.map(|key| format!("{new}/{key}")));
-        }
         TransferOptions {
-            exclude,
+            exclude: Exclusions::new(&self.exclude).into(),
             connections: self.connections,
             diff: self.diff,
             overwrite: self.overwrite,

@@ -22,7 +22,7 @@ use crate::{
     failure::Failure,
     transfer::{
         model::{
-            glob,
+            exclusion::Exclusions,
             grant::{Grant, Permissions},
             inventory::{Inventory, InventoryBucket, InventoryKey},
             notes::Notes,
@@ -37,7 +37,11 @@ use crate::{
 
 /// Opens the backup, and describes what the arguments select from it. `target` is the cluster's
 /// inventory.
-pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderContents, Failure> {
+pub fn read_backup(
+    args: &RestoreArgs,
+    exclude: &Exclusions,
+    target: &Inventory,
+) -> Result<FolderContents, Failure> {
     let folder = Rc::new(Folder::open_for_reading(&args.dir).map_err(Failure::failed)?);
     let mut inventory = Inventory { is_complete: true, ..Inventory::default() };
     let mut run_notes = Notes::default();
@@ -54,7 +58,7 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
         inventory.keys =
             select_keys(&folder, number, target, args.overwrite, &mut inventory.notes)?;
     }
-    let reader = RunReader { folder: &folder, run: &run, args, target };
+    let reader = RunReader { folder: &folder, run: &run, args, exclude, target };
     for state in states {
         reader.add_bucket(state, &mut inventory);
     }
@@ -63,7 +67,7 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
         inventory.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions_key(&key.id)));
     }
     if args.bucket.is_empty() {
-        note_expired_buckets(&run.record, args, &mut inventory.notes);
+        note_expired_buckets(&run.record, exclude, &mut inventory.notes);
     }
     // The later runs show which access the owner has withdrawn since this run. With `--to` and
     // `--objects-only`, the buckets get no access anyway, so those runs are not read.
@@ -79,9 +83,9 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
 
 /// Reports the buckets that a run once had, but whose objects of that time the backup has deleted
 /// as too old. Buckets that the user has excluded are not reported.
-fn note_expired_buckets(run: &RunRecord, args: &RestoreArgs, notes: &mut Notes) {
-    for BucketState { folder, .. } in &run.expired_buckets {
-        if !args.exclude.iter().any(|pattern| glob::matches(pattern, folder)) {
+fn note_expired_buckets(run: &RunRecord, exclude: &Exclusions, notes: &mut Notes) {
+    for state @ BucketState { folder, .. } in &run.expired_buckets {
+        if !exclude.excludes_bucket(folder, &convert_state(state).list_pattern_names()) {
             notes.report_omission(format!(
                 "bucket {folder}: it has expired from run {}",
                 run.number
@@ -95,6 +99,7 @@ struct RunReader<'a> {
     folder: &'a Rc<Folder>,
     run: &'a SelectedRun,
     args: &'a RestoreArgs,
+    exclude: &'a Exclusions,
     /// The inventory of the cluster.
     target: &'a Inventory,
 }
@@ -120,9 +125,7 @@ impl RunReader<'_> {
             bucket.aliases.push(state.folder.replace('~', "-"));
             bucket.notes.hint("it gets this name, because it has no other in the cluster");
         }
-        let is_excluded =
-            |name: &String| args.exclude.iter().any(|pattern| glob::matches(pattern, name));
-        if bucket.list_names().iter().any(is_excluded) {
+        if self.exclude.excludes_bucket(&bucket.name(), &bucket.list_pattern_names()) {
             return;
         }
         if args.to.is_none()
@@ -333,6 +336,7 @@ fn convert_grant(grant: &GrantRecord) -> Grant {
 /// copy, no rule deletes its objects, it sends no events, and no lock keeps the user from deleting
 /// it again.
 fn rename_bucket(bucket: &mut InventoryBucket, name: &str) {
+    bucket.former_names = bucket.list_pattern_names();
     // With its ID, the transfer would find the original bucket, and restore into that.
     bucket.id = String::new();
     bucket.aliases = vec![name.to_owned()];

@@ -117,8 +117,9 @@ fn plan_restore<'a>(
 ) -> Result<Session<'a>, Failure> {
     let cluster = client.open_store()?;
     let mut target = fetch_inventory(client, &cluster)?;
+    let options = TransferOptions { only_missing, ..args.to_options() };
     let mut contents = if Folder::is_backup(&args.dir).map_err(Failure::failed)? {
-        backup::read_backup(args, &target)?
+        backup::read_backup(args, &options.exclude, &target)?
     } else {
         plain::read_plain_folder(args)?
     };
@@ -129,6 +130,5 @@ fn plan_restore<'a>(
         contents.inventory.scope = Some(args.to_scope(only_missing));
     }
     let source = placement::place_buckets(contents, &mut target, &cluster, args);
-    let options = TransferOptions { only_missing, ..args.to_options() };
     Ok(Session::new(client, cluster, source, target, options))
 }

@@ -203,7 +203,8 @@ fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
 fn is_selected(session: &Session<'_>, position: usize, key: &str) -> bool {
     let bucket = &session.source.buckets[position];
     let prefix = bucket.object_source.as_ref().map_or("", ObjectSource::prefix);
-    key.starts_with(prefix) && !session.options.excludes(&format!("{}/{key}", bucket.name()))
+    key.starts_with(prefix)
+        && !session.options.exclude.excludes_key(&bucket.list_pattern_names(), key)
 }
 
 /// Performs one step for the lost versions of one bucket. The tally has the result, and any

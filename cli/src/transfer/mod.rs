@@ -79,5 +79,6 @@ pub fn carry_out(session: &mut Session<'_>, findings: Findings) -> Result<Output
     }
     let mut summary = apply::apply_plan(session, surveys, preview.objects);
     heal::heal_objects(session, &lost, &mut summary);
+    summary.notes.hints.extend(session.describe_exclusions(summary.has_no_failure()));
     Ok(preview.summarize_transfer(&summary))
 }

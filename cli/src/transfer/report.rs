@@ -86,6 +86,7 @@ impl Preview {
             }
             buckets.push(describe_bucket(bucket, tally));
         }
+        preview.notes.hints.extend(session.describe_exclusions(preview.objects.is_some()));
         preview.json = json!({
             "applied": false,
             "changes": Value::from_iter(plan.changes.iter().map(|it| it.to_json(Dialect::Import))),
@@ -336,6 +337,10 @@ impl Summary {
             (_, _) => format!("{failures} and {differences}"),
         };
         Some(format!("{counts}; see the lines with an exclamation mark"))
+    }
+
+    pub fn has_no_failure(&self) -> bool {
+        self.failures.is_empty()
     }
 
     pub fn record_failure(&mut self, text: String) {

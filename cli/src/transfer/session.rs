@@ -77,6 +77,12 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// The remarks about `--exclude`. `has_compared_all` is whether every bucket was listed.
+    pub(super) fn describe_exclusions(&self, has_compared_all: bool) -> Vec<String> {
+        // `--lost` looks only at the lost objects, which a correct pattern need not match.
+        self.options.exclude.describe(has_compared_all && !self.source.purpose.only_heals())
+    }
+
     pub(super) fn has_temporary_key(&self) -> bool {
         self.key.is_some()
     }
@@ -140,6 +146,7 @@ impl<'a> Session<'a> {
         }
         Some(BucketPair {
             name: bucket.name(),
+            pattern_names: bucket.list_pattern_names(),
             source: bucket.object_source.clone()?,
             cluster: self.cluster.clone(),
             target,

@@ -35,6 +35,7 @@ use crate::{
             grant::Grant,
             inventory::{Inventory, InventoryBucket, InventoryKey, KeyStatement},
             notes::Notes,
+            options::TransferOptions,
             setting::{ACL, POLICY, list_imported_kinds},
             source::ObjectSource,
             statement::{is_for_everybody, list_texts, list_values},
@@ -45,8 +46,7 @@ use crate::{
 
 /// Reads the selected buckets and all users. Without an administrator's key, only the buckets are
 /// read.
-pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
-    let options = args.to_options();
+pub fn read_source(args: Minio, options: &TransferOptions) -> Result<Inventory, Failure> {
     let key = Credentials::find(args.access_key, args.secret_key, None, args.import_key)?;
     let store = key.open_store(&args.url, None)?;
     let names = list_buckets(&store)?;

@@ -3,7 +3,7 @@
 use crate::{
     client::{S3Bucket, S3Store},
     transfer::{
-        model::{source::ObjectSource, version::ObjectFeatures},
+        model::{exclusion::BucketName, source::ObjectSource, version::ObjectFeatures},
         plan::{access::AccessReview, settings::TargetFeatures},
     },
 };
@@ -13,6 +13,8 @@ use crate::{
 pub struct BucketPair {
     /// The name of the bucket in messages.
     pub name: String,
+    /// The names that `--exclude` matches.
+    pub pattern_names: Vec<BucketName>,
     pub source: ObjectSource,
     /// The S3 API of the cluster.
     pub cluster: S3Store,

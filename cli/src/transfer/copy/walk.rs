@@ -138,7 +138,7 @@ impl BucketWalk<'_> {
         sender: channel::Sender<KeyVersions>,
         state: &WalkState,
     ) -> Result<(), String> {
-        let BucketPair { name, source, target, lists_versions, .. } = self.pair;
+        let BucketPair { pattern_names, source, target, lists_versions, .. } = self.pair;
         let mut keys = keys.map(Vec::into_iter);
         let mut comparison = Comparison::new(source, target.as_ref(), *lists_versions)?;
         loop {
@@ -147,7 +147,7 @@ impl BucketWalk<'_> {
                 None => comparison.next_key_versions().await?,
             };
             let Some(listed) = next else { return Ok(()) };
-            if self.options.excludes(&format!("{name}/{}", listed.key)) {
+            if self.options.exclude.excludes_key(pattern_names, &listed.key) {
                 state.tally.borrow_mut().excluded += listed.source.len() as u64;
             } else if sender.send(listed).await.is_err() {
                 // The workers have given up.

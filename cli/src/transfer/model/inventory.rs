@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::{
     audience::Audience,
+    exclusion::BucketName,
     grant::{Grant, Permissions},
     notes::Notes,
     parsed::{ParsedSetting, parse_setting},
@@ -121,6 +122,8 @@ pub struct InventoryBucket {
     pub id: String,
     /// The global aliases: the names by which all keys know the bucket.
     pub aliases: Vec<String>,
+    /// The names that the bucket had in the backup, if `--to` has replaced them.
+    pub former_names: Vec<BucketName>,
     pub grants: Vec<Grant>,
     /// Access that is finer than the permissions to read, write and own. It becomes the bucket's
     /// policy.
@@ -164,9 +167,24 @@ impl InventoryBucket {
         self.aliases.iter().cloned().chain(local).next().unwrap_or_else(|| self.id.clone())
     }
 
-    /// The names that `--bucket` and `--exclude` match: the global aliases, or else [`Self::name`].
+    /// The names that `--bucket` matches: the global aliases, or else [`Self::name`].
     pub fn list_names(&self) -> Vec<String> {
         if self.aliases.is_empty() { vec![self.name()] } else { self.aliases.clone() }
+    }
+
+    /// The names that `--exclude` matches.
+    pub fn list_pattern_names(&self) -> Vec<BucketName> {
+        let mut names = self.former_names.clone();
+        names.extend(self.aliases.iter().map(|alias| BucketName::from_alias(alias)));
+        if self.aliases.is_empty() {
+            for Grant { key, aliases, .. } in &self.grants {
+                names.extend(aliases.iter().map(|alias| BucketName::from_local_alias(key, alias)));
+            }
+        }
+        if !self.id.is_empty() {
+            names.push(BucketName::from_id(&self.id));
+        }
+        names
     }
 
     /// A valid bucket name that is made of the ID. An import addresses a bucket without a global

@@ -3,6 +3,7 @@
 
 pub mod attributes;
 pub mod audience;
+pub mod exclusion;
 pub mod glob;
 pub mod grant;
 pub mod inventory;

@@ -1,6 +1,11 @@
 //! The options that `mews import` and `mews restore` share. Most fields are the flag of that name.
 
-use super::{glob, inventory::InventoryBucket};
+use std::rc::Rc;
+
+use super::{
+    exclusion::{BucketName, Exclusions},
+    inventory::InventoryBucket,
+};
 use crate::failure::Failure;
 
 #[derive(Clone, Debug, Default)]
@@ -8,7 +13,7 @@ pub struct TransferOptions {
     /// The buckets to transfer; empty for all.
     pub bucket: Vec<String>,
     /// Patterns for the buckets, or for the objects as `BUCKET/KEY`, to leave out.
-    pub exclude: Vec<String>,
+    pub exclude: Rc<Exclusions>,
     /// The S3 endpoint of the cluster, if an import must not ask the Admin API for it.
     pub endpoint: Option<String>,
     /// The number of objects that are copied at the same time.
@@ -32,11 +37,6 @@ pub struct TransferOptions {
 }
 
 impl TransferOptions {
-    /// Whether `--exclude` matches the name of a bucket, or `BUCKET/KEY`.
-    pub fn excludes(&self, path: &str) -> bool {
-        self.exclude.iter().any(|pattern| glob::matches(pattern, path))
-    }
-
     /// Fails if `--bucket` has a name that is not among the `names` of the source's buckets.
     pub fn check_bucket_names(&self, names: &[String]) -> Result<(), Failure> {
         match self.bucket.iter().find(|name| !names.contains(name)) {
@@ -47,14 +47,16 @@ impl TransferOptions {
 
     /// Whether `--bucket` and `--exclude` select the bucket with this name.
     pub fn selects_name(&self, name: &str) -> bool {
-        let is_wanted = self.bucket.is_empty() || self.bucket.iter().any(|wanted| wanted == name);
-        is_wanted && !self.excludes(name)
+        self.is_wanted(name) && !self.exclude.excludes_bucket(name, &[BucketName::from_alias(name)])
     }
 
     /// Whether a bucket is selected by one of its names, and excluded by none of them.
     pub fn selects_bucket(&self, bucket: &InventoryBucket) -> bool {
-        let names = bucket.list_names();
-        !names.iter().any(|name| self.excludes(name))
-            && names.iter().any(|name| self.selects_name(name))
+        bucket.list_names().iter().any(|name| self.is_wanted(name))
+            && !self.exclude.excludes_bucket(&bucket.name(), &bucket.list_pattern_names())
+    }
+
+    fn is_wanted(&self, name: &str) -> bool {
+        self.bucket.is_empty() || self.bucket.iter().any(|wanted| wanted == name)
     }
 }

@@ -3,6 +3,7 @@
 mod continued;
 mod damaged_row;
 mod disks;
+mod exclude;
 mod lost;
 mod pages;
 pub(crate) mod random;

@@ -184,7 +184,10 @@ fn unreadable_objects_are_named_in_the_preview_and_stop_no_others() {
         assert_omitted(&parse_incomplete(&import.run_import(&[mode])), &["SSE-C: 150 objects"]);
     }
     assert_eq!(signed::get(&import.target, "photo").header("x-amz-meta-89"), Some("v"));
-    parse_summary(&import.run_import(&["--yes", "--exclude", &format!("{BUCKET}/archive/*")]));
+    let folder = format!("{BUCKET}/archive/");
+    let output = import.run_import(&["--yes", "--exclude", &folder, "--exclude", "typo"]);
+    let notes = parse_summary(&output)["notes"].to_string();
+    assert!(notes.contains("typo matches no") && !notes.contains("/ matches no"), "{notes}");
 }
 
 #[test]
