@@ -33,8 +33,8 @@ pub struct DesiredRole {
     pub zone: String,
     /// The offered bytes; `None` for a gateway.
     pub capacity: Option<u64>,
-    /// Free text.
-    pub tags: Vec<String>,
+    /// Free text. `None` keeps the present tags.
+    pub tags: Option<Vec<String>>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -239,7 +239,8 @@ fn read_role(reader: &mut ConfigReader, nodes: Table, name: &str) -> Option<Desi
     if gateway == table.has("capacity") {
         reader.error(format!("[{at}] needs either capacity or gateway = true"));
     }
-    Some(DesiredRole { zone, capacity, tags: read_strings(reader, table, "tags") })
+    let tags = table.has("tags").then(|| read_strings(reader, table, "tags"));
+    Some(DesiredRole { zone, capacity, tags })
 }
 
 fn read_key(reader: &mut ConfigReader, keys: Table, name: &str) -> Option<DesiredKey> {
@@ -412,7 +413,7 @@ mod tests {
         let attic = DesiredRole {
             zone: "home".to_owned(),
             capacity: Some(2_000_000_000_000),
-            tags: vec!["ssd".to_owned()],
+            tags: Some(vec!["ssd".to_owned()]),
         };
         assert_eq!(wanted.nodes["attic"], attic);
         assert_eq!(wanted.nodes["1f3a"].capacity, None);

@@ -186,13 +186,17 @@ fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<Chan
     let mut changes = Vec::new();
     for (name, role) in &wanted.nodes {
         let NamedNodes { mut id, successor } = namesakes::resolve_name(current, name)?;
+        let find_role = |id: &str| layout.roles.iter().find(|role| role.id == id);
+        let DesiredRole { zone, capacity, tags } = role.clone();
+        // A successor inherits the tags of the lost node.
+        let tags = tags.or_else(|| Some(find_role(&id)?.tags.clone())).unwrap_or_default();
         if let Some(new) = successor.filter(|_| current.replaces_lost) {
             namesakes::check_replacement(current, layout, name)?;
             changes.push(Change::RemoveLostNode { id: std::mem::replace(&mut id, new) });
         }
-        let existing = layout.roles.iter().find(|role| role.id == id);
-        if existing.is_none_or(|it| !is_same_role(&it.zone, it.capacity, &it.tags, role)) {
-            let DesiredRole { zone, capacity, tags } = role.clone();
+        if find_role(&id)
+            .is_none_or(|it| (&it.zone, it.capacity, &it.tags) != (&zone, capacity, &tags))
+        {
             changes.push(Change::Role { id, zone, capacity, tags });
         }
     }
@@ -208,10 +212,6 @@ fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<Chan
     Ok(changes)
 }
 
-fn is_same_role(zone: &str, capacity: Option<u64>, tags: &[String], role: &DesiredRole) -> bool {
-    zone == role.zone && capacity == role.capacity && tags.join(", ") == role.tags.join(", ")
-}
-
 /// Fails if there are staged changes that the file does not contain, because they would be applied too.
 fn check_staged_changes(
     changes: &[Change],
@@ -224,11 +224,8 @@ fn check_staged_changes(
                 .any(|it| matches!(it, Change::RemoveLostNode { id } if *id == staged.id));
         };
         changes.iter().any(|change| {
-            let Change::Role { id, zone, capacity, tags } = change.clone() else {
-                return false;
-            };
-            let role = DesiredRole { zone, capacity, tags };
-            staged.id == id && is_same_role(&it.zone, it.capacity, &it.tags, &role)
+            let Change::Role { id, zone, capacity, tags } = change else { return false };
+            (&staged.id, &it.zone, &it.capacity, &it.tags) == (id, zone, capacity, tags)
         })
     };
     let sets_parameters = changes.iter().any(|change| matches!(change, Change::Parameters(_)));

@@ -236,3 +236,18 @@ fn lost_node_is_replaced_by_its_namesake_only_on_request() {
     assert!(plan(&["old"], true, 1).contains("only one copy"));
     assert!(plan(&["old", "other"], true, 2).contains("another node is down"));
 }
+
+#[test]
+fn omitted_tags_stay_and_an_empty_list_removes_them() {
+    let mut current = matching_state();
+    current["layout"]["roles"][0]["tags"] = json!(["ssd"]);
+    let plan_role = |fields: &str| {
+        let text = format!("[layout.nodes.attic]\ncapacity = '1T'\n{fields}");
+        let wanted = file::parse_state(&text).expect("it is right");
+        let changes = plan_changes(&wanted, &sample(&current)).expect("they can be made");
+        changes.iter().map(|it| it.describe(Dialect::Apply)).collect::<String>()
+    };
+    assert_eq!(plan_role("zone = 'home'"), "");
+    assert!(plan_role("zone = 'office'").ends_with("zone office, 1 TB, tags ssd"));
+    assert!(plan_role("zone = 'home'\ntags = []").ends_with("zone home, 1 TB"));
+}
