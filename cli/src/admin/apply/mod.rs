@@ -4,6 +4,7 @@ mod check;
 mod file;
 mod namesakes;
 mod plan;
+mod secrets;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +56,11 @@ use crate::{page::Page, terminal};
             allow = {{ phone = \
             [\"read\", \"write\"], old = [] }}         # read, write, owner; exactly these",
     error_code(0, "Applied, or nothing to change."),
-    error_code(1, "Failure. With --diff: there are changes to apply."),
+    error_code(
+        1,
+        "Failure, or a key's secret differs from its secret_file. With --diff: there are changes \
+         to apply."
+    ),
     error_code(2, "Usage error, or an invalid file.")
 )]
 pub struct ApplyArgs {
@@ -98,6 +103,8 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
         .map_err(|failure| refuse_file(vec![failure.to_string()]))?;
     let dir = path.parent().unwrap_or(Path::new(""));
     check::check_changes(&changes, &current, dir).map_err(refuse_file)?;
+    // A differing secret must not hold back the other changes, so it only fails the result.
+    let differences = secrets::find_differences(client, &wanted, &current, dir);
     if !args.diff {
         let client = client.with_minimal_responses();
         let mut applier = ChangeApplier::new(&client);
@@ -108,8 +115,12 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
     }
     let listed: Vec<_> = changes.iter().map(|change| change.to_json(Dialect::Apply)).collect();
     let json = json!({ "applied": !args.diff, "changes": listed });
-    let done = Output::with_page(json, show_changes(&changes, args.diff));
-    Ok(done.with_failure((args.diff && !changes.is_empty()).then(String::new)))
+    let page = match (&changes[..], &differences[..]) {
+        ([], [_, ..]) => Page::new(),
+        _ => show_changes(&changes, args.diff),
+    };
+    let fails = !differences.is_empty() || (args.diff && !changes.is_empty());
+    Ok(Output::with_page(json, page).with_failure(fails.then(|| differences.join("\n"))))
 }
 
 fn show_changes(changes: &[Change], diff: bool) -> Page {

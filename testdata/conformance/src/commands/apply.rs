@@ -181,3 +181,28 @@ fn apply_names_all_mistakes_before_it_changes_anything(binary: &Path) {
     cli.expect_err(&["key", "info", "camera"], 1, "no access key matches");
     cli.expect(&["layout", "show"], "No staged changes.");
 }
+
+#[test]
+fn differing_secret_fails_after_the_other_changes_are_applied() {
+    let cli = &CliRunner::start(&crate::programs::mewsd());
+    let [file, secret] = ["cluster.toml", "app.secret"].map(|name| cli.daemon.dir().join(name));
+    let key = "[keys.app]\nid = 'application'\nsecret_file = 'app.secret'\n";
+    fs::write(&file, key).expect("written");
+    fs::write(&secret, "the-leaked-secret\n").expect("written");
+    let apply = ["apply", "-f", file.to_str().expect("a path")];
+    cli.run_ok(&apply);
+    cli.expect(&apply, "No changes.");
+
+    fs::write(&secret, "a-replaced-secret\n").expect("written");
+    cli.expect_err(&[&apply[..], &["--diff"]].concat(), 1, "key app: its secret differs");
+    fs::write(&file, format!("{key}[buckets.photos]")).expect("written");
+    cli.expect_err(&apply, 1, "key app: its secret differs");
+    cli.run_ok(&["bucket", "info", "photos"]);
+
+    let scope = "ListKeys,GetKeyInfoWithoutSecret,ListBuckets,GetBucketInfo";
+    let narrow = cli.json(&["token", "create", "job", "--scope", scope]);
+    let narrow = narrow["secretToken"].as_str().expect("a token");
+    cli.expect(&[&apply[..], &["--token", narrow]].concat(), "No changes.");
+    fs::remove_file(&secret).expect("it exists");
+    cli.expect(&apply, "No changes.");
+}
