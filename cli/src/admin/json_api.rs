@@ -1,11 +1,17 @@
 //! `mews json-api`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_admin_api::call::{self, Call};
+use mews_admin_api::{
+    api::PerNode,
+    call::{self, Call},
+};
 use mews_base::spelling;
 use serde_json::{Map, Value};
 
-use super::{Client, Failure, Output, find, value::to_text};
+use super::{
+    Client, Failure, Output, find, format_node_errors,
+    value::{parse_answer, to_text},
+};
 use crate::terminal;
 
 /// Call the Admin API and print the response.
@@ -18,7 +24,8 @@ use crate::terminal;
                {{\"quotas\": {{\"maxSize\": null, \"maxObjects\": 10}}}}}}'\n  {command_name} \
                ApplyClusterLayout - < version.json",
     note = "Query parameters and the request body share one JSON document. If a field could be \
-            either, use {{\"id\": ..., \"body\": {{...}}}}."
+            either, use {{\"id\": ..., \"body\": {{...}}}}.",
+    note = "The exit code is 1 if the call fails, or if any node that it addresses fails."
 )]
 pub struct JsonApiArgs {
     /// name of the API call
@@ -58,7 +65,11 @@ pub fn run_json_api(client: &Client, args: &JsonApiArgs) -> Result<Output, Failu
         sent.query.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let json = client.send(call, &query, sent.body.as_ref())?;
     let text = terminal::escape_json(&format!("{json:#}\n"));
-    Ok(Output::with_page(json, text))
+    let mut failure = None;
+    if call.is_per_node() {
+        failure = format_node_errors(&parse_answer::<PerNode<Value>>(&json)?);
+    }
+    Ok(Output::with_page(json, text).with_failure(failure))
 }
 
 fn read_document(given: Option<&str>) -> Result<Option<Value>, Failure> {
@@ -109,6 +120,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::{
+        client::tests::{response_with_body, start_server},
+        page::Screen,
+    };
 
     fn split_to_text(call: Call, document: Value) -> (String, Option<Value>) {
         let sent = split_query_and_body(call, Some(document)).expect("it makes sense");
@@ -154,5 +169,21 @@ mod tests {
         assert_matches!(refused, Err(Failure::Usage(text)) if text.contains("takes no body"));
         let refused = split_query_and_body(Call::GetClusterStatus, Some(json!([])));
         assert_matches!(refused, Err(Failure::Usage(text)) if text.contains("does not accept this body"));
+    }
+
+    #[test]
+    fn error_of_a_node_fails_the_command_but_the_answer_is_printed() {
+        for (errors, expected) in
+            [(json!({}), None), (json!({ "bb": "down" }), Some("node bb: down"))]
+        {
+            let answer = json!({ "success": { "aa": {} }, "error": errors });
+            let (addr, _server) = start_server(vec![vec![response_with_body(&answer.to_string())]]);
+            let client = Client::for_import_source(&format!("http://{addr}"), "t".into()).unwrap();
+            let args =
+                JsonApiArgs { call: "GetNodeInfo".into(), body: None, node: Some("*".into()) };
+            let output = run_json_api(&client, &args).unwrap();
+            let (text, failure) = output.render(false, Screen::default());
+            assert_eq!((text, failure.as_deref()), (format!("{answer:#}\n"), expected));
+        }
     }
 }
