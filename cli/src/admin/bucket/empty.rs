@@ -1,15 +1,15 @@
 //! Deletes the contents of a bucket, for `mews bucket delete --force`.
 
-use std::time::SystemTime;
-
+use mews_admin_api::{api::ObjectRecord, call};
+use mews_base::date;
 use serde::Deserialize;
-use time::{UtcDateTime, format_description::well_known::Rfc3339};
 
 use super::requests::{
     VersionPageXml, VersionXml, decode_key, for_each_page, parse_xml, send_request,
 };
 use crate::{
-    admin::{Client, Failure, wait::ProgressPrinter},
+    admin::{Client, Failure, follow_pages, value::format_time, wait::ProgressPrinter},
+    client::wall_clock,
     terminal,
 };
 
@@ -34,35 +34,35 @@ pub fn delete_contents(
 fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
     let mut checked = 0;
     let mut progress = ProgressPrinter::new();
-    for_each_page(client, bucket_id, "", |page| {
-        for version in &page.version {
-            let read = |setting: &str, element: &str| {
-                let query = format!("{setting}=&{}", version.to_query());
-                let response = client.send_to_bucket("GET", bucket_id, &query, "")?;
-                Ok::<_, Failure>(response.element(element).filter(|_| response.is_success()))
-            };
-            let is_ahead = |date: &String| {
-                UtcDateTime::parse(date, &Rfc3339).is_ok_and(|date| date > SystemTime::now())
-            };
-            let lock = if read("legal-hold", "Status")?.as_deref() == Some("ON") {
-                "a legal hold".to_owned()
-            } else if let Some(date) = read("retention", "RetainUntilDate")?.filter(is_ahead) {
-                format!("a retention until {date}")
-            } else {
-                checked += 1;
-                if checked % 100 == 0 {
-                    progress.print(&format!("Checked the locks of {checked} versions."));
-                }
-                continue;
-            };
-            let key = terminal::escape(&decode_key(&version.key));
-            let id = &version.version_id;
-            return Err(Failure::Failed(format!(
-                "{key}: its version {id} has {lock}. Nothing was deleted"
-            )));
+    follow_pages(|after: Option<String>| {
+        let mut query = vec![("bucketId", bucket_id), ("skipDamaged", "true")];
+        query.extend(after.as_deref().map(|after| ("after", after)));
+        let page = client.fetch(call::ListObjectRecords, &query)?;
+        for version in &page.versions {
+            if let Some(lock) = describe_lock(version) {
+                let key = terminal::escape(&version.key);
+                let id = version.version_id.as_deref().unwrap_or("null");
+                return Err(Failure::Failed(format!(
+                    "{key}: its version {id} has {lock}. Nothing was deleted"
+                )));
+            }
         }
-        Ok(())
+        checked += page.versions.len();
+        if page.next.is_some() {
+            progress.print(&format!("Checked the locks of {checked} versions."));
+        }
+        Ok(page.next)
     })
+}
+
+/// The lock that protects a version now.
+fn describe_lock(version: &ObjectRecord) -> Option<String> {
+    if version.legal_hold {
+        return Some("a legal hold".to_owned());
+    }
+    let until = &version.retention.as_ref()?.until;
+    let is_ahead = date::parse_iso8601(until.as_bytes())? > wall_clock();
+    is_ahead.then(|| format!("a retention until {}", format_time(until)))
 }
 
 /// Stops at the first request with a version that cannot be deleted.
@@ -145,8 +145,10 @@ struct DeleteErrorXml {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-    use crate::client::tests::list_page_edges;
+    use crate::client::tests::{list_page_edges, response_with_body, start_server};
 
     /// Each version is its key and a number. Number 9 is the current one.
     fn build_page(versions: &[&str], next_key: &str) -> VersionPageXml {
@@ -204,5 +206,26 @@ mod tests {
             versions.into_iter().map(|version| version.version_id).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(requests.map(names).collect::<Vec<_>>(), ["a1 b3", "a9", "b2", "b1", "c9 b9"]);
+    }
+
+    #[test]
+    fn locks_are_read_with_one_request_for_each_page() {
+        let ended = json!({ "key": "a", "retention": { "until": "2001-01-01T00:00:00.000Z" } });
+        let retention = json!({ "until": "2999-01-01T00:00:00.000Z" });
+        for (last, lock) in [
+            (ended.clone(), None),
+            (json!({ "key": "b", "legalHold": true }), Some("null has a legal hold")),
+            (json!({ "versionId": "v", "retention": retention }), Some("v has a retention until")),
+        ] {
+            let pages =
+                [json!({ "versions": [ended, ended], "next": "n" }), json!({ "versions": [last] })];
+            let answers = pages.map(|page| vec![response_with_body(&page.to_string())]);
+            let (addr, server) = start_server(answers.into());
+            let client = Client::for_import_source(&format!("http://{addr}"), "t".into()).unwrap();
+            let refusal = check_unlocked(&client, "ab").err().map(|failure| failure.to_string());
+            assert_eq!(refusal.is_some(), lock.is_some(), "{refusal:?}");
+            assert!(refusal.unwrap_or_default().contains(lock.unwrap_or_default()));
+            assert!(server.join().unwrap()[1].contains("after=n"));
+        }
     }
 }
