@@ -192,6 +192,20 @@ fn read_only_source_is_exported(binary: &Path) {
     target.verify_features(PREVIOUS_RELEASE.level);
 }
 
+#[test]
+fn prefix_without_objects_fails_also_after_an_earlier_export() {
+    let binary = &programs::mewsd();
+    let mut daemon = Daemon::start(binary);
+    put(&daemon, "2026/cat", b"miaow");
+    daemon.kill();
+    let target = Target::new();
+    for (prefix, code) in [("/2026/", 1), ("2026/", 0), ("2025/", 1)] {
+        let text = target.export(binary, code, &[("--dir", daemon.dir())], &["--prefix", prefix]);
+        assert_eq!(text.contains("no object has the prefix"), code == 1, "{text}");
+    }
+    assert_eq!(target.read_default("2026/cat").as_deref(), Some(&b"miaow"[..]));
+}
+
 fn snapshot_is_exported_with_a_data_directory(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     put(&daemon, "early", &make_content(100_000));

@@ -93,6 +93,12 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
     let report = report.map_err(|error| escape_text(&error.to_string()))?;
     let summary = format_lines(report.summarize());
     if report.describe_failure().is_none() {
+        if let Some(prefix) = args.prefix.as_ref().filter(|_| !source.has_listed_object()) {
+            return Err(escape_text(&format!(
+                "nothing was exported, because no object has the prefix {prefix}. A prefix is \
+                 taken literally: it needs no bucket name, leading slash or wildcard"
+            )));
+        }
         // `mews fix` has printed the restore of held objects, which needs further options.
         if args.at.is_none() || source.has_only_held {
             return Ok(summary);

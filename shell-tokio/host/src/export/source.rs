@@ -41,6 +41,7 @@ pub(super) struct ExportSource<'a> {
     pub(super) has_only_held: bool,
     keys: BTreeMap<String, AccessKeyRow>,
     has_reported_gap: AtomicBool,
+    has_listed_object: AtomicBool,
 }
 
 impl<'a> ExportSource<'a> {
@@ -68,6 +69,7 @@ impl<'a> ExportSource<'a> {
             held,
             keys: keys.collect(),
             has_reported_gap: AtomicBool::new(false),
+            has_listed_object: AtomicBool::new(false),
         }
     }
 
@@ -108,6 +110,11 @@ impl<'a> ExportSource<'a> {
         };
         self.has_reported_gap.store(gap.is_some(), Relaxed);
         gap
+    }
+
+    /// Whether the run has found any object. Its report also counts those of earlier exports.
+    pub(super) fn has_listed_object(&self) -> bool {
+        self.has_listed_object.load(Relaxed)
     }
 
     /// The bytes of all versions that an export of this bucket copies.
@@ -160,7 +167,10 @@ impl Source for ExportSource<'_> {
             let newest_first = order_versions(current.as_ref(), versions);
             Vec::from_iter(newest_first.iter().rev().map(|row| describe_object(&key, row, bucket)))
         };
-        let keys = self.list_rows((id, bucket)).map(describe);
+        let keys = self.list_rows((id, bucket)).map(describe).inspect(|versions| {
+            let has_content = versions.iter().any(|version| !version.delete_marker);
+            self.has_listed_object.fetch_or(has_content, Relaxed);
+        });
         // Damage that this listing meets may void the proof of completeness.
         let gap = std::iter::once_with(|| self.take_gap()).flatten().map(ListError::Failed);
         Box::new(keys.filter(|versions| !versions.is_empty()).map(Ok).chain(gap.map(Err)))
