@@ -297,7 +297,7 @@ pub(super) async fn create(
 fn merge_public_read(change: &NewPublicRead, stored: Option<&PublicRead>) -> Option<PublicRead> {
     let prefixes = match &change.prefixes {
         Some(prefixes) => prefixes.iter().cloned().collect(),
-        None => stored.map(|public| public.prefixes.clone()).unwrap_or_default(),
+        None => stored.map_or_default(|public| public.prefixes.clone()),
     };
     change.enabled.then_some(PublicRead { prefixes })
 }

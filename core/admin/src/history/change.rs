@@ -60,7 +60,7 @@ pub(crate) async fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
 async fn read_token_name(cx: &Cx, id: &str) -> String {
     let row = read_row(cx, id, RowSource::Local).await;
     let row = row.inspect_err(|error| log::warn!("cannot read token {id}: {}", error.message));
-    row.ok().flatten().map(|row| row.name.value).unwrap_or_default()
+    row.ok().flatten().map_or_default(|row| row.name.value)
 }
 
 /// A call that is about to change something.

@@ -25,13 +25,13 @@ fn undo_works_if_a_node_was_off_at_the_first_layout(binary: &Path) {
     cluster.kill(2);
     cluster.wait_until(|| {
         let health = cluster.call_admin(0, "GetClusterHealth");
-        (health["connectedNodes"] == 2).then_some(()).ok_or_else(|| health.to_string())
+        (health["connectedNodes"] == 2).ok_or_else(|| health.to_string())
     });
     cluster.run_cli(0, &["layout", "apply"]);
 
     cluster.wait_until(|| {
         let health = cluster.call_admin(0, "GetClusterHealth");
-        (health["status"] == "degraded").then_some(()).ok_or_else(|| health.to_string())
+        (health["status"] == "degraded").ok_or_else(|| health.to_string())
     });
     cluster.run_cli(0, &["bucket", "create", BUCKET]);
     cluster.run_cli(0, &["key", "import", ACCESS_KEY, SECRET_KEY]);

@@ -61,7 +61,7 @@ impl Cluster {
                 let id = self.id(*other);
                 status.lines().any(|line| line.contains(&id[..16]) && line.contains(&cause))
             };
-            refused.iter().all(is_named).then_some(()).ok_or(status)
+            refused.iter().all(is_named).ok_or(status)
         });
     }
 
